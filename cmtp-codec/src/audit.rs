@@ -2,7 +2,7 @@
 //!
 //! It takes what a node left behind, in order and once, and says what does not hold, with the first index that is wrong. It
 //! needs neither the node nor its good will. It opens no file, and what it keeps does not grow with the log: the log's right
-//! edge, the messages that have begun and not ended, and one small record for each erased message.
+//! edge, the messages that have begun and not ended, one small record for each erased message, and two bits an entry where messages expired.
 //!
 //! Start from [`Auditor`].
 
@@ -314,7 +314,7 @@ impl Auditor {
             self.findings.push(Finding::at(self.next, What::Missing { size }));
         }
         self.findings.extend(self.messages.overdue(self.last_time));
-        self.findings.extend(std::mem::take(&mut self.erased).finish());
+        self.findings.extend(self.erased.finish());
         // [AUD-10] What was set aside before an entry was due does not show that it is missing.
         let until = if self.is_copy { now.min(self.last_time) } else { now };
         self.findings.extend(self.promises.finish(until));
@@ -463,7 +463,7 @@ impl Auditor {
         }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
             if self.reads_records {
-                let finding = self.erased.say(index, entry);
+                let finding = self.erased.say(index, record);
                 self.findings.extend(finding);
             }
             return;
@@ -480,6 +480,8 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::OtherNote));
         } else if entry.entry_type == EntryType::KEYS && noted_list(record, &self.node).is_none() {
             self.findings.push(Finding::at(index, What::BadKeyList));
+        } else if entry.entry_type == EntryType::EXPIRED {
+            self.findings.extend(self.erased.expire(index, record));
         }
     }
 }

@@ -4,6 +4,7 @@
 
 mod commit;
 mod erasure;
+mod expiry;
 mod message;
 mod record;
 mod scan;
@@ -12,6 +13,7 @@ mod sealers;
 pub(crate) use crate::journal::commit::receipt;
 pub use crate::journal::commit::{ALIGN, Commit, PREFIX, body_length, framed};
 pub use crate::journal::erasure::{Degree, Erasure};
+pub use crate::journal::expiry::{Expired, Expiry};
 pub use crate::journal::message::{MessageReader, RecordError, read_links, redacted};
 pub use crate::journal::record::{EncryptionKeys, Hidden, Record};
 pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, scan};

@@ -6,6 +6,7 @@ mod folders;
 mod http_route;
 mod issuers;
 mod log;
+mod retention;
 mod route;
 mod session;
 
@@ -39,6 +40,8 @@ pub use crate::config::issuers::{
 };
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
+pub use crate::config::retention::RetentionSettings;
+use crate::config::retention::RetentionTable;
 use crate::config::route::RouteEntry;
 pub use crate::config::route::{Destination, RouteConfig};
 pub(crate) use crate::config::route::{is_passable, read_spelling, spelled};
@@ -81,6 +84,8 @@ pub struct Config {
     pub http_hosts: Vec<String>,
     /// How exchanges are journalled.
     pub journal: JournalSettings,
+    /// When they expire.
+    pub retention: RetentionSettings,
     /// How the transparency log is kept.
     pub log: LogSettings,
     /// Where the journal's entries go, too.
@@ -117,6 +122,7 @@ impl Config {
             http: None,
             http_hosts: Vec::new(),
             journal: JournalSettings::default(),
+            retention: RetentionSettings::default(),
             log: LogSettings::default(),
             audit: AuditSettings::default(),
             session: SessionSettings::default(),
@@ -165,6 +171,10 @@ impl Config {
         if let Some(journal) = file.journal {
             let span = journal.span();
             config.journal = journal.into_inner().settings().map_err(at(span))?;
+        }
+        if let Some(retention) = file.retention {
+            let span = retention.span();
+            config.retention = retention.into_inner().settings().map_err(at(span))?;
         }
         if let Some(log) = file.log {
             let span = log.span();
@@ -267,6 +277,7 @@ impl Config {
                 mode: self.journal.mode.name().map(str::to_owned),
                 segment_bytes: Some(self.journal.segment_bytes),
             })),
+            retention: RetentionTable::of(self.retention).map(spanned),
             log: Some(spanned(LogTable::from(&self.log))),
             audit: Some(spanned(AuditTable::of(&self.audit))),
             session: Some(spanned(SessionTable::from(&self.session))),
@@ -372,6 +383,7 @@ struct File {
     body_max: Option<u64>,
     http: Option<Spanned<HttpTable>>,
     journal: Option<Spanned<JournalTable>>,
+    retention: Option<Spanned<RetentionTable>>,
     log: Option<Spanned<LogTable>>,
     audit: Option<Spanned<AuditTable>>,
     session: Option<Spanned<SessionTable>>,

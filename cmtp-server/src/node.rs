@@ -23,6 +23,7 @@ use crate::node::monitor::Monitor;
 use crate::node::reload::Sources;
 use crate::pipeline::Pipeline;
 use crate::pipeline::strangers::refusals::Refusals;
+use crate::services::evidence::retention::Retention;
 use crate::services::iam::issuers::Issuers;
 use crate::storage::journal::JournalReport;
 
@@ -136,15 +137,25 @@ impl Node {
         self.pipeline.log.close();
     }
 
-    /// Keeps the node up to date as long as it runs: [`Node::keep_keys`], [`Node::keep_policies`], [`Node::keep_summaries`] and
-    /// [`Node::keep_outcomes`]; ends never.
+    /// Keeps the node up to date as long as it runs: [`Node::keep_keys`], [`Node::keep_policies`], [`Node::keep_summaries`],
+    /// [`Node::keep_outcomes`] and [`Node::keep_retention`]; ends never.
     pub async fn keep(&self) {
         tokio::join!(
             self.keep_keys(),
             self.keep_policies(),
             self.keep_summaries(),
-            self.keep_outcomes()
+            self.keep_outcomes(),
+            self.keep_retention()
         );
+    }
+
+    /// Has messages expire as the configuration says, at once and then each hour; ends never.
+    pub async fn keep_retention(&self) {
+        let Pipeline { ledger, log, .. } = &*self.pipeline;
+        let log = (Arc::clone(log), self.pipeline.live().config.log.interval);
+        let state = self.sources.local.shared.state.clone();
+        let retention = Retention::new(Arc::clone(&ledger.journal), log, state);
+        retention.keep(|| self.pipeline.live().config.retention).await;
     }
 
     /// Records that the outcome of a write is unknown, where the journal could not take what came of it: once it can again. And

@@ -82,6 +82,7 @@ crate::registry! {
         SUMMARY = 11, "summary", "Counted refusals before a token was accepted.";
         POLICY = 12, "policy", "The policies in force; F is their digest.";
         REVOKED = 13, "revoked", "A grant, token or persona was revoked; F is the digest of the line that says which.";
+        EXPIRED = 14, "expired", "Retention ended for messages; F is the digest of the lines that say which.";
     }
 }
 

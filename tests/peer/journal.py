@@ -31,7 +31,7 @@ from session import read_message, read_revoked
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("opened", "keys", "config", "policy", "revoked", "summary")
+OWN_TYPES = ("expired", "opened", "keys", "config", "policy", "revoked", "summary")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -197,6 +197,7 @@ class Audit:
         self.open: dict[int, Journalled] = {}
         self.seals: dict[bytes, tuple[bytes, int, int]] = {}  # by F each message that has ended: id, opcode, how much is erased
         self.erasures: dict[bytes, int] = {}
+        self.ends: dict[int, bytes] = {}                      # F of each message, by the entry that ends it
         self.grants: set[str] = set()                       # names of the grants that were made
         self.writes: set[tuple[bytes, bytes]] = set()       # caller and id of each that has an outcome, unless it had no effect
 
@@ -278,6 +279,7 @@ class Audit:
             if kind in END_TYPES:
                 self.messages += not message.lost
                 self.seals[entry["seal"]] = message.id, message.opcode, message.erased
+                self.ends[index] = entry["seal"]
                 self._end(self.open.pop(begin), kind, entry, key)
 
     def _erasure(self, kind: str, entry: dict, content: bytes | None) -> None:
@@ -314,6 +316,12 @@ class Audit:
         elif kind == "policy":
             # Nothing: the scope of tokens alone decides.
             policies.read_listing(content) if content else None
+        elif kind == "expired":
+            lines = r"pieces( [0-9]+-[0-9]+)+\n(ids [0-9]+\n)?(last [0-9a-f]{64} [0-9]+\n)*(settled [0-9]+ [0-9]+\n)*"
+            require(re.fullmatch(lines, text), "RET-1", "an expiry has other lines")
+            for first, last in re.findall(r"([0-9]+)-([0-9]+)", text):
+                ended = (self.ends[index] for index in range(int(first), int(last) + 1) if index in self.ends)
+                self.erasures.update(dict.fromkeys(ended, ERASURES["forgotten"]))
         elif kind == "revoked":
             read_revoked(content)
         else:

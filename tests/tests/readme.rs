@@ -67,6 +67,11 @@ fn a_node_is_backed_up_and_restored_as_the_page_says() {
     run_all("docs/backup.md");
 }
 
+#[test]
+fn an_operator_sets_how_long_messages_are_kept() {
+    run_all("docs/retention.md");
+}
+
 fn run_all(page: &str) {
     let text = fs::read_to_string(root().join(page)).unwrap();
     let steps = steps(&text);

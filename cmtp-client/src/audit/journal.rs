@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_codec::audit::What;
@@ -13,6 +14,7 @@ use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
 
 use crate::audit::error::AuditError;
+use crate::hold::hold_records;
 
 /// The files of a journal, and how far they were read.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub struct Journal {
     /// First index of the file that was begun last: one without entries is not begun again.
     begun: Option<u64>,
     current: Option<Current>,
+    /// Nothing expires while it is read.
+    held: Option<Arc<File>>,
 }
 
 /// Where the keys of the records are.
@@ -83,7 +87,16 @@ impl Clone for Journal {
     fn clone(&self) -> Self {
         let (folder, keys) = (self.folder.clone(), self.keys.clone());
         let Self { node, entries_only, next, begun, .. } = *self;
-        Self { folder, node, keys, entries_only, next, begun, current: None }
+        Self {
+            folder,
+            node,
+            keys,
+            entries_only,
+            next,
+            begun,
+            current: None,
+            held: self.held.clone(),
+        }
     }
 }
 
@@ -93,6 +106,7 @@ impl Journal {
     /// # Errors
     /// [`AuditError`] where there is none.
     pub fn open(folder: &Path, keys: RecordKeys) -> Result<Self, AuditError> {
+        let held = hold_records(folder).map(Arc::new);
         let first = files(folder)?.into_iter().next();
         let (_, path) = first.ok_or_else(|| AuditError::NoJournal { folder: folder.to_owned() })?;
         let path = if path.extension().is_some_and(|ending| ending == ENTRIES) {
@@ -111,7 +125,16 @@ impl Journal {
             check_keys(path, &node)?;
         }
         let folder = folder.to_owned();
-        Ok(Self { folder, node, keys, entries_only: false, next: 0, begun: None, current: None })
+        Ok(Self {
+            folder,
+            node,
+            keys,
+            entries_only: false,
+            next: 0,
+            begun: None,
+            current: None,
+            held,
+        })
     }
 
     /// Leaves the records alone from here on.

@@ -6,11 +6,16 @@ use cmtp_spec::{EntryType, Opcode};
 
 use crate::audit::finding::{Finding, What};
 use crate::hash::Digest;
-use crate::receipt::Entry;
+use crate::journal::{Expired, Expiry, Hidden, Record};
 
-/// The messages of which something is erased, by F.
+/// The messages of which something is erased.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Erased(BTreeMap<Digest, Message>);
+pub(crate) struct Erased {
+    /// By F.
+    messages: BTreeMap<Digest, Message>,
+    /// Those that are emptied, which may be nearly all.
+    expired: Expired,
+}
 
 /// An erased message.
 #[derive(Clone, Copy, Debug)]
@@ -25,18 +30,35 @@ struct Message {
 }
 
 impl Erased {
-    /// A message of which the content is erased, and the cores with `cores_too`; `end` is its last entry.
-    pub(crate) fn add(&mut self, index: u64, end: &Entry, cores_too: bool) {
+    /// A message of which the content is erased, and the cores with `cores_too`; `end` is its last piece.
+    pub(crate) fn add(&mut self, index: u64, end: &Record, cores_too: bool) {
+        if end.hidden == Hidden::EMPTIED {
+            return self.expired.emptied(index);
+        }
+        let end = &end.entry;
         let (opcode, message_id) = (end.opcode, end.message_id);
         let message =
             Message { index, opcode, message_id, cores_too, said: false, forgotten_said: false };
-        self.0.insert(end.seal, message);
+        self.messages.insert(end.seal, message);
+    }
+
+    /// An entry that says that messages expired.
+    pub(crate) fn expire(&mut self, index: u64, note: &Record) -> Option<Finding> {
+        let Some(expiry) = Expiry::read(index, note) else {
+            return Some(Finding::at(index, What::BadExpiry));
+        };
+        self.expired.note(expiry);
+        None
     }
 
     /// An entry that says that a message was erased.
-    pub(crate) fn say(&mut self, index: u64, entry: &Entry) -> Option<Finding> {
+    pub(crate) fn say(&mut self, index: u64, note: &Record) -> Option<Finding> {
+        let entry = &note.entry;
+        if !self.messages.contains_key(&entry.seal) && self.expired.note_erasure(note) {
+            return None;
+        }
         let forgotten = entry.entry_type == EntryType::FORGOTTEN;
-        let message = self.0.get_mut(&entry.seal);
+        let message = self.messages.get_mut(&entry.seal);
         // [AUD-8] Such an entry MUST be for a message whose keys are gone …
         let Some(message) = message.filter(|message| message.cores_too || !forgotten) else {
             return Some(Finding::at(index, What::NotErased));
@@ -48,15 +70,19 @@ impl Erased {
     }
 
     /// What was erased without a word.
-    pub(crate) fn finish(self) -> impl Iterator<Item = Finding> {
+    pub(crate) fn finish(&self) -> impl Iterator<Item = Finding> {
         // [AUD-8] … and keys that are gone MUST have such an entry.
-        self.0.into_values().filter_map(|message| {
+        let erased = self.messages.values().filter_map(|message| {
             let what = match message {
+                // [RET-5] An entry `expired` stands for an entry `forgotten` of each message that it names.
+                _ if self.expired.is_noted(message.index) => return None,
                 Message { cores_too: true, forgotten_said: false, .. } => What::ForgottenSilently,
                 Message { said: false, .. } => What::ErasedSilently,
                 _ => return None,
             };
             Some(Finding::at(message.index, what))
-        })
+        });
+        erased
+            .chain(self.expired.unnoted().map(|index| Finding::at(index, What::ForgottenSilently)))
     }
 }

@@ -174,6 +174,9 @@ pub enum What {
     /// An entry that says that a message was erased and names it wrongly.
     #[error("the message that it says was erased has another id or opcode")]
     OtherErased,
+    /// An entry `expired` that is malformed.
+    #[error("it says that messages expired, and does not name entries before it")]
+    BadExpiry,
     /// Somebody was promised another entry at this index.
     #[error(
         "{receipt}: the node promised another entry at this index: the log and this receipt prove that it told two stories"
@@ -275,6 +278,7 @@ impl What {
             Self::ForgottenSilently => "forgotten-silently",
             Self::NotErased => "not-erased",
             Self::OtherErased => "other-erased",
+            Self::BadExpiry => "bad-expiry",
             Self::OtherPromised { .. } => "other-promised",
             Self::Omitted { .. } => "omitted",
             Self::Equivocation { .. } => "equivocation",

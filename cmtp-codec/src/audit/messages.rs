@@ -177,9 +177,8 @@ impl Open {
         erased: &mut Erased,
         summary: &mut Summary,
     ) -> Option<Finding> {
-        let (index, entry) = (placed.index, &placed.record.entry);
         if self.content_erased || self.cores_erased {
-            erased.add(index, entry, self.cores_erased);
+            erased.add(placed.index, placed.record, self.cores_erased);
         }
         summary.redacted += u64::from(self.content_erased && !self.cores_erased);
         summary.forgotten += u64::from(self.cores_erased);

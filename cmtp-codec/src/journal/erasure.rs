@@ -5,6 +5,7 @@ use std::fmt::Write;
 use cmtp_spec::EntryType;
 
 use crate::hash::Digest;
+use crate::journal::record::Record;
 
 /// How much of a message is erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +47,12 @@ pub struct Erasure {
 }
 
 impl Erasure {
+    /// What the note of an erasure says; `None` where it can't be read, or is malformed.
+    pub fn read(note: &Record) -> Option<Self> {
+        let content = note.hidden.content(&note.entry.seal)?;
+        Self::from_text(std::str::from_utf8(&content).ok()?)
+    }
+
     /// The lines.
     pub fn to_text(&self) -> String {
         // Writing to a string does not fail.
@@ -83,7 +90,7 @@ impl Erasure {
     }
 }
 
-fn digest(hex: &str) -> Option<Digest> {
+pub(super) fn digest(hex: &str) -> Option<Digest> {
     let mut digest = [0; 32];
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if hex.len() != 2 * digest.len() || !hex.bytes().all(is_digit) {

@@ -70,6 +70,13 @@ impl std::fmt::Debug for EncryptionKeys {
 }
 
 impl Hidden {
+    /// Neither keys nor texts: what retention leaves.
+    pub const EMPTIED: Self = Self {
+        keys: EncryptionKeys([0; EncryptionKeys::LENGTH]),
+        cores: Bytes::new(),
+        content: Bytes::new(),
+    };
+
     /// Bytes of both texts and their keys.
     pub const fn size(&self) -> usize {
         EncryptionKeys::LENGTH + self.cores.len() + self.content.len()

@@ -188,6 +188,19 @@ pub enum ConfigError {
         /// The least.
         least: u64,
     },
+    /// An age that is none, or too short.
+    #[error(
+        "retention.age {age:?}: expected hours or days, such as \"36h\" or \"30d\"; \"2h\" at least, since a write may be sent again for so long"
+    )]
+    RetentionAge {
+        /// What was given.
+        age: String,
+    },
+    /// No version would be kept.
+    #[error(
+        "retention.versions 0: choose 1 at least, which keeps the value that a key has, or leave it out for no limit"
+    )]
+    RetentionVersions,
     /// A witness's key that is none.
     #[error("log.witness, key: {error}; it is the line of: cmtpd witness --vkey")]
     WitnessKey {

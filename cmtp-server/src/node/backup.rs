@@ -55,6 +55,7 @@ pub struct BackedUp {
 /// [`BackupError`] names the file; nothing is left of the copy then.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
+    let _held = cmtp_client::hold_records(&data.join(JOURNAL));
     let is_new = make_room(data, to)?;
     let half = to.join(UNFINISHED);
     let copied = make(&half).and_then(|()| copy(data, &half, &keys)).and_then(|copied| {

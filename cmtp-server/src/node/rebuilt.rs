@@ -3,16 +3,16 @@
 use std::io;
 
 use cmtp_codec::Digest;
-use cmtp_codec::journal::{Commit, Degree, Record};
+use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
 use cmtp_spec::EntryType;
 
 use crate::node_keys::NodeKeys;
-use crate::services::events::channels;
+use crate::services::events::{channels, groups};
 use crate::services::iam::sessions::{self, Grants, Unreadable};
 use crate::services::{registrar, state};
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::{Draft, FoundJournal, Pending, read_erasure, unfinished};
+use crate::storage::journal::{Draft, FoundJournal, Pending, unfinished};
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes;
 
@@ -23,7 +23,7 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
     rows.extend(sessions::rows(at, piece));
     rows.extend(Notes::row(piece));
     if let Some(degree) = Degree::of(piece.entry.entry_type)
-        && let Some(erasure) = read_erasure(piece)
+        && let Some(erasure) = Erasure::read(piece)
     {
         rows.push(Pending::row(at, &erasure, degree));
     }
@@ -40,7 +40,7 @@ fn handed_in(at: u64, piece: &Record) -> Vec<Row> {
         rows.extend(channels::replay(piece));
     }
     if Degree::of(piece.entry.entry_type).is_some() {
-        rows.extend(read_erasure(piece).iter().flat_map(state::Rows::replay_erasure));
+        rows.extend(Erasure::read(piece).iter().flat_map(state::Rows::replay_erasure));
     }
     rows
 }
@@ -100,6 +100,11 @@ fn take(index: &Index, commit: &Commit, forgotten: &mut u64, now: u64) -> io::Re
             }
             _ => true,
         });
+        if let Some(expiry) = Expiry::read(at, piece) {
+            *forgotten = expiry.ids.unwrap_or_default().max(*forgotten);
+            learnt.extend(state::Rows::replay_expiry(&expiry));
+            learnt.extend(groups::replay_expiry(index, &expiry)?);
+        }
         rows.extend(learnt.into_iter().chain(handed_in(at, piece)).map(|row| (at, row)));
     }
     if before < *forgotten {

@@ -2,3 +2,4 @@
 
 pub(crate) mod erase;
 pub(crate) mod log;
+pub(crate) mod retention;

@@ -8,6 +8,7 @@ mod body;
 mod clerk;
 mod condition;
 mod erase;
+mod expire;
 mod inspect;
 mod metrics;
 mod mover;
@@ -42,7 +43,7 @@ use crate::storage::index::{Index, Row};
 use crate::storage::journal::clerk::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{
-    DestroyError, FindError, Found, Named, Pending, caller_and_origin, read_erasure,
+    DestroyError, FindError, Found, Named, Pending, caller_and_origin,
 };
 pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
@@ -66,6 +67,7 @@ pub(crate) struct Journal {
     condition: Arc<Condition>,
     reserve: Reserve,
     node: PublicKey,
+    folder: PathBuf,
     /// The keys that sign now.
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.

@@ -104,8 +104,21 @@ impl Channels {
     /// The number of the newest event; 0 where there is none.
     pub(crate) fn last(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
         let last = view.get(&newest(channel))?.and_then(|last| last.try_into().ok());
-        let erased = self.rows.erased(view, &erased_in(channel))?;
-        Ok(last.map_or(0, u64::from_be_bytes).max(erased.unwrap_or_default()))
+        let erased = self.rows.erased(view, &erased_in(channel))?.unwrap_or_default();
+        if let Some(last) = last {
+            return Ok(u64::from_be_bytes(last).max(erased));
+        }
+        let (mut last, rows) = (erased.max(self.expired(view, channel)?), events(channel));
+        // Events that were published while the last one went lost their row `newest` with it.
+        while view.get(&[&rows[..], &(last + 1).to_be_bytes()].concat())?.is_some() {
+            last += 1;
+        }
+        Ok(last)
+    }
+
+    /// [RET-4] The number up to which all events expired.
+    pub(crate) fn expired(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
+        Ok(self.rows.erased(view, &expired_in(channel))?.unwrap_or_default())
     }
 
     /// The number of the event that somebody wants to begin with, of a channel whose last is `last`.
@@ -141,7 +154,8 @@ impl Channels {
             Some((sequence, _)) => sequence,
             None => self.rows.erased(&view, &erased_in(channel))?.map_or(0, |erased| erased + 1),
         };
-        for sequence in next..end {
+        let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
+        for sequence in first..end {
             if let Some(entry) = self.rows.erasure(&view, &erased_in(channel), sequence)? {
                 let piece =
                     self.journal.read_piece(entry).await.map_err(|error| unreadable(&error))?;
@@ -242,19 +256,34 @@ fn rows(channel: &str, sequence: u64) -> Vec<Row> {
 /// What is left of an event that is erased: a hash of its channel, with its number.
 pub(crate) fn erase(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
-    let taken = (rows.hash(&erased_in(&channel)), sequence);
+    Some(((rows.hash(&erased_in(&channel)), sequence), removed(rows, &channel, sequence)))
+}
+
+/// The same of one that expires.
+pub(crate) fn expire(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
+    let (channel, sequence, _) = published(piece)?;
+    Some(((rows.hash(&expired_in(&channel)), sequence), removed(rows, &channel, sequence)))
+}
+
+/// Takes an event out of the index.
+fn removed(rows: &Rows, channel: &str, sequence: u64) -> Vec<Row> {
     let is_last = rows
         .index()
-        .get(&newest(&channel))
+        .get(&newest(channel))
         .is_ok_and(|last| last.is_some_and(|last| last.value == sequence.to_be_bytes()));
-    let removed = [&events(&channel)[..], &sequence.to_be_bytes()].concat();
-    let removed = [Some(removed), is_last.then(|| newest(&channel))].into_iter().flatten();
-    Some((taken, removed.map(|key| Row { key, value: None }).collect()))
+    let removed = [&events(channel)[..], &sequence.to_be_bytes()].concat();
+    let removed = [Some(removed), is_last.then(|| newest(channel))].into_iter().flatten();
+    removed.map(|key| Row { key, value: None }).collect()
 }
 
 /// As what State knows the erased events of a channel: no key of a value has the byte 0.
 fn erased_in(channel: &str) -> String {
     format!("{channel}\0")
+}
+
+/// The same for those that expired.
+fn expired_in(channel: &str) -> String {
+    format!("{channel}\0\0")
 }
 
 fn events(channel: &str) -> Vec<u8> {

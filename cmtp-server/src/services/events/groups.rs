@@ -20,7 +20,9 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::events::channels::{Channels, Event, FROM};
 use crate::services::events::groups::members::{Members, Room};
-pub(crate) use crate::services::events::groups::progress::{Change, replay};
+pub(crate) use crate::services::events::groups::progress::{
+    Change, replay, replay_expiry, sequence_of,
+};
 use crate::services::events::groups::progress::{Dead, Place};
 use crate::services::events::line;
 use crate::services::fields::{VERB, number, text};
@@ -127,9 +129,10 @@ impl Channels {
     pub(crate) fn list_groups(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let (channel, index) = (key(call.target), self.rows().index());
         let last = self.last(&View::durable(index), &channel)?;
+        let expired = self.expired(&View::durable(index), &channel)?;
         let mut lines = Vec::new();
         for place in Place::all(index, &channel)? {
-            let position = place.position(&View::durable(index))?;
+            let position = place.position(&View::durable(index), expired)?;
             let waiting = place.waiting(index, COUNTED)?.len() as u64;
             lines.push(json!({
                 "group": place.group,
@@ -209,7 +212,8 @@ impl Member {
         let mut keys = self.members.turn().await;
         let (channel, index) = (&self.place.channel, self.channels.rows().index());
         let last = self.channels.last(&View::durable(index), channel)?;
-        let unfinished = self.place.unfinished(index, (last, OUT))?;
+        let expired = self.channels.expired(&View::durable(index), channel)?;
+        let unfinished = self.place.unfinished(index, (expired, last), OUT)?;
         let numbers: HashSet<u64> = unfinished.iter().map(|it| it.sequence).collect();
         keys.retain(|sequence, _| numbers.contains(sequence));
         let (mut lines, mut later, mut busy) = (Vec::new(), None, HashSet::new());

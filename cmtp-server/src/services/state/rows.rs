@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
-use cmtp_codec::journal::{Erasure, Record};
+use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Layer};
 use cmtp_spec::Status;
 
@@ -68,10 +68,9 @@ impl Rows {
     pub(crate) fn held(&self, view: &View<'_>, key: &str, now: u64) -> Result<Held, Refusal> {
         let newest = view.first_of(&rows_of(key))?;
         let newest = newest.and_then(|(row, entry, value)| Version::read(&row, entry, &value));
-        let erased = self.erased(view, key)?;
-        Ok(match (erased, newest) {
-            (Some(erased), newest) if newest.is_none_or(|it| it.version <= erased) => {
-                Held::Erased(erased)
+        Ok(match (self.gone(view, key)?, newest) {
+            (Some((version, held)), newest) if newest.is_none_or(|it| it.version <= version) => {
+                held
             }
             (_, Some(version)) if version.made.holds_at(now) => Held::Value(version),
             (_, Some(Version { version, .. })) => Held::Removed(version),
@@ -100,14 +99,25 @@ impl Rows {
         Ok(found)
     }
 
-    /// The newest version of `key` whose write was erased.
+    /// The newest version of `key` whose write was erased, or was the last and expired.
     pub(crate) fn erased(&self, view: &View<'_>, key: &str) -> Result<Option<u64>, Refusal> {
+        Ok(self.gone(view, key)?.map(|(version, _)| version))
+    }
+
+    /// The same, with what the key holds by it.
+    fn gone(&self, view: &View<'_>, key: &str) -> Result<Option<(u64, Held)>, Refusal> {
         // Most nodes erase nothing: then no hash is made.
         if view.first_of(&[ERASED])?.is_none() {
             return Ok(None);
         }
         let newest = view.first_of(&erased(&self.hash(key)))?;
-        Ok(newest.and_then(|(row, ..)| version_of(&row)))
+        Ok(newest.and_then(|(row, _, value)| {
+            let version = version_of(&row)?;
+            Some((
+                version,
+                if value == EXPIRED { Held::Removed(version) } else { Held::Erased(version) },
+            ))
+        }))
     }
 
     /// The entry that says that the write of this version of `key` was erased, if it was.
@@ -143,6 +153,12 @@ impl Rows {
     pub(crate) fn replay_erasure(erasure: &Erasure) -> impl Iterator<Item = Row> {
         let note = |(hash, version): &(Digest, u64)| with_version(erased(hash), *version);
         erasure.state.iter().map(move |it| Row { key: note(it), value: Some(Vec::new()) })
+    }
+
+    /// [RET-4] What the note of an expiry says of where versions and numbers go on.
+    pub(crate) fn replay_expiry(expiry: &Expiry) -> impl Iterator<Item = Row> {
+        let note = |(hash, version): &(Digest, u64)| with_version(erased(hash), *version);
+        expiry.last.iter().map(move |it| Row { key: note(it), value: Some(EXPIRED.to_vec()) })
     }
 
     /// What is left in the index of a write that is erased: not its name.
@@ -221,6 +237,8 @@ pub(crate) fn ttl(origin: &Layer) -> Result<Option<u64>, Refusal> {
 /// First bytes of State's rows in the index.
 const VERSIONS: u8 = b's';
 const ERASED: u8 = b'e';
+/// What such a row says of a version that expired.
+const EXPIRED: &[u8] = &[1];
 /// In place of the size of a value.
 const REMOVED: u64 = u64::MAX;
 /// In place of the time when a value goes.

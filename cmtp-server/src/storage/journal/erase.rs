@@ -152,15 +152,16 @@ impl Journal {
         }
         // [ERA-3] A commit's checksum covers its keys: a log that holds one is moved first, and is no log afterwards.
         if let Some(&entry) = left.last() {
-            let (moved, is_moved) = oneshot::channel();
-            self.clerk.have_moved(Moving { entry, moved });
-            match tokio::time::timeout(MOVING, is_moved).await {
-                Ok(Ok(())) => {}
-                _ => return Err(DestroyError::NotMoved),
-            }
+            self.have_moved(entry).await?;
         }
+        self.destroy_moved(&left, degree)?;
+        Ok(!left.is_empty())
+    }
+
+    /// Destroys the keys of entries that were moved, in ascending order.
+    pub(crate) fn destroy_moved(&self, pieces: &[u64], degree: Degree) -> Result<(), DestroyError> {
         let mut files = BTreeMap::<u64, Vec<u64>>::new();
-        for &index in &left {
+        for &index in pieces {
             let (_, first) = self.store.segment(index).ok_or(DestroyError::NotMoved)?;
             files.entry(first).or_default().push(index);
         }
@@ -168,7 +169,17 @@ impl Journal {
             let (segment, _) = self.store.segment(first).ok_or(DestroyError::NotMoved)?;
             segment.destroy(&entries, degree)?;
         }
-        Ok(!left.is_empty())
+        Ok(())
+    }
+
+    /// Ends the log that holds an entry, and waits until it was moved.
+    pub(crate) async fn have_moved(&self, entry: u64) -> Result<(), DestroyError> {
+        let (moved, is_moved) = oneshot::channel();
+        self.clerk.have_moved(Moving { entry, moved });
+        match tokio::time::timeout(MOVING, is_moved).await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err(DestroyError::NotMoved),
+        }
     }
 
     fn each_entry(&self, mut show: impl FnMut(u64, Entry)) -> io::Result<()> {
@@ -187,12 +198,6 @@ pub(crate) fn caller_and_origin(piece: &Record) -> Option<(PublicKey, Digest)> {
         Link::Core(RedactedLayer { core, .. }) => Some((core.actor, core.hash())),
         Link::Layer(_) => None,
     }
-}
-
-/// What a note of an erasure says.
-pub(crate) fn read_erasure(piece: &Record) -> Option<Erasure> {
-    let content = piece.hidden.content(&piece.entry.seal)?;
-    Erasure::from_text(std::str::from_utf8(&content).ok()?)
 }
 
 /// A message that is noted as erased and whose keys may stand: a crash may have come before they were destroyed.

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use cmtp_client::hold_records;
 use cmtp_codec::journal::{
-    Commit, Degree, EncryptionKeys, MessageReader, Record, RecordError, Sealers,
+    Commit, Degree, EncryptionKeys, Erasure, Expired, Expiry, Hidden, MessageReader, Record,
+    RecordError, Sealers,
 };
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, Message, PublicKey, ReceiptError};
 use cmtp_spec::{EntryFlags, EntryType};
 
-use crate::storage::journal::erase::read_erasure;
 use crate::storage::journal::open::Walk;
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
@@ -78,7 +79,7 @@ pub struct JournalCheck {
     pub messages: u64,
     /// Messages that were begun and have no end; the node closes them when it starts.
     pub open: u64,
-    /// Messages that were erased.
+    /// Messages that were erased, or expired.
     pub erased: u64,
     /// Messages that are noted as erased and whose keys stand; the node destroys them when it starts.
     pub pending: u64,
@@ -95,6 +96,7 @@ pub fn check_journal(
     node: &PublicKey,
     mut show: impl FnMut(&JournalEntry),
 ) -> Result<JournalCheck, JournalOpenError> {
+    let _held = hold_records(folder);
     let mut check = JournalCheck::default();
     let (mut seen, mut sealers) = (Seen::default(), Sealers::new(*node));
     let mut walk = Walk::new(folder, node);
@@ -121,6 +123,7 @@ struct Seen {
     erased: HashMap<Digest, (u64, Degree)>,
     /// By F what is noted of it.
     noted: HashMap<Digest, (u64, Degree)>,
+    expired: Expired,
 }
 
 struct Unfinished {
@@ -167,7 +170,10 @@ impl JournalCheck {
                         match message.reader.push_left(piece, receipt) {
                             Err(error) => fault(error.into()),
                             Ok(()) if entry.ends_message() => {
-                                if let Some((_, degree)) = message.erased {
+                                if piece.hidden == Hidden::EMPTIED {
+                                    seen.expired.emptied(index);
+                                    self.erased += 1;
+                                } else if let Some((_, degree)) = message.erased {
                                     seen.erased.insert(entry.seal, (index, degree));
                                 }
                                 shown.message = message.reader.into_message();
@@ -179,9 +185,13 @@ impl JournalCheck {
                         }
                     }
                 }
+            } else if let Some(expiry) = Expiry::read(index, piece) {
+                seen.expired.note(expiry);
             } else if !is_readable(piece) {
                 fault(JournalFaultKind::Note);
-            } else if let Some(degree) = Degree::of(entry.entry_type) {
+            } else if let Some(degree) = Degree::of(entry.entry_type)
+                && !seen.expired.note_erasure(piece)
+            {
                 let noted = seen.noted.entry(entry.seal).or_insert((index, degree));
                 *noted = (index, degree.max(noted.1));
             }
@@ -191,10 +201,11 @@ impl JournalCheck {
 
     /// [ERA-8] Reports keys that are destroyed without an entry that says so; what is noted and stands is given back.
     fn erasures(&mut self, mut seen: Seen) -> HashMap<Digest, (u64, Degree)> {
-        let mut destroyed: Vec<u64> = Vec::new();
+        let mut destroyed: Vec<u64> = seen.expired.unnoted().collect();
         for (seal, (index, degree)) in &seen.erased {
             match seen.noted.get(seal) {
                 Some((_, noted)) if noted >= degree => {}
+                _ if seen.expired.is_noted(*index) => {}
                 _ => destroyed.push(*index),
             }
         }
@@ -204,7 +215,7 @@ impl JournalCheck {
         destroyed.sort_unstable();
         let fault = |index| JournalFault { index, what: JournalFaultKind::Destroyed };
         self.faults.extend(destroyed.into_iter().map(fault));
-        self.erased = seen.erased.len() as u64;
+        self.erased += seen.erased.len() as u64;
         seen.noted.retain(|seal, (_, noted)| {
             seen.erased.get(seal).is_none_or(|(_, done)| *done < *noted)
         });
@@ -254,7 +265,7 @@ fn is_readable(piece: &Record) -> bool {
     let content = piece.hidden.content(&piece.entry.seal);
     match (Degree::of(piece.entry.entry_type), content) {
         (_, None) => false,
-        (Some(_), Some(_)) => read_erasure(piece).is_some(),
+        (Some(_), Some(_)) => Erasure::read(piece).is_some(),
         (None, Some(_)) => true,
     }
 }

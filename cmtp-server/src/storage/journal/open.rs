@@ -241,6 +241,7 @@ impl Journal {
             reserve: kept,
             node,
             signing,
+            folder: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
         })
     }

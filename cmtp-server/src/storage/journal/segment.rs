@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, header};
+use cmtp_codec::journal::{Commit, Degree, EncryptionKeys, HEADER, Hidden, header};
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::EntryType;
 
@@ -25,33 +25,61 @@ pub(crate) fn write(
     first: u64,
     commits: impl Iterator<Item = io::Result<Commit>>,
 ) -> io::Result<Places> {
-    let mut records = Part::create(folder, first, RECORDS)?;
+    let mut records = Records::create(folder, node, first)?;
     let mut keys = Part::create(folder, first, KEYS)?;
     let mut entries = Part::create(folder, first, ENTRIES)?;
-    records.out.write_all(&header(node, first))?;
-    let (mut places, mut at, mut record) = (Places::default(), HEADER as u64, Vec::new());
-    let mut synced = 0;
     for commit in commits {
         let commit = commit?;
-        commit.encode_record(&mut record);
-        places.push(&commit, at);
-        at += record.len() as u64;
-        records.out.write_all(&record)?;
-        if at - synced >= wal::TRICKLE {
-            // A little at a time: the log's own syncs wait for whatever the disk has to do.
-            records.out.get_ref().sync_data()?;
-            synced = at;
-        }
+        records.push(&commit)?;
         for piece in &commit.pieces {
             keys.out.write_all(&piece.hidden.keys.0)?;
             entries.out.write_all(&piece.entry.to_bytes())?;
         }
     }
-    records.finish()?;
-    write_places(folder, first, &places, at)?;
+    let places = records.finish()?;
     keys.finish()?;
     entries.finish()?;
     Ok(places)
+}
+
+/// A file of records in the making.
+pub(crate) struct Records {
+    segment: Segment,
+    part: Part,
+    places: Places,
+    /// Bytes so far, and how many of them are durable.
+    size: u64,
+    synced: u64,
+    record: Vec<u8>,
+}
+
+impl Records {
+    fn create(folder: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
+        let mut part = Part::create(folder, first, RECORDS)?;
+        part.out.write_all(&header(node, first))?;
+        let (segment, places) = (Segment { folder: folder.to_owned(), first }, Places::default());
+        Ok(Self { segment, part, places, size: HEADER as u64, synced: 0, record: Vec::new() })
+    }
+
+    fn push(&mut self, commit: &Commit) -> io::Result<()> {
+        commit.encode_record(&mut self.record);
+        self.places.push(commit, self.size);
+        self.size += self.record.len() as u64;
+        self.part.out.write_all(&self.record)?;
+        if self.size - self.synced >= wal::TRICKLE {
+            // A little at a time: the log's own syncs wait for whatever the disk has to do.
+            self.part.out.get_ref().sync_data()?;
+            self.synced = self.size;
+        }
+        Ok(())
+    }
+
+    /// Gives it its name, and says where its commits begin.
+    pub(crate) fn finish(self) -> io::Result<Places> {
+        self.part.finish()?;
+        write_places(&self.segment.folder, self.segment.first, &self.places, self.size)?;
+        Ok(self.places)
+    }
 }
 
 fn write_places(folder: &Path, first: u64, places: &Places, size: u64) -> io::Result<()> {
@@ -222,6 +250,23 @@ impl Segment {
             file.write_all_at(zeros, place.saturating_mul(EncryptionKeys::LENGTH as u64))?;
         }
         file.sync_data()
+    }
+
+    /// Its records once more, where pieces without keys are emptied.
+    pub(crate) fn emptied(
+        &self,
+        node: &PublicKey,
+        commits: impl Iterator<Item = io::Result<Commit>>,
+    ) -> io::Result<Records> {
+        let mut records = Records::create(&self.folder, node, self.first)?;
+        for commit in commits {
+            let mut commit = commit?;
+            let keyless =
+                commit.pieces.iter_mut().filter(|it| it.hidden.keys == Hidden::EMPTIED.keys);
+            keyless.for_each(|piece| piece.hidden = Hidden::EMPTIED);
+            records.push(&commit)?;
+        }
+        Ok(records)
     }
 
     /// Index of the first entry.

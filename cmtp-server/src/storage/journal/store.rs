@@ -26,6 +26,8 @@ pub(crate) struct Store {
     last_time: AtomicU64,
     /// The number of entries that are known to be durable.
     durable: AtomicU64,
+    /// Written while a file's records and their places are exchanged.
+    exchanging: RwLock<()>,
 }
 
 /// The newest entries, for who follows the journal: to read them from its files would mean to read the records, too.
@@ -235,6 +237,7 @@ impl Store {
 
     /// The commit that holds the entry `index`.
     pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
+        let _same = self.exchanging.read().unwrap_or_else(PoisonError::into_inner);
         let commit = match self.find(index).ok_or_else(|| missing(index))? {
             Place::Moved(segment) => segment.commit_of(index)?,
             Place::Log(log, at) => read_log(&log, at).or_else(|error| match self.find(index) {
@@ -245,6 +248,14 @@ impl Store {
         };
         let is_there = index < commit.first + commit.pieces.len() as u64;
         if is_there { Ok(commit) } else { Err(missing(index)) }
+    }
+
+    /// Writes the records of a moved file anew, without texts that have no key.
+    pub(crate) fn compact(&self, first: u64, node: &PublicKey) -> io::Result<()> {
+        let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
+        let records = segment.emptied(node, self.commits_of(first, first)?)?;
+        let _alone = self.exchanging.write().unwrap_or_else(PoisonError::into_inner);
+        records.finish().map(drop)
     }
 
     /// The piece of the entry `index`.

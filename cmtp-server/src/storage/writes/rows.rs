@@ -4,13 +4,13 @@
 
 use std::io;
 
-use cmtp_codec::journal::{Degree, Record, read_links};
+use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode};
 
 use crate::storage::index::{Index, Kept, Row};
-use crate::storage::journal::{caller_and_origin, read_erasure};
+use crate::storage::journal::caller_and_origin;
 
 /// What the index has of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
             });
             known.into_iter().collect()
         }
-        kind if Degree::of(kind).is_some() => match read_erasure(piece) {
+        kind if Degree::of(kind).is_some() => match Erasure::read(piece) {
             Some(erasure) => {
                 let hashes = erasure.write.map(|(write, bytes)| erased_row(id, &write, &bytes));
                 let all = index

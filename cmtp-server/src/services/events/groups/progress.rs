@@ -1,9 +1,10 @@
 //! How far a group is: up to which event all were given, which of them are not finished, and which are dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::io;
 
 use cmtp_codec::Fqmn;
-use cmtp_codec::journal::Record;
+use cmtp_codec::journal::{Expiry, Record};
 use cmtp_spec::{FieldIndex, Opcode, Status};
 use serde::{Deserialize, Serialize};
 
@@ -101,19 +102,20 @@ impl Place {
         Ok(found)
     }
 
-    /// Up to which event all were given.
-    pub(crate) fn position(&self, view: &View<'_>) -> Result<u64, Refusal> {
+    /// Up to which event all were given, in a channel of which so many expired.
+    pub(crate) fn position(&self, view: &View<'_>, expired: u64) -> Result<u64, Refusal> {
         let position = view.get(&self.rows(&[POSITION]))?.and_then(|it| it.try_into().ok());
-        Ok(position.map_or(0, u64::from_be_bytes))
+        Ok(position.map_or(0, u64::from_be_bytes).max(expired))
     }
 
     /// What is to be given, in the order of the channel, `max` at most: first what was given before and is not finished.
     pub(crate) fn unfinished(
         &self,
         index: &Index,
-        (last, max): (u64, usize),
+        (expired, last): (u64, u64),
+        max: usize,
     ) -> Result<Vec<Waiting>, Refusal> {
-        let position = self.position(&View::durable(index))?;
+        let position = self.position(&View::durable(index), expired)?;
         let mut found = self.waiting(index, max)?;
         let new =
             (position + 1..=last).map(|sequence| Waiting { sequence, tries: 0, not_before: 0 });
@@ -183,7 +185,8 @@ impl Waiting {
     }
 }
 
-fn sequence_of(row: &[u8]) -> Option<u64> {
+/// The event that a row of a group is about.
+pub(crate) fn sequence_of(row: &[u8]) -> Option<u64> {
     row.last_chunk().map(|sequence| u64::from_be_bytes(*sequence))
 }
 
@@ -218,9 +221,14 @@ impl Change {
 }
 
 impl Said {
-    /// What comes of it for a group of a channel whose newest event is `last`.
-    fn make(&self, place: &Place, view: &View<'_>, last: u64) -> Result<Made, Refusal> {
-        let before = place.position(view)?;
+    /// What comes of it for a group of a channel whose events are those behind `expired`, up to `last`.
+    fn make(
+        &self,
+        place: &Place,
+        view: &View<'_>,
+        (expired, last): (u64, u64),
+    ) -> Result<Made, Refusal> {
+        let before = place.position(view, expired)?;
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let events = match self {
             Self::Seek(to) if *to > last + 1 => {
@@ -280,7 +288,8 @@ impl Said {
 impl Command for Change {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
         let last = self.channels.last(view, &self.place.channel)?;
-        let made = self.said.make(&self.place, view, last)?;
+        let expired = self.channels.expired(view, &self.place.channel)?;
+        let made = self.said.make(&self.place, view, (expired, last))?;
         let delay = if let Said::Nack(_, delay) = self.said { delay } else { 0 };
         let rows = self.place.changed(&made, not_before(now, delay));
         let body = serde_json::to_string(&made).unwrap_or_default();
@@ -301,6 +310,21 @@ impl Command for Change {
 /// What an entry makes of the index when the journal is opened.
 pub(crate) fn replay(piece: &Record) -> Vec<Row> {
     written(piece).unwrap_or_default()
+}
+
+/// Removes what writes that stay made of the index, and writes that expired took back.
+pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Row>> {
+    let (settled, mut rows) = (expiry.settled.iter().collect::<HashSet<_>>(), Vec::new());
+    if settled.is_empty() {
+        return Ok(rows);
+    }
+    for row in index.all(GROUPS) {
+        let (key, kept) = row?;
+        if sequence_of(&key).is_some_and(|event| settled.contains(&(kept.entry, event))) {
+            rows.push(Row { key, value: None });
+        }
+    }
+    Ok(rows)
 }
 
 fn written(piece: &Record) -> Option<Vec<Row>> {
@@ -360,10 +384,10 @@ mod tests {
         let (index, last) = (Index::default(), 5_000);
         let place = Place { channel: "orders".to_owned(), group: "billing".to_owned() };
         let say = |said: Said| {
-            let made = said.make(&place, &View::durable(&index), last).unwrap();
+            let made = said.make(&place, &View::durable(&index), (0, last)).unwrap();
             let rows = place.changed(&made, 7);
             index.merge(rows.into_iter().map(|row| (0, row)), 1);
-            let left = place.unfinished(&index, (last, 4)).unwrap();
+            let left = place.unfinished(&index, (0, last), 4).unwrap();
             left.iter().map(|it| (it.sequence, it.tries)).collect::<Vec<_>>()
         };
         assert_eq!(say(Said::Ack(vec![1, 3])), [(2, 0), (4, 0), (5, 0), (6, 0)]);
@@ -377,7 +401,7 @@ mod tests {
         // Whoever was at work when the group was set back says what became of that, too.
         assert_eq!(say(Said::Seek(1)), [(1, 0), (2, 0), (3, 0), (4, 0)]);
         assert_eq!(say(Said::Ack(vec![1, 3_000])), [(2, 0), (3, 0), (4, 0), (5, 0)]);
-        let unborn = Said::Ack(vec![5_001]).make(&place, &View::durable(&index), last);
+        let unborn = Said::Ack(vec![5_001]).make(&place, &View::durable(&index), (0, last));
         assert!(unborn.unwrap_err().detail.contains("not published yet"));
     }
 }

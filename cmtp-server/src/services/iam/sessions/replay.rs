@@ -5,13 +5,12 @@
 
 use std::io;
 
-use cmtp_codec::journal::{Degree, Record};
+use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
 
 use crate::services::iam::sessions::{Grants, Revoked, consented};
 use crate::storage::index::{Index, Kept, Row};
-use crate::storage::journal::read_erasure;
 
 /// What an entry that matters for sessions says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +44,7 @@ pub(crate) fn rows(at: u64, piece: &Record) -> Vec<Row> {
             None => return Vec::new(),
         },
         kind if Degree::of(kind).is_some() => {
-            let pieces = read_erasure(piece).map(|erasure| erasure.pieces).unwrap_or_default();
+            let pieces = Erasure::read(piece).map(|erasure| erasure.pieces).unwrap_or_default();
             return pieces.into_iter().map(|at| Row { key: key(at), value: None }).collect();
         }
         _ => return Vec::new(),

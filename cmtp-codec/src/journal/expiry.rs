@@ -1,0 +1,173 @@
+//! What a node notes when messages expire. `cmtp-spec/spec/17-journal.md`, section Retention.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use cmtp_spec::EntryType;
+
+use crate::hash::Digest;
+use crate::journal::erasure::{Degree, Erasure, digest};
+use crate::journal::record::Record;
+
+/// The content of an entry `expired`: which messages, and what of them the node still has to know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expiry {
+    /// Their entries, ascending.
+    pub pieces: Vec<RangeInclusive<u64>>,
+    /// The time in the newest id of a write among them, microseconds since 1970.
+    pub ids: Option<u64>,
+    /// Keyed hashes of keys and channels, each with the version or number behind which it goes on.
+    pub last: Vec<(Digest, u64)>,
+    /// Entries of groups' writes that stay, each with an event of which it says what is not so any more.
+    pub settled: Vec<(u64, u64)>,
+}
+
+impl Expiry {
+    /// What the entry `index` says; `None` where it is of another type, can't be read or is malformed.
+    pub fn read(index: u64, record: &Record) -> Option<Self> {
+        if record.entry.entry_type != EntryType::EXPIRED {
+            return None;
+        }
+        let content = record.hidden.content(&record.entry.seal)?;
+        let expiry = Self::from_text(std::str::from_utf8(&content).ok()?)?;
+        // [RET-1] It MUST name only earlier entries.
+        (*expiry.pieces.last()?.end() < index).then_some(expiry)
+    }
+
+    fn from_text(text: &str) -> Option<Self> {
+        let mut lines = text.strip_suffix('\n')?.split('\n');
+        let mut expiry = Self::default();
+        for range in lines.next()?.strip_prefix("pieces ")?.split(' ') {
+            let (first, last) = range.split_once('-')?;
+            let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+            if first > last || expiry.pieces.last().is_some_and(|before| *before.end() >= first) {
+                return None;
+            }
+            expiry.pieces.push(first..=last);
+        }
+        for line in lines {
+            let mut words = line.split(' ');
+            match (words.next()?, words.next()?, words.next(), words.next()) {
+                ("ids", time, None, None) => expiry.ids = Some(time.parse().ok()?),
+                ("last", key, Some(number), None) => {
+                    expiry.last.push((digest(key)?, number.parse().ok()?));
+                }
+                ("settled", index, Some(event), None) => {
+                    expiry.settled.push((index.parse().ok()?, event.parse().ok()?));
+                }
+                _ => return None,
+            }
+        }
+        Some(expiry)
+    }
+}
+
+/// The lines.
+impl fmt::Display for Expiry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("pieces")?;
+        self.pieces.iter().try_for_each(|it| write!(f, " {}-{}", it.start(), it.end()))?;
+        writeln!(f)?;
+        self.ids.iter().try_for_each(|time| writeln!(f, "ids {time}"))?;
+        self.last.iter().try_for_each(|(key, number)| writeln!(f, "last {key} {number}"))?;
+        self.settled.iter().try_for_each(|(index, event)| writeln!(f, "settled {index} {event}"))
+    }
+}
+
+/// Emptied messages against the notes that account for them, for who reads a journal in its order: two bits an entry.
+#[derive(Clone, Debug, Default)]
+pub struct Expired {
+    emptied: Bits,
+    noted: Bits,
+}
+
+impl Expired {
+    /// The entry `index` ends a message, and its piece is emptied.
+    pub fn emptied(&mut self, index: u64) {
+        self.emptied.insert(index..=index);
+    }
+
+    /// Takes what an entry `expired` says.
+    pub fn note(&mut self, expiry: Expiry) {
+        expiry.pieces.into_iter().for_each(|range| self.noted.insert(range));
+    }
+
+    /// Takes the note of an erasure, and says whether it is of an emptied message.
+    pub fn note_erasure(&mut self, note: &Record) -> bool {
+        let last = Erasure::read(note).and_then(|mut erasure| erasure.pieces.pop());
+        let Some(last) = last.filter(|last| self.emptied.contains(*last)) else { return false };
+        if Degree::of(note.entry.entry_type) == Some(Degree::Forget) {
+            self.noted.insert(last..=last);
+        }
+        true
+    }
+
+    /// Whether a note says that both keys of this entry are destroyed.
+    pub fn is_noted(&self, index: u64) -> bool {
+        self.noted.contains(index)
+    }
+
+    /// The last entries of emptied messages of which no note says so.
+    pub fn unnoted(&self) -> impl Iterator<Item = u64> {
+        let all = 0..self.emptied.0.len() as u64 * WORD;
+        all.filter(|&index| self.emptied.contains(index) && !self.is_noted(index))
+    }
+}
+
+/// A set of entries that were read.
+#[derive(Clone, Debug, Default)]
+struct Bits(Vec<u64>);
+
+impl Bits {
+    fn insert(&mut self, range: RangeInclusive<u64>) {
+        let (first, last) = range.into_inner();
+        let (from, to) = ((first / WORD) as usize, (last / WORD) as usize);
+        self.0.resize(self.0.len().max(to + 1), 0);
+        for at in from..=to {
+            let below = if at == from { first % WORD } else { 0 };
+            let above = if at == to { WORD - 1 - last % WORD } else { 0 };
+            self.0[at] |= (u64::MAX << below) & (u64::MAX >> above);
+        }
+    }
+
+    fn contains(&self, index: u64) -> bool {
+        let word = usize::try_from(index / WORD).ok().and_then(|at| self.0.get(at));
+        word.is_some_and(|word| word >> (index % WORD) & 1 == 1)
+    }
+}
+
+const WORD: u64 = u64::BITS as u64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_read_as_it_is_written() {
+        // [RET-1]
+        let key = Digest([3; 32]);
+        let expiry = Expiry {
+            pieces: vec![3..=3, 5..=90],
+            ids: Some(17),
+            last: vec![(key, 9)],
+            settled: vec![(4, 2)],
+        };
+        let text = format!("pieces 3-3 5-90\nids 17\nlast {key} 9\nsettled 4 2\n");
+        assert_eq!(expiry.to_string(), text);
+        assert_eq!(Expiry::from_text(&text), Some(expiry));
+        let bad =
+            ["pieces\n", "pieces 1-2", "pieces 2-1\n", "pieces 1-2 2-3\n", "pieces 1-1\nx 1\n"];
+        for text in bad {
+            assert_eq!(Expiry::from_text(text), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_emptied_without_a_note_is_left() {
+        // [RET-5]
+        let mut expired = Expired::default();
+        (0..=200).for_each(|index| expired.emptied(index));
+        expired.note(Expiry { pieces: vec![1..=62, 64..=64, 66..=199], ..Expiry::default() });
+        assert_eq!(expired.unnoted().collect::<Vec<_>>(), [0, 63, 65, 200]);
+    }
+}

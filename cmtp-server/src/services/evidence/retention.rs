@@ -1,0 +1,148 @@
+//! Retention: what expires is noted, its keys are destroyed, and its room is given back. `cmtp-spec/spec/17-journal.md`.
+//!
+//! Nothing is kept of how far it came: what a crash cut, the next sweep finds again.
+
+mod sweep;
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cmtp_codec::journal::Degree;
+use cmtp_spec::EntryType;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::config::RetentionSettings;
+use crate::refusal::Refusal;
+use crate::services::evidence::retention::sweep::{Due, Sweep};
+use crate::services::state::{Rows, State};
+use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
+use crate::storage::log::Log;
+
+/// Has messages expire.
+pub(crate) struct Retention {
+    journal: Arc<Journal>,
+    log: Arc<Log>,
+    /// For the next checkpoint.
+    patience: Duration,
+    state: State,
+    /// Files in which nothing is left to expire.
+    swept: HashSet<u64>,
+}
+
+impl Retention {
+    /// `interval` is the time between two checkpoints of the log.
+    pub(crate) fn new(
+        journal: Arc<Journal>,
+        (log, interval): (Arc<Log>, Duration),
+        state: State,
+    ) -> Self {
+        Self { journal, log, patience: 2 * interval + LOOK, state, swept: HashSet::new() }
+    }
+
+    /// Sweeps at once, then each hour and when the settings change; ends never.
+    pub(crate) async fn keep(mut self, settings: impl Fn() -> RetentionSettings) {
+        let mut last = None;
+        loop {
+            let (settings, now, begun) = (settings(), clock::now(), Instant::now());
+            let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
+            if is_due && settings != RetentionSettings::default() {
+                match self.sweep(settings, now).await {
+                    Ok(()) => last = Some((settings, now)),
+                    Err(error) => {
+                        tracing::warn!(%error, "messages can't expire; tried again");
+                        sleep(AGAIN.max(begun.elapsed())).await;
+                        continue;
+                    }
+                }
+            }
+            // However much stays that has to be looked at again, callers have the disk half of the time.
+            sleep(LOOK.max(begun.elapsed())).await;
+        }
+    }
+
+    async fn sweep(&mut self, settings: RetentionSettings, now: u64) -> Result<(), RetentionError> {
+        let mut sweep = Sweep::new(self.state.clone(), settings, now);
+        let until = sweep.until();
+        let mut files = self.aside(move |journal| Ok(journal.files_until(until)?)).await?;
+        files.retain(|first| !self.swept.contains(first));
+        for first in files {
+            let is_log = !self.journal.is_moved(first);
+            // On a full disk the files before a log make the room that its move takes.
+            if is_log || sweep.has_much() {
+                self.expire(sweep.take()).await?;
+            }
+            if is_log {
+                // [ERA-3] A quiet node may write to one log for years.
+                self.journal.have_moved(first).await?;
+            }
+            sweep = self.aside(move |journal| sweep.read(journal, first).map(|()| sweep)).await?;
+        }
+        self.expire(sweep.take()).await?;
+        self.swept.extend(sweep.swept);
+        Ok(())
+    }
+
+    async fn expire(&self, due: Due) -> Result<(), RetentionError> {
+        let Due { expiry, mut rows, files } = due;
+        let pieces: Vec<u64> = expiry.pieces.iter().cloned().flatten().collect();
+        if pieces.is_empty() && files.is_empty() {
+            return Ok(());
+        }
+        let locked = loop {
+            match self.journal.lock_records()? {
+                Some(locked) => break locked,
+                None => sleep(LOOK).await,
+            }
+        };
+        if !pieces.is_empty() {
+            rows.extend(Rows::replay_expiry(&expiry));
+            let note = Draft::note(EntryType::EXPIRED, expiry.to_string().as_bytes());
+            let note = note.map_err(|_crypto| JournalError::Failed)?;
+            // [RET-1] The entry MUST be durable before a key is destroyed.
+            let noted = self.journal.record(Draft { rows, ..note }).await?.index;
+            // An archive ends at the checkpoint, and has to say why keys are missing. On a full disk none comes.
+            let _late = timeout(self.patience, self.log.beyond(noted)).await;
+            tracing::info!(entries = pieces.len(), noted, "messages expire");
+        }
+        let index = Arc::clone(self.state.rows().index());
+        self.aside(move |journal| {
+            let _locked = locked;
+            // From then on nobody can say any more which rows they made.
+            index.keep();
+            journal.destroy_moved(&pieces, Degree::Forget)?;
+            Ok(files.into_iter().try_for_each(|first| journal.compact(first))?)
+        })
+        .await
+    }
+
+    /// Has another thread wait for the disk.
+    async fn aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Journal) -> Result<T, RetentionError> + Send + 'static,
+    ) -> Result<T, RetentionError> {
+        let journal = Arc::clone(&self.journal);
+        tokio::task::spawn_blocking(move || work(&journal)).await.map_err(io::Error::other)?
+    }
+}
+
+/// Why a sweep did not come to its end.
+#[derive(Debug, thiserror::Error)]
+enum RetentionError {
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("{0}")]
+    Journal(#[from] JournalError),
+    #[error("{0}")]
+    Destroy(#[from] DestroyError),
+    #[error("{}", .0.detail)]
+    Index(Refusal),
+}
+
+/// Microseconds.
+const HOUR: u64 = 3_600_000_000;
+/// Between two looks at clock, settings and lock.
+const LOOK: Duration = Duration::from_millis(500);
+const AGAIN: Duration = Duration::from_secs(10);

@@ -1,0 +1,205 @@
+//! One pass over the journal, from its oldest file on: which messages expire.
+//!
+//! An index that is made anew of what stays, and of the notes, has to be the one that the node has.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+use std::{io, mem};
+
+use cmtp_codec::journal::{Expiry, Hidden, Record};
+use cmtp_codec::{Digest, Entry};
+use cmtp_spec::{EntryType, Opcode, Status};
+
+use crate::config::RetentionSettings;
+use crate::refusal::Refusal;
+use crate::services::events::{channels, groups};
+use crate::services::evidence::retention::RetentionError;
+use crate::services::order::View;
+use crate::services::state::{Held, Rows, State, Written, written};
+use crate::storage::index::Row;
+use crate::storage::journal::Journal;
+use crate::storage::writes;
+
+/// A pass that is under way.
+pub(super) struct Sweep {
+    state: State,
+    settings: RetentionSettings,
+    now: u64,
+    /// Entries of messages whose end was not read yet, by the first.
+    open: HashMap<u64, Vec<u64>>,
+    /// Rows that are not those any more which groups' writes made that stay, with the entries of these.
+    outdated: HashMap<Vec<u8>, Vec<u64>>,
+    pieces: Vec<u64>,
+    last: BTreeMap<Digest, u64>,
+    due: Due,
+    /// Files in which nothing is left to expire, once all that is due was done.
+    pub(super) swept: Vec<u64>,
+}
+
+/// What expires under one note.
+#[derive(Default)]
+pub(super) struct Due {
+    pub(super) expiry: Expiry,
+    /// What the index loses.
+    pub(super) rows: Vec<Row>,
+    /// Those that are worth being written anew.
+    pub(super) files: Vec<u64>,
+}
+
+impl Sweep {
+    pub(super) fn new(state: State, settings: RetentionSettings, now: u64) -> Self {
+        let (open, outdated, pieces, last, due, swept) = Default::default();
+        Self { state, settings, now, open, outdated, pieces, last, due, swept }
+    }
+
+    /// The time of the newest entry that may expire.
+    pub(super) fn until(&self) -> u64 {
+        let age = self.settings.age.filter(|_| self.settings.versions.is_none());
+        self.before(age.unwrap_or_default().max(RetentionSettings::AGE_MIN))
+    }
+
+    /// Reads the next file.
+    pub(super) fn read(&mut self, journal: &Journal, first: u64) -> Result<(), RetentionError> {
+        // Bytes of texts that have no key from now on, and of those that may lose theirs later.
+        let (mut free, mut left) = (0, 0);
+        for commit in journal.commits_of(first)? {
+            let commit = commit?;
+            let pieces = (commit.first..).zip(&commit.pieces);
+            for (at, piece) in pieces.filter(|(_, piece)| !stays(&piece.entry)) {
+                let is_free = piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)?;
+                *if is_free { &mut free } else { &mut left } +=
+                    piece.hidden.cores.len() + piece.hidden.content.len();
+            }
+        }
+        if free * COPIED > left {
+            self.due.files.push(first);
+        }
+        if left == 0 {
+            self.swept.push(first);
+        }
+        Ok(())
+    }
+
+    /// Whether enough is due for a note.
+    pub(super) fn has_much(&self) -> bool {
+        self.pieces.len() >= PIECES || self.due.rows.len() >= ROWS
+    }
+
+    /// What became due since this was last asked.
+    pub(super) fn take(&mut self) -> Due {
+        let (mut due, mut pieces) = (mem::take(&mut self.due), mem::take(&mut self.pieces));
+        pieces.sort_unstable();
+        let runs = pieces.chunk_by(|before, next| before + 1 == *next);
+        due.expiry.pieces = runs.filter_map(|run| Some(*run.first()?..=*run.last()?)).collect();
+        due.expiry.last = mem::take(&mut self.last).into_iter().collect();
+        due
+    }
+
+    /// Takes a piece, and says whether its message expires with it.
+    fn piece(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
+        let entry = &piece.entry;
+        // [RET-1] Only messages that have ended.
+        if !entry.ends_message() {
+            self.open.entry(piece.begin).or_default().push(at);
+            return Ok(false);
+        }
+        let before = self.open.remove(&piece.begin).unwrap_or_default();
+        let is_write = entry.entry_type == EntryType::OUTCOME;
+        // [RET-2] Not before it is two `id-window` old: by then IDM-3 refuses its id.
+        if entry.time > self.until() || !self.expires(at, piece)? {
+            return Ok(false);
+        }
+        self.pieces.extend(before.into_iter().chain([at]));
+        let id = is_write.then(|| writes::id_time(&entry.message_id));
+        self.due.expiry.ids = self.due.expiry.ids.max(id);
+        Ok(true)
+    }
+
+    /// Whether the message expires that ends so; what it made of the index is then taken back.
+    fn expires(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
+        let is_old = self.settings.age.is_some_and(|age| piece.entry.time <= self.before(age));
+        // What has a piece before it was a stream, or dispatched to another service.
+        if piece.begin != at {
+            return Ok(is_old);
+        }
+        let written = written(piece);
+        if !written.is_empty() {
+            return self.versions_expire(at, written, is_old).map_err(RetentionError::Index);
+        }
+        if !is_old {
+            return Ok(false);
+        }
+        if let Some(((channel, sequence), rows)) = channels::expire(self.state.rows(), piece) {
+            self.last.insert(channel, sequence);
+            self.due.rows.extend(rows);
+            return Ok(true);
+        }
+        Ok(self.progress_expires(at, groups::replay(piece))?)
+    }
+
+    /// A write to State expires once all versions do that it made.
+    fn versions_expire(
+        &mut self,
+        at: u64,
+        written: Vec<Written>,
+        is_old: bool,
+    ) -> Result<bool, Refusal> {
+        let (rows, mut last) = (self.state.rows(), Vec::new());
+        for Written { key, version, .. } in &written {
+            let newest = match rows.held(&View::durable(rows.index()), key, self.now)? {
+                Held::Value(held) if held.version > *version => held.version,
+                Held::Removed(newest) | Held::Erased(newest) if newest >= *version => newest,
+                // [RET-3] Not the write of a value that a key holds now.
+                _ => return Ok(false),
+            };
+            if !is_old && self.settings.versions.is_none_or(|kept| newest - version < kept) {
+                return Ok(false);
+            }
+            last.extend((newest == *version).then(|| (rows.hash(key), newest)));
+        }
+        self.last.extend(last);
+        self.due.rows.extend(written.iter().map(Rows::erase));
+        written.into_iter().for_each(|it| self.state.forget(at, it.key));
+        Ok(true)
+    }
+
+    /// [RET-3] A group's write expires once none of the rows is left that it made; other messages make none.
+    fn progress_expires(&mut self, at: u64, rows: Vec<Row>) -> io::Result<bool> {
+        let (mut is_needed, mut outdated, mut settled) = (false, Vec::new(), Vec::new());
+        for Row { key, value } in rows {
+            if value.is_none() {
+                let made = self.outdated.remove(&key).unwrap_or_default();
+                settled.extend(
+                    made.into_iter().filter_map(|at| Some((at, groups::sequence_of(&key)?))),
+                );
+                continue;
+            }
+            match self.state.rows().index().get(&key)? {
+                Some(kept) if kept.entry == at => is_needed = true,
+                _ => outdated.push(key),
+            }
+        }
+        if is_needed {
+            outdated.into_iter().for_each(|key| self.outdated.entry(key).or_default().push(at));
+        } else {
+            self.due.expiry.settled.extend(settled);
+        }
+        Ok(!is_needed)
+    }
+
+    fn before(&self, age: Duration) -> u64 {
+        self.now.saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
+    }
+}
+
+/// [RET-3] The node's own entries, and writes to IAM and to the Registrar that were done.
+fn stays(entry: &Entry) -> bool {
+    let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
+    !entry.is_of_message() || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
+}
+
+/// Bytes that are copied, at most, for each that the disk gets back.
+const COPIED: usize = 3;
+/// Of a note, beside what its last file brings: entries, and rows, of which the index takes so many without making writes wait.
+const PIECES: usize = 200_000;
+const ROWS: usize = 10_000;

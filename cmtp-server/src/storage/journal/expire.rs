@@ -1,0 +1,58 @@
+//! The journal's files, as retention goes through them. `cmtp-spec/spec/17-journal.md`, section Retention.
+
+use std::fs::{File, TryLockError};
+use std::io;
+
+use cmtp_codec::Entry;
+use cmtp_codec::journal::Commit;
+
+use crate::storage::journal::Journal;
+use crate::storage::journal::reserve::is_full;
+
+impl Journal {
+    /// The first entries of the files that were begun by this time, ascending.
+    pub(crate) fn files_until(&self, time: u64) -> io::Result<Vec<u64>> {
+        let (follower, mut files) = (self.follow(), Vec::new());
+        for first in self.store.files_from(0) {
+            match follower.entries(first, 1)?.first().and_then(Entry::from_bytes) {
+                Some(entry) if entry.time <= time => files.push(first),
+                _ => break,
+            }
+        }
+        Ok(files)
+    }
+
+    /// Whether a file is no log any more.
+    pub(crate) fn is_moved(&self, first: u64) -> bool {
+        self.store.segment(first).is_some()
+    }
+
+    /// The commits of a file that was moved.
+    pub(crate) fn commits_of(
+        &self,
+        first: u64,
+    ) -> io::Result<impl Iterator<Item = io::Result<Commit>> + use<>> {
+        self.store.commits_of(first, first)
+    }
+
+    /// Keeps auditors and backups from the files until what is given back is dropped; `None` while one of them reads.
+    pub(crate) fn lock_records(&self) -> io::Result<Option<File>> {
+        let folder = File::open(&self.folder)?;
+        match folder.try_lock() {
+            Ok(()) => Ok(Some(folder)),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    /// Gives the disk back what the pieces of a moved file take whose keys are destroyed.
+    pub(crate) fn compact(&self, first: u64) -> io::Result<()> {
+        let compacted = self.store.compact(first, &self.node).or_else(|error| {
+            // [JRN-20] To make room takes some.
+            let has_room = is_full(&error) && self.reserve.give_room();
+            if has_room { self.store.compact(first, &self.node) } else { Err(error) }
+        });
+        self.reserve.look();
+        compacted
+    }
+}

@@ -1,0 +1,333 @@
+//! A node that has messages expire, under a clock that the test sets. `cmtp-spec/spec/17-journal.md`, section Retention.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use cmtp_client::audit::{Journal, Next, RecordKeys};
+use cmtp_client::hold_records;
+use cmtp_codec::journal::{Hidden, Record};
+use cmtp_spec::{EntryType, Opcode};
+use cmtp_tests::clock::Clock;
+use cmtp_tests::{Home, Node, Volume, binary, until};
+use serde_json::Value;
+
+struct Scene {
+    node: Node,
+    clock: Clock,
+    home: Home,
+    token: String,
+    _data: Option<tempfile::TempDir>,
+}
+
+impl Scene {
+    fn new(retention: &str) -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let scene = Self::in_folder(data.path(), retention);
+        Self { _data: Some(data), ..scene }
+    }
+
+    fn in_folder(data: &Path, retention: &str) -> Self {
+        let clock = Clock::new();
+        let config = format!(
+            "[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n[retention]\n{retention}"
+        );
+        let node = clock.start(data, &config).unwrap();
+        let mut scene = Self { node, clock, home: Home::new(), token: String::new(), _data: None };
+        scene.at(0);
+        scene
+    }
+
+    /// It is so many hours after the start.
+    fn at(&mut self, hours: u64) {
+        self.clock.set(&format!("+{hours}h"));
+        let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| format!("--scope {it} --write {it}"));
+        self.token = self.cmtpd(&format!("grant --to {} {}", self.home.did, all.join(" ")));
+    }
+
+    fn cmtpd(&self, line: &str) -> String {
+        let mut command = Command::new("env");
+        command.args(self.clock.variables()).arg(binary("cmtpd")).args(line.split(' '));
+        let output = command.arg("--data").arg(self.node.data()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    /// What `cmtp` prints, or the status of a refusal; `~` stands for the node.
+    fn says(&self, line: &str) -> String {
+        let line = format!("{line} --token {}", self.token).replace('~', &self.node.url(""));
+        let output = self.clock.cmtp(&self.home, &line.split(' ').collect::<Vec<_>>());
+        match output.status.code() {
+            Some(0) => String::from_utf8(output.stdout).unwrap().trim().to_owned(),
+            Some(1) => String::from_utf8_lossy(&output.stderr[..3]).into_owned(),
+            _ => panic!("{line}: {output:?}"),
+        }
+    }
+
+    fn versions(&self, key: &str) -> Vec<u64> {
+        let history: Vec<Value> =
+            serde_json::from_str(&self.says(&format!("history ~0x001:{key} --json"))).unwrap();
+        history.iter().map(|row| row["version"].as_u64().unwrap()).collect()
+    }
+
+    fn pieces(&self) -> Vec<Record> {
+        let mut journal = Journal::open(&self.journal(), RecordKeys::Beside).unwrap();
+        let mut pieces = Vec::new();
+        loop {
+            match journal.read().unwrap() {
+                Next::Commit(commit) => pieces.extend(commit.pieces),
+                Next::FileEnd => {}
+                // The node may begin another log just now: who waits for something looks again.
+                _ => return pieces,
+            }
+        }
+    }
+
+    /// Whether anything that the node can decrypt has this text.
+    fn has(&self, text: &str) -> bool {
+        let mut contents =
+            self.pieces().into_iter().filter_map(|it| it.hidden.content(&it.entry.seal));
+        contents.any(|content| String::from_utf8_lossy(&content).contains(text))
+    }
+
+    async fn loses(&self, text: &str) {
+        let is_gone = async || {
+            // Nothing expires while the journal is read.
+            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+            !self.has(text)
+        };
+        until(text, is_gone).await;
+    }
+
+    fn journal(&self) -> PathBuf {
+        self.node.data().join("journal")
+    }
+
+    fn audit(&self, folder: &Path, more: &[&str]) -> Value {
+        let arguments =
+            ["audit", "verify", folder.to_str().unwrap(), "--json", "--pin", &self.node.did];
+        let output = self.clock.cmtp(&self.home, &[&arguments, more].concat());
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+    }
+
+    fn stop(&mut self) {
+        self.node.signal("TERM");
+        assert!(self.node.wait().success());
+    }
+
+    /// [RET-5] By the auditor, the node's own check, and the reader that is written from the specification.
+    fn is_sound(&mut self, more: &[&str]) {
+        self.stop();
+        let audit = self.audit(self.node.data(), more);
+        assert_eq!(audit["verdict"], "sound", "{audit}");
+        self.cmtpd("journal check");
+        assert_eq!(self.node.read_by_peer()["pending"], 0);
+    }
+
+    /// Stops the node, and reads the rows of what its services keep.
+    fn index(&mut self) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
+        use redb::{ReadableDatabase, ReadableTable, TableDefinition};
+        self.stop();
+        let index = redb::Database::open(self.node.data().join("index")).unwrap();
+        let rows = TableDefinition::<&[u8], (u64, &[u8])>::new("rows 2");
+        let rows = index.begin_read().unwrap().open_table(rows).unwrap();
+        let rows = rows.iter().unwrap().map(Result::unwrap);
+        let rows =
+            rows.map(|(key, row)| (key.value().to_vec(), row.value().0, row.value().1.to_vec()));
+        rows.filter(|(key, ..)| b"sevwqno".contains(&key[0])).collect()
+    }
+}
+
+#[tokio::test]
+async fn what_is_old_goes_and_what_is_kept_goes_on() {
+    // [RET-1] [RET-3] [RET-4]
+    let mut scene = Scene::new("age = \"3h\"");
+    let batch = scene.home.file("batch");
+    fs::write(&batch, "put left stays\nput right with-it\n").unwrap();
+    scene.says(&format!("batch ~0x001 {}", batch.display()));
+    for line in [
+        "put ~0x001:color old-blue",
+        "put ~0x001:color red",
+        "del ~0x001:right",
+        "put ~0x001:old-key x",
+        "del ~0x001:old-key",
+        "put ~0x001:lease old-lease --ttl 60",
+        "put ~0x001:secret old-secret",
+        "name register ~hello.mcom 0xS:echo",
+        "call ~0xS:echo -d old-echo",
+        "pub ~quiet old-news",
+    ] {
+        assert!(!scene.says(line).starts_with('4'), "{line}");
+    }
+    (1..=5).for_each(|it| assert_eq!(scene.says("pub ~orders old-order"), it.to_string()));
+    // The first stays for its dead letter, and has 1 and 2 wait; the second, which says otherwise, expires.
+    for said in ["bury -H events:3", "ack -H events:1-2", "ack -H events:4"] {
+        assert!(
+            scene.says(&format!("call ~0xEW:orders:billing -H verb:{said}")).contains("position")
+        );
+    }
+    assert_eq!(scene.says("sub ~orders --from 1 --count 1"), "old-order");
+    scene.cmtpd("erase --redact --of 0xS:0x001:secret --yes");
+    scene.at(2);
+    assert_eq!(scene.says("pub ~orders young"), "6");
+    assert_eq!(scene.says("get ~0x001:color --version 1"), "old-blue");
+    scene.at(4);
+    scene.loses("old-order").await;
+    scene.loses("old-key").await;
+    for text in ["old-lease", "old-echo", "old-news"] {
+        assert!(!scene.has(text), "{text}");
+    }
+    // What expired may be erased all the same.
+    let emptied = scene.pieces().iter().position(|it| it.hidden == Hidden::EMPTIED).unwrap();
+    scene.cmtpd(&format!("erase --forget {emptied} --yes"));
+    let live = scene.index();
+    fs::remove_file(scene.node.data().join("index")).unwrap();
+    scene.node.restart();
+    assert_eq!(scene.index(), live);
+    scene.node.restart();
+    for (line, said) in [
+        ("get ~0x001:color", "red"),
+        ("get ~0x001:color --version 1", "404"),
+        ("get ~0x001:left", "stays"),
+        ("get ~0x001:right", "404"),
+        ("get ~0x001:lease", "404"),
+        ("get ~0x001:secret", "410"),
+        ("put ~0x001:old-key y --if-absent", "version 3"),
+        ("put ~0x001:lease z", "version 2"),
+        ("call ~hello.mcom -d hi", "hi"),
+        ("pub ~quiet news", "2"),
+        ("sub ~orders --from 1 --count 1", "young"),
+        ("group list ~orders", "billing: 1 events left, 0 of them with members, 1 dead letters"),
+        ("sub ~orders --group billing --count 1", "young"),
+        ("sub ~orders --group new --count 1", "young"),
+    ] {
+        assert_eq!(scene.says(line), said, "{line}");
+    }
+    assert!(!scene.says("list ~0x001").contains("right"));
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn versions_beyond_the_limit_go_once_nobody_may_send_them_again() {
+    // [RET-2]
+    let mut scene = Scene::new("versions = 2");
+    scene.says("call ~0xS:echo -d stays");
+    (1..=3).for_each(|it| drop(scene.says(&format!("put ~0x001:early early-{it}"))));
+    scene.at(2);
+    (1..=3).for_each(|it| drop(scene.says(&format!("put ~0x001:late late-{it}"))));
+    scene.at(3);
+    scene.loses("early-1").await;
+    assert_eq!((scene.versions("early"), scene.versions("late")), (vec![3, 2], vec![3, 2, 1]));
+    scene.says("put ~0x001:early early-4");
+    scene.at(5);
+    scene.loses("late-1").await;
+    assert_eq!((scene.versions("early"), scene.versions("late")), (vec![4, 3], vec![3, 2]));
+    assert!(scene.has("stays"));
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn a_crash_behind_the_note_is_made_good_and_keys_without_a_note_are_missed() {
+    // [RET-1] [RET-5]
+    let mut scene = Scene::new("age = \"2h\"");
+    for line in ["put ~0x001:key old", "del ~0x001:key", "pub ~news old-news"] {
+        scene.says(line);
+    }
+    let file = |ending: &str| format!("journal/{:020}.{ending}", 0);
+    let (data, before) = (scene.node.data().to_owned(), scene.home.file("before"));
+    let held = hold_records(&scene.journal()).unwrap();
+    scene.at(3);
+    until("the log is moved", async || !data.join(file("wal")).exists()).await;
+    scene.stop();
+    assert!(scene.has("old-news"), "nothing expires while somebody reads");
+    cmtp_tests::copy(&data, &before);
+    drop(held);
+    scene.node.restart();
+    scene.loses("old-news").await;
+    scene.node.kill();
+    for ending in ["keys", "records"] {
+        let [now, then] = [&data, &before].map(|it| it.join(file(ending)));
+        let emptied = fs::read(&now).unwrap();
+        fs::copy(&then, now).unwrap();
+        fs::write(then, emptied).unwrap();
+    }
+    let silent = scene.audit(&before, &[]).to_string();
+    assert!(silent.contains("forgotten-silently"), "{silent}");
+    assert!(scene.has("old-news"));
+    assert_eq!(scene.audit(&data, &[])["verdict"], "sound");
+    scene.node.restart();
+    scene.loses("old-news").await;
+    assert_eq!(
+        (scene.says("put ~0x001:key new"), scene.says("pub ~news new")),
+        ("version 3".into(), "2".into())
+    );
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn a_node_that_writes_for_ten_times_its_age_stays_within_its_bound() {
+    let mut scene = Scene::new("age = \"2h\"");
+    let receipt = scene.home.file("first.cmtp").display().to_string();
+    scene.says(&format!("call ~0xS:echo -d first --save {receipt}"));
+    let filler = "x".repeat(100_000);
+    for hour in 0..=20 {
+        scene.at(hour);
+        scene.says(&format!("put ~0x001:key hour-{hour}-{filler}"));
+        scene.says(&format!("pub ~news hour-{hour}-{filler}"));
+        if hour % 4 == 3 {
+            scene.node.kill();
+            scene.node.restart();
+        }
+        if let Some(over) = hour.checked_sub(3) {
+            scene.loses(&format!("hour-{over}-")).await;
+        }
+        // As docs/retention.md has it: what came in `age` and an hour, a third more, what stays, and 380 bytes an entry.
+        let pieces = scene.pieces();
+        let stay =
+            pieces.iter().filter(|it| !it.entry.is_of_message() || it.entry.opcode == Opcode::IW);
+        let bound =
+            3 * 2 * 102_000 * 4 / 3 + stay.map(Record::size).sum::<usize>() + 380 * pieces.len();
+        let files = fs::read_dir(scene.journal()).unwrap().map(|it| it.unwrap().path());
+        let moved = files.filter(|it| {
+            ["records", "entries", "keys", "places"]
+                .iter()
+                .any(|ending| it.extension().is_some_and(|it| it == *ending))
+        });
+        let size: u64 = moved.map(|it| it.metadata().unwrap().len()).sum();
+        assert!(size <= bound as u64, "{size} bytes after {hour} hours, and {bound} may be");
+    }
+    assert!(
+        scene.pieces().iter().filter(|it| it.entry.entry_type == EntryType::EXPIRED).count() > 8
+    );
+    let (archive, keys) =
+        (scene.home.file("archive"), scene.home.file("keys").display().to_string());
+    let (from, to) = (scene.node.data().to_str().unwrap(), archive.to_str().unwrap());
+    assert!(scene.home.cmtp(["audit", "export", from, to, "--with-keys", &keys]).status.success());
+    assert_eq!(scene.audit(&archive, &["--keys", &keys])["verdict"], "sound");
+    let copy = scene.home.file("copy");
+    scene.cmtpd(&format!("backup {}", copy.display()));
+    assert_eq!(scene.audit(&copy, &[])["verdict"], "sound");
+    scene.is_sound(&["--receipt", &receipt]);
+}
+
+#[tokio::test]
+async fn a_full_disk_gets_room_from_what_expires() {
+    // [JRN-20]
+    let volume = Volume::new(32);
+    let mut scene = Scene::in_folder(volume.path(), "age = \"2h\"");
+    let put = format!("call ~0xSW:0x001:key -d {}", "x".repeat(100_000));
+    (0..30).for_each(|_| assert_eq!(scene.says(&put), ""));
+    // What the node moves gives some room back, which the same ballast takes.
+    let (_ballast, mut refused) = (volume.fill(), 0);
+    while refused < 3 {
+        std::mem::forget(volume.fill());
+        refused = if scene.says(&put) == "507" { refused + 1 } else { 0 };
+    }
+    // [JRN-21] On this day the caller added more than will be free.
+    scene.at(25);
+    until("it expired", async || scene.says("get ~0x001:key --version 1") == "404").await;
+    for _ in 0..5 {
+        until("there is room", async || scene.says(&put).is_empty()).await;
+    }
+    scene.is_sound(&[]);
+}
