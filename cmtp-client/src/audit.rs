@@ -10,6 +10,7 @@ mod export;
 mod journal;
 mod kept;
 mod log;
+mod order;
 mod rows;
 mod served;
 mod subjects;
@@ -32,6 +33,7 @@ pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
 pub use crate::audit::kept::{accept, keep};
 use crate::audit::log::Log;
+use crate::audit::order::Order;
 pub use crate::audit::rows::{Filter, Row, rows};
 use crate::home::Home;
 
@@ -55,6 +57,8 @@ pub struct AuditOptions {
     pub log_key: Option<VerifierKey>,
     /// What judges again what policies decided, if it is to be judged.
     pub decisions: Option<Decisions>,
+    /// Whether writes to State, names and channels are decided again; it takes about 100 bytes of memory for each of these.
+    pub decide: bool,
     /// What callers saved, by the name that findings call it.
     pub receipts: Vec<(String, Arc<Verified<Replay>>)>,
 }
@@ -82,6 +86,7 @@ pub struct Audit {
     log_key: Option<VerifierKey>,
     policy: Option<Policy>,
     decisions: Option<Decisions>,
+    order: Option<Order>,
     log_only: bool,
     is_ended: bool,
 }
@@ -178,6 +183,7 @@ impl Audit {
             log_key,
             policy,
             decisions,
+            order: options.decide.then(Order::default),
             log_only,
             is_ended: false,
         })
@@ -284,6 +290,9 @@ impl Audit {
         let end = commit.first.saturating_add(commit.pieces.len() as u64);
         self.hand_in_tiles(end.saturating_add(Tile::FULL as u64))?;
         self.auditor.commit(commit);
+        if let Some(order) = &mut self.order {
+            order.take(commit, &mut self.auditor);
+        }
         if let Some(decisions) = &mut self.decisions {
             decisions.take(commit, &mut self.auditor);
         }

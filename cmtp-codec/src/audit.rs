@@ -181,7 +181,7 @@ impl Auditor {
         self.findings.push(finding);
     }
 
-    /// Who judges by policies, which the codec does not know, judged so many decisions again, and so many not.
+    /// Who knows policies or services, as the codec does not, judged so many decisions again, and so many not.
     pub const fn decided(&mut self, judged: u64, not_judged: u64) {
         self.summary.decisions += judged;
         self.summary.decisions_not_checked += not_judged;

@@ -104,8 +104,15 @@ impl Scene {
     }
 
     fn audit(&self, folder: &Path, more: &[&str]) -> Value {
-        let arguments =
-            ["audit", "verify", folder.to_str().unwrap(), "--json", "--pin", &self.node.did];
+        let arguments = [
+            "audit",
+            "verify",
+            folder.to_str().unwrap(),
+            "--json",
+            "--decide",
+            "--pin",
+            &self.node.did,
+        ];
         let output = self.clock.cmtp(&self.home, &[&arguments, more].concat());
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
     }

@@ -227,6 +227,16 @@ pub enum What {
         /// What the policies say.
         judged: String,
     },
+    /// A write that the writes before it don't lead to.
+    #[error(
+        "the node says {recorded:?} of a write, and by the writes before it that is {decided:?}"
+    )]
+    OtherWrite {
+        /// What the node answered.
+        recorded: String,
+        /// What the auditor comes to.
+        decided: String,
+    },
     /// Policies that nobody has.
     #[error(
         "it was decided by policies that neither the journal notes nor the auditor was given: {0}"
@@ -278,6 +288,7 @@ impl What {
             Self::ForgottenSilently => "forgotten-silently",
             Self::NotErased => "not-erased",
             Self::OtherErased => "other-erased",
+            Self::OtherWrite { .. } => "other-write",
             Self::BadExpiry => "bad-expiry",
             Self::OtherPromised { .. } => "other-promised",
             Self::Omitted { .. } => "omitted",

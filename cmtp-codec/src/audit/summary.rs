@@ -31,9 +31,9 @@ pub struct Summary {
     pub not_checked: u64,
     /// Messages that were sealed while the node's clock was behind its journal, or moved: when that was only their layers say.
     pub clock_behind: u64,
-    /// Decisions of policies that were judged again.
+    /// Decisions of policies, and of writes, that were judged again.
     pub decisions: u64,
-    /// Messages whose decision could not be judged again: they can't be read, or nobody has their policies.
+    /// Messages whose decision could not be judged again: they can't be read, nobody has their policies, or they may rest on what was erased.
     pub decisions_not_checked: u64,
     /// Callers' receipts whose entry is where they say.
     pub receipts: u64,

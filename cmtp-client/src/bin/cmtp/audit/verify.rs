@@ -42,7 +42,7 @@ use crate::{terminal, verify};
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
 ///   cmtp audit verify archive --keys archive.keys --receipt answer.cmtp --report audit.txt
 ///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --policy policy.txt
-///   cmtp audit verify ~/.local/share/cmtpd --policies journal
+///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide
 ///   cmtp audit verify archive --json | jq .first
 ///
 /// What can't be read ends with 2, a log that can't be reached with 3. Whether there are other nodes, or messages that
@@ -75,6 +75,9 @@ pub(crate) struct Verify {
     /// that nobody has.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
+    /// Decide each write to State, to a name and to a channel again, and compare: versions, conditions, owners, numbers.
+    #[arg(long, conflicts_with = "log_only")]
+    decide: bool,
     /// Leave the records alone: check entries, log and checkpoint.
     #[arg(long)]
     log_only: bool,
@@ -172,6 +175,7 @@ impl Verify {
                 _ => Decisions::given(folder).map_err(failure)?,
             });
         }
+        options.decide = self.decide;
         for name in &self.receipt {
             let bytes = terminal::read_file(name, limits::STORED_MAX)?;
             let replay = verify::replay(&bytes, self.pin, None).with_context(|| name.clone());
