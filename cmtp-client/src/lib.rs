@@ -90,6 +90,7 @@ mod trust;
 mod url;
 mod value;
 mod walk;
+mod watch;
 mod wire;
 
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
@@ -137,6 +138,7 @@ pub use crate::trust::{Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError, without_password};
 pub use crate::value::printable;
 pub use crate::walk::walk;
+pub use crate::watch::{Watch, Watched};
 
 /// What [`page`] was called before, without the file.
 #[deprecated(note = "it is called `page`")]

@@ -79,6 +79,7 @@ enum Command {
     Batch(state::Batch),
     List(state::List),
     History(state::History),
+    Watch(state::Watch),
     #[command(subcommand)]
     Name(name::Name),
     Pub(events::Pub),
@@ -152,6 +153,7 @@ fn main() -> ExitCode {
         Command::Name(name) => name.run(),
         Command::Pub(publish) => publish.run(),
         Command::Sub(subscribe) => subscribe.run(),
+        Command::Watch(watch) => watch.run(),
         Command::Group(group) => group.run(),
         Command::Disclose(disclose) => disclose.run(),
         Command::Door(door) => door.run(),

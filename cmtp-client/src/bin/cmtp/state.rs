@@ -1,6 +1,7 @@
-//! `cmtp get`, `put`, `del`, `batch`, `list` and `history`: what a node keeps in its State. `cmtp-spec/spec/27-state.md`.
+//! `cmtp get`, `put`, `del`, `batch`, `list`, `history` and `watch`: what a node keeps in its State. `cmtp-spec/spec/27-state.md`.
 
 mod batch;
+mod watch;
 
 use std::io;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::ask::{self, Stopped, ask, target};
 use crate::caller::CallerArgs;
 use crate::exit::{Failure, Outcome};
 pub(crate) use crate::state::batch::Batch;
+pub(crate) use crate::state::watch::Watch;
 use crate::terminal::{self, BodyOut};
 
 /// The key that is meant, and who calls.

@@ -39,7 +39,7 @@ pub(crate) fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 /// Writes to standard output. Whether somebody still reads it: who follows a stream need not go on where nobody does.
-fn write_on(bytes: &[u8]) -> anyhow::Result<bool> {
+pub(crate) fn write_on(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
