@@ -66,10 +66,18 @@ pub(crate) fn act(
 
 /// What came of something that was said of a group's events.
 pub(crate) fn heard(group: &Group, answer: Result<Answer, ChannelError>) -> Result<(), Stopped> {
+    written(group.target(), answer).map(drop)
+}
+
+/// The answer to a write that was done.
+pub(crate) fn written(
+    target: &Fqmn,
+    answer: Result<Answer, ChannelError>,
+) -> Result<Answer, Stopped> {
     let answer = answer.map_err(|error| Stopped::Failed(failed_write(error)))?;
     match Refusal::of(&answer) {
-        Some(refusal) => Err(Stopped::Refused(Box::new(refusal), Some(group.target().clone()))),
-        None => Ok(()),
+        Some(refusal) => Err(Stopped::Refused(Box::new(refusal), Some(target.clone()))),
+        None => Ok(answer),
     }
 }
 

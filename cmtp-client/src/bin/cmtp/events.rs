@@ -7,9 +7,10 @@ use clap::Args;
 use cmtp_client::{Beginning, Event, Events, NodeUrl, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, limits};
+use futures::{Stream, StreamExt, stream};
 use serde_json::Value;
 
-use crate::ask::{Stopped, act, ask, target};
+use crate::ask::{Stopped, act, target, written};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
 use crate::exit::{Exit, Failure, Outcome};
@@ -33,6 +34,9 @@ pub(crate) struct Pub {
     /// Publish each line of standard input, one after the other.
     #[arg(long, conflicts_with = "event")]
     lines: bool,
+    /// How many lines are under way at once, 1 to 256. More than one is faster, and the events may get another order than the lines.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
+    at_once: u16,
     /// What events have in common that groups are to work off one after the other, such as a customer's number.
     #[arg(long)]
     key: Option<String>,
@@ -97,13 +101,30 @@ impl Pub {
                 None => return Ok(Exit::Success),
             },
         };
-        ask((&self.caller, &self.url), &target, publish(first), |answer| {
-            let sequence =
-                answer.number(FieldIndex::SEQUENCE).context("the node says no number")?;
-            terminal::write_line(&sequence.to_string())?;
-            Ok(if self.lines { next_line()?.map(publish) } else { None })
+        act((&self.caller, &self.url), &target, async |channel| {
+            let events =
+                stream::iter([Ok(first)]).chain(stream::iter(self.lines.then(lines)).flatten());
+            let answers =
+                events.map(async |event| written(&target, channel.call(publish(event?)).await));
+            let mut answers = answers.buffered(self.at_once.into());
+            while let Some(answer) = answers.next().await {
+                let sequence =
+                    answer?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
+                terminal::write_line(&sequence.to_string())?;
+            }
+            Ok(())
         })
     }
+}
+
+/// The lines that are left, read by a thread that ends with the process: the connection is kept alive meanwhile.
+fn lines() -> impl Stream<Item = anyhow::Result<Vec<u8>>> {
+    let (sender, mut lines) = tokio::sync::mpsc::channel(64);
+    std::thread::spawn(move || {
+        std::iter::from_fn(|| next_line().transpose())
+            .try_for_each(|line| sender.blocking_send(line))
+    });
+    stream::poll_fn(move |context| lines.poll_recv(context))
 }
 
 /// A line of standard input without its end; empty ones are none.
