@@ -7,6 +7,7 @@ pub mod clock;
 pub mod forged;
 pub mod http;
 pub mod issuer;
+pub mod jetstream;
 pub mod load;
 pub mod log;
 pub mod notes;
@@ -328,6 +329,16 @@ impl Home {
 /// A process in the background; dropped, it is gone.
 #[derive(Debug)]
 pub struct Running(Child);
+
+impl Running {
+    /// Starts a command.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start(command: &mut Command) -> Self {
+        Self(command.spawn().expect("it starts"))
+    }
+}
 
 impl Drop for Running {
     fn drop(&mut self) {

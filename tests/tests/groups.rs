@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use cmtp_client::{Channel, Event, Events, Group, Request};
 use cmtp_codec::{Field, Fqmn};
+use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, Running};
+use futures::StreamExt;
 use futures::future::join_all;
 use serde_json::Value;
 
@@ -212,6 +214,9 @@ async fn each_group_has_each_event_though_members_and_nodes_die() {
     let (rounds, count) = (given("CMTP_ROUNDS").unwrap_or(2), given("CMTP_EVENTS").unwrap_or(1000));
     let mut node = Node::start("");
     let caller = Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+    let mut shop = Shop::new(&node).await;
+    let mut exported = shop.messages("shop.orders").await;
+    let _outlet = Running::start(&mut shop.command("export", &node.url("orders"), "shop.orders"));
     let groups = ["billing", "stock", "mail"].map(|name| (name, Arc::<Mutex<Told>>::default()));
     let members = groups.iter().flat_map(|(name, told)| {
         (0..2).map(|_| {
@@ -225,6 +230,8 @@ async fn each_group_has_each_event_though_members_and_nodes_die() {
     });
     let members: Vec<_> = members.collect();
     let work = async {
+        exported.next().await.expect("the outlet has begun");
+        drop(exported);
         for round in 1..=rounds {
             let reached = |(_, told): &(_, Arc<Mutex<Told>>)| {
                 told.lock().unwrap().over.len() as u64 >= round * count / (rounds + 1)
@@ -233,6 +240,8 @@ async fn each_group_has_each_event_though_members_and_nodes_die() {
                 assert!(members.iter().all(|it| !it.is_finished()));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
+            shop.server.kill();
+            shop.server.restart();
             node.kill();
             node.restart();
         }
@@ -259,4 +268,9 @@ async fn each_group_has_each_event_though_members_and_nodes_die() {
         assert_eq!(dead, (1..=count).filter(|it| it.is_multiple_of(100)).collect::<Vec<_>>());
     }
     members.iter().for_each(tokio::task::JoinHandle::abort);
+    let mut exported = shop.messages("shop.orders").await;
+    for sequence in 1..=count {
+        let headers = exported.next().await.unwrap().message.headers.unwrap();
+        assert_eq!(headers.get("Cmtp-Sequence").unwrap().as_str(), sequence.to_string());
+    }
 }

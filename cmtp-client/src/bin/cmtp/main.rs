@@ -22,6 +22,7 @@ mod group;
 mod header;
 mod id;
 mod inspect;
+mod jetstream;
 #[cfg_attr(not(target_os = "linux"), path = "kernel_keyring_disabled.rs")]
 mod kernel_keyring;
 mod login;
@@ -86,6 +87,8 @@ enum Command {
     Sub(events::Sub),
     #[command(subcommand)]
     Group(group::Group),
+    #[command(subcommand)]
+    Jetstream(jetstream::Jetstream),
     Door(Box<door::Door>),
     Sessions(login::List),
     Logout(login::Logout),
@@ -154,6 +157,7 @@ fn main() -> ExitCode {
         Command::Pub(publish) => publish.run(),
         Command::Sub(subscribe) => subscribe.run(),
         Command::Watch(watch) => watch.run(),
+        Command::Jetstream(jetstream) => jetstream.run(),
         Command::Group(group) => group.run(),
         Command::Disclose(disclose) => disclose.run(),
         Command::Door(door) => door.run(),

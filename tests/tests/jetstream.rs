@@ -1,0 +1,126 @@
+//! `cmtp jetstream`, between a real node and a real nats-server.
+
+use std::time::Duration;
+
+use cmtp_client::{Beginning, Channel, Events, Request};
+use cmtp_codec::{Field, Fqmn};
+use cmtp_tests::jetstream::Shop;
+use cmtp_tests::load::Caller;
+use cmtp_tests::{Node, Running};
+use futures::StreamExt;
+use tokio::time::timeout;
+
+async fn scene() -> (Node, Shop, Channel) {
+    let node = Node::start("");
+    let caller =
+        Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**", "--write", "0xS:**"]);
+    let shop = Shop::new(&node).await;
+    (node, shop, caller.channel())
+}
+
+fn write(target: &str, body: impl Into<bytes::Bytes>) -> Request {
+    Request::new(Fqmn::parse(target).unwrap()).body(body)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_are_exported_once_and_in_order_beside_other_publishers() {
+    let (node, shop, channel) = scene().await;
+    let (context, mut messages) = (shop.context().await, shop.messages("shop.orders").await);
+    let noise = tokio::spawn(async move {
+        for _ in 0..100_000 {
+            context.publish("shop.noise", "x".into()).await.unwrap().await.unwrap();
+        }
+    });
+    for number in 1..=300_u16 {
+        let key = Field::new("key", "ä%\r\nNats-Rollup: all").unwrap();
+        assert!(
+            channel
+                .call(write("0xEW:orders", number.to_be_bytes().to_vec()).field(key))
+                .await
+                .unwrap()
+                .is_success()
+        );
+    }
+    for round in 0..6_u16 {
+        let _killed =
+            Running::start(&mut shop.command("export", &node.url("orders"), "shop.orders"));
+        for number in (1..=50).map(|it| 50 * round + it) {
+            let message = messages.next().await.unwrap();
+            assert_eq!(message.payload[..], number.to_be_bytes());
+            assert_eq!(
+                message.headers.as_ref().unwrap().get("Cmtp-Key").unwrap().as_str(),
+                "%C3%A4%25%0D%0ANats-Rollup: all"
+            );
+        }
+    }
+    noise.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_are_exported_and_what_is_in_the_way_is_named() {
+    let (node, shop, channel) = scene().await;
+    let mut messages = shop.messages("shop.changes").await;
+    let _running =
+        Running::start(&mut shop.command("export", &node.url("0xS:0x001"), "shop.changes"));
+    let stream = shop.context().await.get_stream("SHOP").await.unwrap();
+    for version in 1..=2 {
+        // As a stream does whose messages are taken, or too old.
+        stream.purge().await.unwrap();
+        assert!(channel.call(write("0xSW:0x001:color", "red")).await.unwrap().is_success());
+        let change: serde_json::Value =
+            serde_json::from_slice(&messages.next().await.unwrap().payload).unwrap();
+        assert!(change["changed"] == "0xS:0x001:color" && change["version"] == version, "{change}");
+    }
+    for (subject, cure) in [
+        ("shop.changes", "a subject of its own"),
+        ("shop.new", "--from NUMBER"),
+        ("shop.*", "one subject"),
+        ("other", "nats stream add"),
+    ] {
+        let output = shop.command("export", &node.url("orders"), subject).output().unwrap();
+        assert!(
+            output.status.code() == Some(2)
+                && String::from_utf8_lossy(&output.stderr).contains(cure),
+            "{output:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_are_imported_once_and_in_order_whoever_dies() {
+    // [IDM-2] [IDM-8]
+    let (mut node, mut shop, channel) = scene().await;
+    let context = shop.context().await;
+    for number in 1..=1200 {
+        context
+            .publish(format!("shop.paid.{}", number % 7), number.to_string().into())
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+    }
+    let mut command = shop.command("import", &node.url("paid"), "shop.paid.*");
+    let mut running = Running::start(&mut command);
+    let mut events = Events::new(channel, Fqmn::parse("0xE:paid").unwrap(), Beginning::Event(1));
+    for number in 1..=1200 {
+        let event =
+            timeout(Duration::from_secs(60), events.next()).await.unwrap().unwrap().unwrap();
+        assert_eq!(String::from_utf8(event.data()).unwrap(), number.to_string());
+        assert_eq!(event.json()["key"], format!("shop.paid.{}", number % 7));
+        match number {
+            100 | 300 => {
+                drop(running);
+                running = Running::start(&mut command);
+            }
+            500 => {
+                shop.server.kill();
+                shop.server.restart();
+            }
+            800 => {
+                node.kill();
+                node.restart();
+            }
+            _ => {}
+        }
+    }
+}
