@@ -1,12 +1,13 @@
 //! The body of a layer, which travels in frames of its own: `cmtp-spec/spec/02-frames.md`.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
-use cmtp_spec::limits;
+use cmtp_spec::{FrameType, limits};
 
 use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::field::WITHHELD;
+use crate::framing;
 use crate::hash::{Digest, Salt};
 use crate::key::Signature;
 
@@ -50,21 +51,21 @@ impl End {
         Ok(Self { body, signature })
     }
 
-    pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        match &self.body {
-            Body::Present { salt, .. } => {
-                out.put_u8(0);
-                out.put_slice(&salt.0);
+    /// Writes the frame.
+    pub(crate) fn write(body: &Body, signature: Option<&Signature>, out: &mut BytesMut) {
+        let (form, hides): (u8, &[u8]) = match body {
+            Body::Present { salt, .. } => (0, &salt.0),
+            Body::Withheld(hash) => (WITHHELD, &hash.0),
+            Body::Absent => return debug_assert!(false, "a layer with the flag `body` has one"),
+        };
+        let length = 1 + hides.len() + signature.map_or(0, |signature| signature.0.len());
+        framing::write_measured(FrameType::END, length, out, |out| {
+            out.put_u8(form);
+            out.put_slice(hides);
+            if let Some(signature) = signature {
+                out.put_slice(&signature.0);
             }
-            Body::Withheld(hash) => {
-                out.put_u8(WITHHELD);
-                out.put_slice(&hash.0);
-            }
-            Body::Absent => debug_assert!(false, "a layer with the flag `body` has one"),
-        }
-        if let Some(signature) = &self.signature {
-            out.put_slice(&signature.0);
-        }
+        });
     }
 }
 

@@ -72,6 +72,7 @@ impl Core {
         Digest::of(&image)
     }
 
+    #[inline(always)]
     fn put(&self, out: &mut impl BufMut) {
         out.put_u16(binding::VERSION);
         out.put_u16(self.step.0);
@@ -128,7 +129,7 @@ impl RedactedLayer {
     }
 
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        self.core.put(out);
+        out.put_slice(&self.core.to_bytes());
         if let Some(signature) = &self.signature {
             out.put_slice(&signature.0);
         }

@@ -1,6 +1,6 @@
 //! Frames: `cmtp-spec/spec/02-frames.md`.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use cmtp_spec::{FrameType, SettingId, limits};
 
@@ -8,7 +8,7 @@ use crate::body::End;
 use crate::core::RedactedLayer;
 use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
-use crate::framing::{Header, write};
+use crate::framing::{Header, write, write_measured};
 use crate::hash::Digest;
 use crate::key::Signature;
 use crate::keylist::KeyList;
@@ -78,12 +78,13 @@ impl Auth {
 
 impl Frame {
     /// Reads the payload; `None` is an unknown frame of odd type.
-    fn parse(frame: FrameType, payload: &Bytes, base: u64) -> Result<Option<Self>, DecodeError> {
+    fn parse(frame: FrameType, bytes: Bytes, base: u64) -> Result<Option<Self>, DecodeError> {
+        let payload = &bytes;
         Ok(Some(match frame {
             FrameType::LAYER => Self::Layer(Box::new(Layer::decode(payload, base)?)),
             // [FRM-8] A BODY frame MUST NOT be empty.
             FrameType::BODY if payload.is_empty() => return Err(Kind::EmptyBodyFrame.at(base)),
-            FrameType::BODY => Self::Body(payload.clone()),
+            FrameType::BODY => Self::Body(bytes),
             FrameType::END => Self::End(End::decode(payload, base)?),
             FrameType::SEAL => Self::Seal(Box::new(Seal::decode(payload, base)?)),
             FrameType::INTERIM => Self::Interim(Box::new(Seal::decode_interim(payload, base)?)),
@@ -111,8 +112,10 @@ impl Frame {
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Layer(layer) => layer.encode_head(out),
-            Self::Body(data) => write(FrameType::BODY, out, |out| out.put_slice(data)),
-            Self::End(end) => write(FrameType::END, out, |out| end.encode(out)),
+            Self::Body(data) => {
+                write_measured(FrameType::BODY, data.len(), out, |out| out.put_slice(data))
+            }
+            Self::End(end) => End::write(&end.body, end.signature.as_ref(), out),
             Self::Seal(seal) => write(FrameType::SEAL, out, |out| seal.encode(out)),
             Self::Interim(seal) => write(FrameType::INTERIM, out, |out| seal.encode(out)),
             Self::Core(core) => write(FrameType::CORE, out, |out| core.encode(out)),
@@ -211,10 +214,11 @@ impl FrameReader {
             if self.buffer.len() < length + payload {
                 return Ok(None);
             }
-            let bytes = self.buffer.split_to(length + payload).freeze();
+            self.buffer.advance(length);
+            let bytes = self.buffer.split_to(payload).freeze();
             let start = self.offset;
-            self.offset += bytes.len() as u64;
-            match Frame::parse(frame, &bytes.slice(length..), start + length as u64)? {
+            self.offset += (length + payload) as u64;
+            match Frame::parse(frame, bytes, start + length as u64)? {
                 Some(frame) => return Ok(Some(frame)),
                 // [FRM-2] A receiver MUST skip an unknown frame of odd type.
                 None => self.skipped += 1,

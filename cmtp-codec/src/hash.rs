@@ -92,7 +92,7 @@ pub(crate) struct Image<const N: usize> {
 
 impl<const N: usize> Image<N> {
     #[inline]
-    pub(crate) fn new(tag: [u8; 8]) -> Self {
+    pub(crate) fn new<const TAG: usize>(tag: [u8; TAG]) -> Self {
         let mut image = Self { gathered: [0; N], length: 0, hash: None };
         image.bytes(&tag);
         image

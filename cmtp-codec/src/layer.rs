@@ -130,7 +130,9 @@ impl Layer {
     ///
     /// [`Layer::fields`] has the others, too, which say nothing.
     pub fn value(&self, index: FieldIndex) -> Option<&Bytes> {
-        let field = self.fields().find(|field| field.name.index() == Some(index))?;
+        let is_it = |field: &&Field| field.name.index() == Some(index);
+        let private = || self.private.iter().filter_map(Private::field).find(is_it);
+        let field = self.public.iter().find(is_it).or_else(private)?;
         // [FLD-7] In any other layer a reader MUST take it for absent.
         field.counts_in(self.step).then_some(&field.value)
     }
@@ -275,7 +277,7 @@ impl Layer {
         self.encode_head(out);
         if self.has(LayerFlags::BODY) {
             self.encode_body(out);
-            self.encode_end(out);
+            End::write(&self.body, self.signature.as_ref(), out);
         }
     }
 
@@ -334,11 +336,6 @@ impl Layer {
             let length = chunk.len();
             framing::write_measured(FrameType::BODY, length, out, |out| out.put_slice(chunk));
         }
-    }
-
-    fn encode_end(&self, out: &mut BytesMut) {
-        let end = End { body: self.body.clone(), signature: self.signature };
-        framing::write(FrameType::END, out, |out| end.encode(out));
     }
 }
 

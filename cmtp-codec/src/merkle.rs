@@ -1,13 +1,12 @@
 //! RFC 6962 trees over the leaf hashes of one commit: `cmtp-spec/spec/13-receipts.md`.
 
-use crate::hash::Digest;
+use crate::hash::{Digest, Image, SHORT};
 
 /// The leaf hash of an entry.
 pub fn leaf(entry: &[u8]) -> Digest {
-    let mut image = Vec::with_capacity(1 + entry.len());
-    image.push(LEAF);
-    image.extend_from_slice(entry);
-    Digest::of(&image)
+    let mut image = Image::<SHORT>::new([LEAF]);
+    image.bytes(entry);
+    image.digest()
 }
 
 /// The tree over the leaf hashes of one commit, hashed once and then asked for its root and for each entry's path.
@@ -58,11 +57,14 @@ impl Tree {
         if self.levels.first().is_none_or(|leaves| offset >= leaves.len()) {
             return Vec::new();
         }
-        self.levels
-            .iter()
-            .zip(0..)
-            .filter_map(|(level, height)| level.get((offset >> height) ^ 1).copied())
-            .collect()
+        let mut path = Vec::with_capacity(self.levels.len());
+        path.extend(
+            self.levels
+                .iter()
+                .zip(0..)
+                .filter_map(|(level, height)| level.get((offset >> height) ^ 1)),
+        );
+        path
     }
 }
 

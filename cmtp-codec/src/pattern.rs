@@ -59,19 +59,21 @@ impl Pattern {
             return false;
         }
         // Both begin with an opcode, and have something behind it.
-        let behind = |text: &'_ str| text.find(':').unwrap_or(text.len());
-        let (wanted, given) = (self.text.as_str(), target.target());
+        let is_colon = |byte: &u8| *byte == b':';
+        let behind = |text: &[u8]| text.iter().position(is_colon).unwrap_or(text.len());
+        let (wanted, given) = (self.text.as_bytes(), target.target().as_bytes());
         let (wanted, given) = (&wanted[behind(wanted)..], &given[behind(given)..]);
         if !self.has_wildcard {
             return wanted == given;
         }
-        let (mut wanted, mut given) = (wanted.split(':').skip(1), given.split(':').skip(1));
+        let (mut wanted, mut given) =
+            (wanted.split(is_colon).skip(1), given.split(is_colon).skip(1));
         loop {
             match (wanted.next(), given.next()) {
                 (None, None) => return true,
-                (Some(ANY_TAIL), Some(_)) => return true,
-                (Some(ANY_ELEMENT), Some(_)) => {}
-                (Some(wanted), Some(given)) if wanted == given => {}
+                (Some(wanted), Some(_)) if wanted == ANY_TAIL.as_bytes() => return true,
+                (Some(wanted), Some(given))
+                    if wanted == ANY_ELEMENT.as_bytes() || wanted == given => {}
                 _ => return false,
             }
         }

@@ -142,7 +142,7 @@ impl Statement {
         1 + self.log_origin.len() + 8 + 4 + 32 + 1 + 8 + 4
     }
 
-    fn put(&self, bytes: &mut Vec<u8>) {
+    fn put(&self, bytes: &mut impl BufMut) {
         bytes.put_u8(u8::try_from(self.log_origin.len()).unwrap_or(u8::MAX));
         bytes.put_slice(self.log_origin.as_bytes());
         bytes.put_u64(self.first_index.unwrap_or(NO_INDEX));
@@ -278,10 +278,13 @@ impl Receipt {
         if u64::from(hashes) > limits::COMMIT_PATH_MAX {
             return Err(at);
         }
-        let path = (0..hashes).map(|_| cursor.array().map(Digest)).collect::<Result<_, _>>()?;
+        let mut path = Vec::with_capacity(hashes.into());
+        for _ in 0..hashes {
+            path.push(Digest(cursor.array()?));
+        }
         cursor.finish()?;
         let statement = Statement {
-            log_origin: String::from_utf8_lossy(&log_origin).into_owned(),
+            log_origin: std::str::from_utf8(&log_origin).unwrap_or_default().to_owned(),
             first_index: names_index.then_some(first_index),
             count,
             root,
@@ -294,9 +297,18 @@ impl Receipt {
 
     /// The receipt's bytes, as in the SEAL item.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let rest = 64 + 1 + 2 + 2 + 16 + 4 + 1 + 32 * self.path.len();
-        let mut bytes = Vec::with_capacity(self.statement.length() + rest);
-        self.statement.put(&mut bytes);
+        let mut bytes = Vec::with_capacity(self.length());
+        self.put(&mut bytes);
+        bytes
+    }
+
+    /// Bytes that it takes.
+    pub(crate) const fn length(&self) -> usize {
+        self.statement.length() + 64 + 1 + 2 + 2 + 16 + 4 + 1 + 32 * self.path.len()
+    }
+
+    pub(crate) fn put(&self, bytes: &mut impl BufMut) {
+        self.statement.put(bytes);
         bytes.put_slice(&self.signature.0);
         bytes.put_u8(self.entry_type.0);
         bytes.put_u16(self.opcode.0);
@@ -307,7 +319,6 @@ impl Receipt {
         for hash in &self.path {
             bytes.put_slice(&hash.0);
         }
-        bytes
     }
 
     /// Reads what [`Receipt::to_bytes`] wrote.

@@ -147,14 +147,16 @@ impl Seal {
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_slice(&self.key.0);
         out.put_slice(&self.hash.0);
+        if let Some(receipt) = &self.receipt {
+            varint::write(SealItemType::R0.0, out);
+            varint::write(receipt.length() as u64, out);
+            receipt.put(out);
+        }
         let mut item = |item: SealItemType, value: &[u8]| {
             varint::write(item.0, out);
             varint::write(value.len() as u64, out);
             out.put_slice(value);
         };
-        if let Some(receipt) = &self.receipt {
-            item(SealItemType::R0, &receipt.to_bytes());
-        }
         if let Some(heads) = &self.heads {
             item(
                 SealItemType::HEADS,

@@ -43,12 +43,16 @@ pub fn read(input: &[u8]) -> Read {
 ///
 /// Values above [`MAX`] can't be written; every number that reaches this is bounded below it by its type or by a check
 /// on the way in, and a debug build asserts it.
-#[inline]
+#[inline(always)]
 pub(crate) fn write(value: u64, out: &mut impl BufMut) {
     debug_assert!(value <= MAX);
-    let length = length_of(value);
-    let prefix = u64::from(length.trailing_zeros()) << (length * 8 - 2);
-    out.put_uint(value | prefix, length);
+    // Of a length that the compiler knows each, which takes one store and no call.
+    match length_of(value) {
+        1 => out.put_slice(&[value as u8]),
+        2 => out.put_slice(&(value as u16 | 1 << 14).to_be_bytes()),
+        4 => out.put_slice(&(value as u32 | 2 << 30).to_be_bytes()),
+        _ => out.put_slice(&(value | 3 << 62).to_be_bytes()),
+    }
 }
 
 /// The number of bytes that `value` takes.
