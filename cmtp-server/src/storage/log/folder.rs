@@ -1,5 +1,6 @@
-//! The log's files: each is whole and durable once it stands under its name.
+//! The log's files: each is whole once it stands under its name, and durable before a checkpoint rests on it.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -22,17 +23,23 @@ impl Folder {
         Self(path.into())
     }
 
-    /// Writes a tile or bundle. A full one takes the place of its narrower forms.
-    pub(crate) fn write(&self, file: &TileFile) -> io::Result<()> {
-        let path = self.0.join(file.name.path());
-        if let Some(parent) = path.parent() {
-            make(parent)?;
+    /// Writes tiles and bundles. A full one takes the place of its narrower forms.
+    pub(crate) fn write(&self, files: &[TileFile]) -> io::Result<()> {
+        let mut folders = BTreeSet::new();
+        for file in files {
+            let path = self.0.join(file.name.path());
+            let folder = path.parent().unwrap_or(&self.0);
+            if folders.insert(folder.to_owned()) {
+                make(folder)?;
+            }
+            write_public(&path, &file.data)?;
         }
-        write_public(&path, &file.data)?;
-        match file.name.partial_folder().map(|folder| fs::remove_dir_all(self.0.join(folder))) {
-            Some(Err(error)) if error.kind() != ErrorKind::NotFound => Err(error),
+        folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
+        let mut narrower = files.iter().filter_map(|file| file.name.partial_folder());
+        narrower.try_for_each(|folder| match fs::remove_dir_all(self.0.join(folder)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
-        }
+        })
     }
 
     /// The last checkpoint, where there is one.
@@ -45,7 +52,8 @@ impl Folder {
 
     pub(crate) fn write_checkpoint(&self, note: &str) -> io::Result<()> {
         make(&self.0)?;
-        write_public(&self.0.join(CHECKPOINT), note.as_bytes())
+        write_public(&self.0.join(CHECKPOINT), note.as_bytes())?;
+        File::open(&self.0)?.sync_all()
     }
 
     /// The hashes of a tile; of a narrow one that was filled since, its beginning.
@@ -87,6 +95,7 @@ pub(crate) fn log_name(origin: &str) -> String {
 }
 
 /// Writes a file whole or not at all, for all to read as far as the process's umask lets them: a web server has a user of its own.
+/// Its name is durable once its folder was synced.
 fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new()
@@ -95,8 +104,7 @@ fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .tempfile_in(folder)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
-    file.persist(path).map_err(|failed| failed.error)?;
-    File::open(folder)?.sync_all()
+    file.persist(path).map(drop).map_err(|failed| failed.error)
 }
 
 /// Makes a folder and those above it, each durable.

@@ -1,6 +1,6 @@
 //! The one thread that lets the tree grow: durable entries in, files and signed checkpoints out.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::mem::discriminant;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -39,25 +39,32 @@ pub(crate) struct Keeper {
 /// The seals of the newest leaves, and where they are.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
-    places: HashMap<Digest, u64>,
-    order: VecDeque<Digest>,
+    seals: VecDeque<Digest>,
+    /// Index of the entry behind the newest.
+    next: u64,
 }
 
 impl Recent {
-    /// The index of the entry with this F.
+    /// The index of the entry with this F. Few ask, mostly for one of the newest: a table would cost each entry more than this does.
     pub(crate) fn find(&self, seal: &Digest) -> Option<u64> {
-        self.places.get(seal).copied()
+        let age = self.seals.iter().rev().position(|it| it == seal)?;
+        Some(self.next - 1 - age as u64)
     }
 
     fn push(&mut self, seal: Digest, index: u64) {
-        if self.places.insert(seal, index).is_none() {
-            self.order.push_back(seal);
+        if index != self.next {
+            // A step is done again.
+            let kept = self
+                .next
+                .checked_sub(index)
+                .and_then(|again| self.seals.len().checked_sub(usize::try_from(again).ok()?));
+            self.seals.truncate(kept.unwrap_or_default());
         }
-        if self.order.len() > RECENT
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.places.remove(&oldest);
+        if self.seals.len() == RECENT {
+            self.seals.pop_front();
         }
+        self.seals.push_back(seal);
+        self.next = index + 1;
     }
 }
 
@@ -107,13 +114,10 @@ impl Keeper {
                 break;
             }
             self.take(&entries, &mut full);
-            for file in full.drain(..) {
-                self.folder.write(&file)?;
-            }
+            self.folder.write(&full)?;
+            full.clear();
         }
-        for file in self.edge.partial() {
-            self.folder.write(&file)?;
-        }
+        self.folder.write(&self.edge.partial())?;
         let next = (self.edge.size(), self.edge.root());
         self.check_consistent(next)?;
         let (size, root) = next;
@@ -209,9 +213,8 @@ pub(crate) fn restore(
         for entry in journal.entries(edge.size(), left.min(READ))? {
             edge.push(&entry, &mut full);
         }
-        for file in full.drain(..) {
-            folder.write(&file)?;
-        }
+        folder.write(&full)?;
+        full.clear();
     }
     if edge.root() == last.root { Ok(edge) } else { Err(LogError::Other { size: last.size }) }
 }
