@@ -1,10 +1,12 @@
 //! What a service outside of the process is told of a request.
 
 use std::fmt::Write;
+use std::sync::LazyLock;
 
 use cmtp_codec::PublicKey;
 use cmtp_spec::{FieldIndex, headers};
 use data_encoding::HEXLOWER;
+use quick_cache::sync::Cache;
 
 use crate::clock;
 use crate::services::service::Call;
@@ -39,14 +41,24 @@ impl<'a> CallerHeaders<'a> {
     pub(crate) fn headers(&self) -> [(&'static str, String); 6] {
         let action = if self.is_write { "write" } else { "read" };
         [
-            (headers::NODE, self.node.to_string()),
-            (headers::CALLER, self.caller.to_string()),
+            (headers::NODE, did(self.node)),
+            (headers::CALLER, did(self.caller)),
             (headers::MESSAGE_ID, HEXLOWER.encode(&self.message_id)),
             (headers::TARGET, ascii(self.target)),
             (headers::ACTION, action.to_owned()),
             (headers::DEADLINE, self.deadline.to_string()),
         ]
     }
+}
+
+/// Base58 takes longer than all else in the headers, and the same few call again and again.
+fn did(key: PublicKey) -> String {
+    static RECENT: LazyLock<Cache<PublicKey, String>> = LazyLock::new(|| Cache::new(1024));
+    RECENT.get(&key).unwrap_or_else(|| {
+        let did = key.to_string();
+        RECENT.insert(key, did.clone());
+        did
+    })
 }
 
 /// A target of ASCII alone: clients differ in what they make of other bytes in a header, and of white space at a value's end.
