@@ -224,11 +224,10 @@ impl<'a> Answering<'a> {
 
     /// Journals the layers since the last seal, and sends them with an interim seal.
     pub(crate) async fn finish_segment(&mut self) -> Result<(), Fault> {
-        let seal = |chain: &Chain, key| Seal::new(key, chain.interim_seal(&key));
-        let seal = self.sealed(EntryType::SEGMENT, EntryFlags(0), seal).await?;
+        let seal = self.sealed(EntryType::SEGMENT, EntryFlags(0), Chain::interim_seal).await?;
         // [NKY-6] The layers keep the actor that they began with until a seal is over them.
         self.actor = seal.key;
-        self.message.append_frame(&Frame::Interim(Box::new(seal)));
+        self.message.append_frame(&Frame::Interim(seal));
         self.flush().await
     }
 
@@ -239,8 +238,8 @@ impl<'a> Answering<'a> {
         } else {
             // [ADM-11] Refusals before a token was accepted carry the SEAL item `unlogged` and no R0.
             let key = self.ledger.journal.signing().layer_key().public();
-            let seal = bare_seal(&self.message.chain, key, self.is_unread());
-            self.append_seal(Seal { unlogged: true, ..seal });
+            let hash = self.message.chain.seal(&key);
+            self.append_seal(Box::new(Seal { unlogged: true, ..Seal::new(key, hash) }));
         }
         self.flush().await
     }
@@ -259,9 +258,7 @@ impl<'a> Answering<'a> {
         entry_type: EntryType,
         flags: EntryFlags,
     ) -> Result<Vec<u64>, Fault> {
-        let is_unread = self.is_unread();
-        let seal = |chain: &Chain, key| bare_seal(chain, key, is_unread);
-        let seal = self.sealed(entry_type, flags, seal).await?;
+        let seal = self.sealed(entry_type, flags, Chain::seal).await?;
         self.append_seal(seal);
         Ok(std::mem::take(&mut self.pieces))
     }
@@ -271,15 +268,17 @@ impl<'a> Answering<'a> {
         &mut self,
         entry_type: EntryType,
         flags: EntryFlags,
-        seal: impl Fn(&Chain, PublicKey) -> Seal,
-    ) -> Result<Seal, Fault> {
+        hash: fn(&Chain, &PublicKey) -> Digest,
+    ) -> Result<Box<Seal>, Fault> {
         loop {
             let key = self.ledger.journal.signing().layer_key().public();
-            let seal = seal(&self.message.chain, key);
-            match self.record(entry_type, flags, seal.hash, Some(key)).await {
+            let hash = hash(&self.message.chain, &key);
+            match self.record(entry_type, flags, hash, Some(key)).await {
                 // The node's keys were replaced just now.
                 Err(Fault::Journal(JournalError::OtherKey)) => {}
-                receipt => return Ok(Seal { receipt: Some(receipt?), ..seal }),
+                receipt => {
+                    return Ok(Box::new(Seal { receipt: Some(receipt?), ..Seal::new(key, hash) }));
+                }
             }
         }
     }
@@ -290,9 +289,10 @@ impl<'a> Answering<'a> {
         entry: (EntryType, EntryFlags),
     ) -> Result<(), Fault> {
         let keys = self.ledger.journal.signing();
-        let seal = bare_seal(&self.message.chain, keys.layer_key().public(), self.is_unread());
-        let receipt = self.unrecorded_receipt(&keys, entry, seal.hash);
-        self.append_seal(Seal { receipt: Some(receipt), ..seal });
+        let key = keys.layer_key().public();
+        let hash = self.message.chain.seal(&key);
+        let receipt = Some(self.unrecorded_receipt(&keys, entry, hash));
+        self.append_seal(Box::new(Seal { receipt, ..Seal::new(key, hash) }));
         self.flush().await
     }
 
@@ -318,17 +318,18 @@ impl<'a> Answering<'a> {
         self.outlet.write(self.message.take_unsent()).await
     }
 
-    async fn record(
-        &mut self,
+    /// What the journal gets of the layers that no entry covers yet.
+    fn draft(
+        &self,
         entry_type: EntryType,
         flags: EntryFlags,
         seal: Digest,
         sealed_by: Option<PublicKey>,
-    ) -> Result<Receipt, Fault> {
-        let Growing { chain, status, cores, unrecorded, .. } = &self.message;
+    ) -> Result<Draft, Fault> {
+        let Growing { chain, status, cores, .. } = &self.message;
         // [JRN-2] An intent that was lost could not keep a write from being executed again.
         let mode = if entry_type == EntryType::INTENT { JournalMode::WAL } else { self.mode };
-        let draft = Draft {
+        Ok(Draft {
             mode,
             is_urgent: self.is_urgent,
             entry_type,
@@ -340,16 +341,29 @@ impl<'a> Answering<'a> {
             seal,
             sealed_by,
             begin: self.pieces.first().copied(),
-            hidden: hide(cores, unrecorded, &seal)?,
+            hidden: hide(cores, self.message.unrecorded(), &seal)?,
             rows: Vec::new(),
-        };
+        })
+    }
+
+    async fn record(
+        &mut self,
+        entry_type: EntryType,
+        flags: EntryFlags,
+        seal: Digest,
+        sealed_by: Option<PublicKey>,
+    ) -> Result<Receipt, Fault> {
         // What came in one piece and had no effect is looked up by nobody.
         let is_all = self.pieces.is_empty()
             && matches!(entry_type, EntryType::EXCHANGE | EntryType::REFUSAL);
         let receipt = if is_all && self.place.is_none() {
-            self.ledger.receipt(self.payer, draft).await?
+            let recording =
+                self.ledger.receipt(self.payer, self.draft(entry_type, flags, seal, sealed_by)?);
+            recording.await?
         } else {
-            let Recorded { receipt, index } = self.record_piece(draft).await?;
+            let recording =
+                Box::pin(self.record_piece(self.draft(entry_type, flags, seal, sealed_by)?));
+            let Recorded { receipt, index } = recording.await?;
             self.pieces.push(index);
             receipt
         };
@@ -368,12 +382,10 @@ impl<'a> Answering<'a> {
         recorded
     }
 
-    const fn is_unread(&self) -> bool {
-        self.origin.has(LayerFlags::BODY_UNREAD)
-    }
-
-    fn append_seal(&mut self, seal: Seal) {
-        self.message.append_frame(&Frame::Seal(Box::new(seal)));
+    fn append_seal(&mut self, mut seal: Box<Seal>) {
+        // [FRM-17] A SEAL MUST carry `body-unread` if layer 0 gets the flag by it.
+        seal.body_unread = self.origin.has(LayerFlags::BODY_UNREAD);
+        self.message.append_frame(&Frame::Seal(seal));
     }
 
     fn unrecorded_receipt(
@@ -386,11 +398,6 @@ impl<'a> Answering<'a> {
         let about = (self.status(), self.message.chain.length(), seal);
         unrecorded_receipt(keys, self.ledger.journal.log_number(), entry, request, about, time)
     }
-}
-
-fn bare_seal(chain: &Chain, key: PublicKey, body_unread: bool) -> Seal {
-    // [FRM-17] A SEAL MUST carry `body-unread` if layer 0 gets the flag by it.
-    Seal { body_unread, ..Seal::new(key, chain.seal(&key)) }
 }
 
 /// The journal mode that the caller asks for. One that this node does not have is refused, and the refusal journalled in the

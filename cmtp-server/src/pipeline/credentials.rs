@@ -1,6 +1,6 @@
 //! What a connection has proved. `cmtp-spec/spec/09-quic.md`.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -41,7 +41,7 @@ pub(crate) struct Credentials {
 
 #[derive(Default)]
 struct KnownTokens {
-    tokens: HashMap<Digest, Arc<Token>>,
+    tokens: BTreeMap<Digest, Arc<Token>>,
     bad: u64,
 }
 

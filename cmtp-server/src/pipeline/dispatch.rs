@@ -45,7 +45,7 @@ impl Exchange<'_, '_> {
         if is_dispatched {
             self.answer.append_dispatch(&subject, (now, time_left), service.bus_auth())?;
         }
-        let dispatched = route.service.is_layered().then(|| self.answer.dispatched());
+        let dispatched = route.service.is_layered().then(|| Box::new(self.answer.dispatched()));
         if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
             // [JRN-2] A node MUST NOT give a write to a bus before its intent is journalled.
             let begin = Box::pin(self.answer.record_intent()).await?;
@@ -59,7 +59,7 @@ impl Exchange<'_, '_> {
             origin_hash: self.answer.origin_hash(),
             subject: &subject,
             time_left,
-            dispatched: dispatched.as_ref(),
+            dispatched: dispatched.as_deref(),
         };
         if route.service.only_waits(&call)
             && let Err(refusal) = self.answer.outlet.only_wait(self.share)
@@ -187,7 +187,7 @@ async fn ask(
             biased;
             reply = calling => reply,
             // Nobody waits for the answer: dropping the call tells the service.
-            () = outlet.stopped() => return Err(Fault::Gone),
+            () = async { outlet.stopped().await } => return Err(Fault::Gone),
         }
     };
     // [NAT-5] No reply by the deadline is 504.

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use cmtp_client::entropy;
-use cmtp_codec::{Fqmn, Layer};
+use cmtp_codec::Fqmn;
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
 use uuid::Uuid;
 
@@ -91,8 +91,7 @@ impl Exchange<'_, '_> {
 
     /// Takes the steps of the request's process, up to the first refusal, and seals.
     async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
-        let layer = self.admit_layer(admission)?;
-        self.answer.append(&layer)?;
+        self.append_admit(admission)?;
         let Ok(admitted) = &admission.outcome else {
             return self.answer.finish_refused(admission.token_accepted).await;
         };
@@ -101,7 +100,7 @@ impl Exchange<'_, '_> {
         };
         let target = targets.last().unwrap_or(&admitted.target);
         if target.target() == binding::SESSION_TARGETS {
-            return self.list_callables(admitted).await;
+            return Box::pin(self.list_callables(admitted)).await;
         }
         let Some(route) = self.live.routes.find_for(target, &self.answer.origin) else {
             let by = (self.live, &self.pipeline.iam);
@@ -156,13 +155,12 @@ impl Exchange<'_, '_> {
         refusal: Refusal,
     ) -> Result<(), Fault> {
         admission.refuse(refusal);
-        let layer = self.admit_layer(admission)?;
-        self.answer.append(&layer)
+        self.append_admit(admission)
     }
 
-    fn admit_layer(&mut self, admission: &Admission) -> Result<Layer, Fault> {
+    fn append_admit(&mut self, admission: &Admission) -> Result<(), Fault> {
         let by = (self.answer.actor, self.answer.now());
-        Ok(admission.layer(self.credentials, by, entropy::salt()?))
+        self.answer.append(&admission.layer(self.credentials, by, entropy::salt()?))
     }
 }
 

@@ -1,6 +1,7 @@
 //! What an operator watches, in the Prometheus text format (OpenMetrics 1.0).
 
 use std::fmt::Write as _;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cmtp_spec::{Opcode, Status};
@@ -20,6 +21,8 @@ use crate::services::iam::token::TokenError;
 #[derive(Clone, Debug)]
 pub(crate) struct RequestMetrics {
     requests: Family<Request, Counter>,
+    /// Those of `requests` that were counted before, by the place of their opcode and their class: no hash and no lock.
+    counters: Arc<[[OnceLock<Counter>; CLASSES.len()]]>,
     seconds: Histogram,
     refusals: Family<Refused, Counter>,
     pub(crate) connections: Gauge,
@@ -45,6 +48,7 @@ impl Default for RequestMetrics {
         }
         Self {
             requests: Family::default(),
+            counters: (0..=Opcode::ALL.len()).map(|_| Default::default()).collect(),
             // From 50 µs, an echo, to 26 s, the service deadline.
             seconds: Histogram::new(exponential_buckets(50e-6, 2.0, 20)),
             refusals,
@@ -57,9 +61,12 @@ impl RequestMetrics {
     /// A request was answered.
     pub(crate) fn answered(&self, opcode: Opcode, status: Status, took: Duration) {
         // By class: a service may answer with any number.
-        let status = CLASSES.get(usize::from(status.0 / 100)).copied().unwrap_or_default();
-        let opcode = opcode.name().unwrap_or("none");
-        self.requests.get_or_create(&Request { opcode, status }).inc();
+        let class = usize::from(status.0 / 100).min(CLASSES.len() - 1);
+        let place = Opcode::ALL.iter().position(|it| *it == opcode).unwrap_or(Opcode::ALL.len());
+        let labels = || Request { opcode: opcode.name().unwrap_or("none"), status: CLASSES[class] };
+        self.counters[place][class]
+            .get_or_init(|| self.requests.get_or_create_owned(&labels()))
+            .inc();
         self.seconds.observe(took.as_secs_f64());
     }
 
@@ -70,7 +77,7 @@ impl RequestMetrics {
 
     /// With how many requests are being answered now.
     pub(crate) fn register(&self, registry: &mut Registry, in_flight: usize) {
-        let Self { requests, seconds, refusals, connections } = self.clone();
+        let Self { requests, seconds, refusals, connections, .. } = self.clone();
         registry.register("requests", "Requests that were answered", requests);
         let help = "From a request that was read to its answer on the way";
         registry.register_with_unit("request", help, Unit::Seconds, seconds);

@@ -48,12 +48,12 @@ impl Ledger {
     }
 
     /// The same for a message of one piece, which nobody looks up by its place.
-    pub(crate) async fn receipt(
+    pub(crate) fn receipt(
         &self,
         payer: &Payer,
         draft: Draft,
-    ) -> Result<Receipt, JournalError> {
-        self.charge(payer, draft.size(), self.journal.receipt(draft)).await
+    ) -> impl Future<Output = Result<Receipt, JournalError>> {
+        self.charge(payer, draft.size(), self.journal.receipt(draft))
     }
 
     /// [JRN-21] What callers of one address add is counted, once it is in the journal.

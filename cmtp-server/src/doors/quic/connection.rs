@@ -16,6 +16,7 @@ use futures::{FutureExt, StreamExt};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::doors::quic::conduct::Conduct;
 use crate::doors::quic::control::Control;
@@ -107,8 +108,8 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
             if streams.take(u64::from(VarInt::from(send.id()))) {
                 conduct.stream_began();
                 // Boxed, so that it is moved once.
-                let exchange = Box::pin(exchange(&pipeline, &conduct, &connection, (send, recv)));
-                let exchange = pipeline.traffic.exchanges.track_future(exchange);
+                let of = (send, recv, pipeline.traffic.exchanges.token());
+                let exchange = Box::pin(exchange(&pipeline, &conduct, &connection, of));
                 exchanges.push(AssertUnwindSafe(exchange).catch_unwind());
             } else {
                 refuse_stream(send, recv);
@@ -151,9 +152,9 @@ async fn exchange(
     pipeline: &Pipeline,
     conduct: &Conduct,
     connection: &Connection,
-    (send, recv): (SendStream, RecvStream),
+    streams: (SendStream, RecvStream, TaskTrackerToken),
 ) {
-    request::serve(pipeline, conduct, send, recv).await;
+    request::serve(pipeline, conduct, streams).await;
     if let Some(code) = conduct.verdict(&pipeline.limits) {
         close(connection, code);
     }

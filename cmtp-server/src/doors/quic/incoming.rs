@@ -91,7 +91,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
     }
 
     /// Reads the rest of the request, unless it is refused and its body is still to come.
-    pub(crate) async fn read_rest(mut self, is_refused: bool) -> Result<Rest, Fault> {
+    pub(crate) async fn read_rest(&mut self, is_refused: bool) -> Result<Rest, Fault> {
         loop {
             if let Some(open) = self.assembler.open_layer() {
                 let too_large = self.body_length > self.body_max;
@@ -116,7 +116,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         }
         // [QUI-16] A node MUST NOT act on an origin before all of its layer arrived, and FIN.
         self.assembler.finish()?;
-        self.origin.map(Rest::Whole).ok_or(Fault::Internal)
+        self.origin.take().map(Rest::Whole).ok_or(Fault::Internal)
     }
 
     fn take(&mut self, frame: Frame) -> Result<(), Fault> {
@@ -163,12 +163,15 @@ impl<'a, 'n> Incoming<'a, 'n> {
     /// [LIM-10] Waits until there is room for what is kept, and for the frame that is not whole yet; meanwhile the
     /// stream is not read on, and QUIC's flow control holds its sender.
     async fn make_room(&mut self) -> Result<(), Fault> {
+        let frame = self.reader.next_length().unwrap_or_default();
+        if frame == 0 && self.body_length == 0 {
+            return Ok(());
+        }
         let mut begun = None;
         let ends = || {
             begun = Some(Instant::now());
             self.pace.ends(false)
         };
-        let frame = self.reader.next_length().unwrap_or_default();
         let room = if self.origin.is_some() || self.assembler.open_layer().is_some() {
             let body = usize::try_from(self.body_length).unwrap_or(usize::MAX);
             // A body that is there waits for nobody to have its END read.

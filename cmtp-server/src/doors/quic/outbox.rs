@@ -55,13 +55,14 @@ impl Outbox {
         if waiting.answers.len() < FEW.max(2 * waiting.left) {
             return Ended::default();
         }
-        waiting.look_through(at, answer_timeout)
+        // The newest are on their way, and to ask for one that is costs more than for one that is over.
+        waiting.look_through(at, answer_timeout, FEW / 2)
     }
 
     /// Looks through all; whether more may come is given back, too.
     pub(crate) fn look_through(&self, answer_timeout: Duration) -> (Ended, bool) {
         let mut waiting = self.waiting();
-        let ended = waiting.look_through(Instant::now(), answer_timeout);
+        let ended = waiting.look_through(Instant::now(), answer_timeout, 0);
         (ended, waiting.expected > 0 || !waiting.answers.is_empty())
     }
 
@@ -83,9 +84,14 @@ impl Outbox {
 }
 
 impl Waiting {
-    fn look_through(&mut self, now: Instant, answer_timeout: Duration) -> Ended {
+    /// Looks at all but so many of the newest.
+    fn look_through(&mut self, now: Instant, answer_timeout: Duration, spared: usize) -> Ended {
+        let mut older = 0..self.answers.len().saturating_sub(spared);
         let mut ended = Ended::default();
         self.answers.retain_mut(|Sent { stream, at, .. }| {
+            if older.next().is_none() {
+                return true;
+            }
             match stream.stopped().now_or_never() {
                 Some(Ok(None)) => ended.taken += 1,
                 Some(Ok(Some(_)) | Err(_)) => ended.lost += 1,

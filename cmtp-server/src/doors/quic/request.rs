@@ -2,6 +2,7 @@
 
 use cmtp_spec::{CloseCode, limits};
 use quinn::{RecvStream, SendStream, VarInt};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::doors::quic::conduct::Conduct;
 use crate::doors::quic::incoming::{Incoming, Rest};
@@ -14,8 +15,7 @@ use crate::pipeline::{Judged, Pipeline};
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     conduct: &Conduct,
-    mut send: SendStream,
-    mut recv: RecvStream,
+    (mut send, mut recv, exchange): (SendStream, RecvStream, TaskTrackerToken),
 ) {
     let mut share = pipeline.room.share(&conduct.credentials.account);
     let answered = answer(pipeline, conduct, &mut share, (&mut send, &mut recv)).await;
@@ -36,7 +36,7 @@ pub(crate) async fn serve(
     let _closed = send.finish();
     // After an early refusal the rest of the request is not wanted: [QUI-17].
     let _closed = recv.stop(VarInt::from(code(CloseCode::REFUSED)));
-    conduct.sent(send, pipeline.traffic.exchanges.token(), &pipeline.limits);
+    conduct.sent(send, exchange, &pipeline.limits);
 }
 
 /// Reads a request, has it judged when its head is there, and answered when all of it is, or is not wanted.
@@ -49,19 +49,23 @@ async fn answer<'n>(
     // A request keeps the configuration that was in force when it came.
     let live = pipeline.live();
     let (limits, credentials) = (&pipeline.limits, &conduct.credentials);
-    let mut request = Incoming::new(recv, limits, live.body_max, conduct, share);
-    request.read_head().await?;
-    let judged = pipeline.judge(&live, credentials, request.head()?);
-    if judged.has_token() {
-        conduct.widen(limits);
-    }
-    if matches!(judged, Judged::Handshake { .. }) {
-        request.limit_body(limits::SESSION_MESSAGE_MAX);
-    }
-    let whole = match request.read_rest(judged.is_refused()).await? {
-        Rest::Whole(origin) => (origin, None),
-        // [QUI-17] A node MAY refuse an origin with a body before END came.
-        Rest::Unread(origin, refusal) => (origin, refusal),
+    // A block of its own: what it takes to read is not kept while the request is answered.
+    let (judged, whole) = {
+        let mut request = Incoming::new(recv, limits, live.body_max, conduct, share);
+        request.read_head().await?;
+        let judged = pipeline.judge(&live, credentials, request.head()?);
+        if judged.has_token() {
+            conduct.widen(limits);
+        }
+        if matches!(judged, Judged::Handshake { .. }) {
+            request.limit_body(limits::SESSION_MESSAGE_MAX);
+        }
+        let whole = match request.read_rest(judged.is_refused()).await? {
+            Rest::Whole(origin) => (origin, None),
+            // [QUI-17] A node MAY refuse an origin with a body before END came.
+            Rest::Unread(origin, refusal) => (origin, refusal),
+        };
+        (judged, whole)
     };
     let only_waits = || conduct.begin_wait(limits);
     let outlet =

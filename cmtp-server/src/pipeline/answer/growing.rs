@@ -1,6 +1,8 @@
 //! A message as it grows: its chain, and what of it the journal and the caller do not have yet.
 
-use bytes::{Bytes, BytesMut};
+use std::mem;
+
+use bytes::{Buf, Bytes, BytesMut};
 use cmtp_codec::{Chain, Frame, Layer, Link, RedactedLayer};
 use cmtp_spec::Status;
 
@@ -14,13 +16,15 @@ pub(super) struct Growing {
     pub(super) chain: Chain,
     /// Of the last layer that has one.
     pub(super) status: Status,
-    /// Frames and cores that no entry covers yet.
-    pub(super) unrecorded: BytesMut,
+    frames: BytesMut,
+    /// Where those begin that no entry covers yet.
+    unrecorded: usize,
+    /// Where those begin that were not sent yet. The origin's are not among them.
+    unsent: usize,
+    /// Of the layers that no entry covers yet.
     pub(super) cores: BytesMut,
-    /// Frames that were not sent yet. The origin's are not among them.
-    unsent: BytesMut,
     after_origin: Mark,
-    after_dispatch: Option<Mark>,
+    after_dispatch: Option<Box<Mark>>,
 }
 
 /// A place that can be gone back to, as long as nothing that came after it was journalled.
@@ -28,9 +32,8 @@ pub(super) struct Growing {
 struct Mark {
     chain: Chain,
     status: Status,
-    unrecorded: usize,
+    frames: usize,
     cores: usize,
-    unsent: usize,
 }
 
 impl Growing {
@@ -40,13 +43,15 @@ impl Growing {
         let mut message = Self {
             chain,
             status,
-            unrecorded: BytesMut::with_capacity(FRAMES + origin.data().map_or(0, Bytes::len)),
+            frames: BytesMut::with_capacity(FRAMES + origin.data().map_or(0, Bytes::len)),
+            unrecorded: 0,
             cores: BytesMut::with_capacity(CORES),
-            unsent: BytesMut::with_capacity(FRAMES),
-            after_origin: Mark { chain, status, unrecorded: 0, cores: 0, unsent: 0 },
+            unsent: 0,
+            after_origin: Mark { chain, status, frames: 0, cores: 0 },
             after_dispatch: None,
         };
-        message.take(origin);
+        message.keep(origin);
+        message.unsent = message.frames.len();
         message.after_origin = message.mark();
         message
     }
@@ -72,41 +77,49 @@ impl Growing {
 
     /// The seal or interim seal that is sent next.
     pub(super) fn append_frame(&mut self, frame: &Frame) {
-        frame.encode(&mut self.unsent);
+        frame.encode(&mut self.frames);
+    }
+
+    /// The frames that no entry covers yet.
+    pub(super) fn unrecorded(&self) -> &[u8] {
+        &self.frames[self.unrecorded..]
     }
 
     /// What a layered service gets: all until its dispatch layer, of which nothing is journalled yet.
     pub(super) fn dispatched(&self) -> Dispatched {
-        Dispatched { frames: Bytes::copy_from_slice(&self.unrecorded), chain: self.chain }
+        Dispatched { frames: Bytes::copy_from_slice(self.unrecorded()), chain: self.chain }
     }
 
     /// The journal has all until here.
     pub(super) fn recorded(&mut self) {
-        // Not cleared, which would keep the room of the largest body.
-        self.unrecorded = BytesMut::new();
-        self.cores = BytesMut::new();
+        self.drop_origin();
+        self.unrecorded = self.frames.len();
+        self.cores.clear();
     }
 
     /// It has the intent of a dispatch, to which can be gone back.
     pub(super) fn intent_recorded(&mut self) {
-        self.after_dispatch = Some(self.mark());
+        self.after_dispatch = Some(Box::new(self.mark()));
     }
 
-    /// Frames to be sent; they are not given again.
+    /// Frames to be sent, which end with a seal; they are not given again.
     pub(super) fn take_unsent(&mut self) -> Bytes {
-        self.unsent.split().freeze()
+        self.drop_origin();
+        let mut frames = mem::take(&mut self.frames);
+        frames.advance(mem::take(&mut self.unsent));
+        self.unrecorded = 0;
+        frames.freeze()
     }
 
     /// Has these sent in place of all that was not sent yet.
     pub(super) fn replace_unsent(&mut self, frames: &[u8]) {
-        self.unsent.clear();
-        self.unsent.extend_from_slice(frames);
+        (self.frames, self.unsent) = (BytesMut::from(frames), 0);
     }
 
     /// Forgets what came after the dispatch layer of a journalled intent; `false` where there is none.
     pub(super) fn back_to_dispatch(&mut self) -> bool {
         let Some(mark) = self.after_dispatch.take() else { return false };
-        self.back_to(mark);
+        self.back_to(*mark);
         true
     }
 
@@ -118,21 +131,15 @@ impl Growing {
     /// Nothing after the mark was sent, or the mode of the journal would not matter any more.
     fn back_to(&mut self, mark: Mark) {
         (self.chain, self.status) = (mark.chain, mark.status);
-        self.unrecorded.truncate(mark.unrecorded);
+        self.frames.truncate(mark.frames);
         self.cores.truncate(mark.cores);
-        self.unsent.truncate(mark.unsent);
-    }
-
-    /// Keeps the layer that the chain took last, to be journalled and sent.
-    fn keep(&mut self, layer: &Layer) {
-        let before = self.unrecorded.len();
-        self.take(layer);
-        self.unsent.extend_from_slice(&self.unrecorded[before..]);
     }
 
     /// Keeps frames and core of the layer that the chain took last.
-    fn take(&mut self, layer: &Layer) {
-        layer.encode(&mut self.unrecorded);
+    fn keep(&mut self, layer: &Layer) {
+        // Once, for a body and for the seal behind it.
+        self.frames.reserve(layer.data().map_or(0, |data| data.len() + AROUND));
+        layer.encode(&mut self.frames);
         if let Some(core) = self.chain.core() {
             let redacted = RedactedLayer { core: *core, signature: layer.signature };
             Link::Core(redacted).encode(&mut self.cores);
@@ -142,18 +149,29 @@ impl Growing {
         }
     }
 
+    /// A large origin is not kept for as long as service and caller take.
+    fn drop_origin(&mut self) {
+        if self.unsent > FRAMES {
+            let unsent = &self.frames[mem::take(&mut self.unsent)..];
+            let mut frames = BytesMut::with_capacity(unsent.len() + AROUND);
+            frames.extend_from_slice(unsent);
+            self.frames = frames;
+        }
+    }
+
     fn mark(&self) -> Mark {
         Mark {
             chain: self.chain,
             status: self.status,
-            unrecorded: self.unrecorded.len(),
+            frames: self.frames.len(),
             cores: self.cores.len(),
-            unsent: self.unsent.len(),
         }
     }
 }
 
 /// Bytes of the frames of an answer that is short: what most need is set aside once.
 const FRAMES: usize = 1536;
-/// Bytes of the cores of five layers, two of them signed.
-const CORES: usize = 1024;
+/// Bytes of the cores of four layers, two of them signed.
+const CORES: usize = 768;
+/// Bytes of a short layer without its body, and of a seal.
+const AROUND: usize = 704;

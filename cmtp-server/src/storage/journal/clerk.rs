@@ -186,21 +186,21 @@ impl Clerk {
 impl Desk {
     /// Passes on what waits; `false` where there is no writer any more, and who waits is told so by the drop.
     fn pass_on(&mut self, errand: Option<Errand>) -> bool {
-        let waiting = std::mem::take(&mut self.waiting);
-        let Some(writer) = &self.writer else { return false };
-        if waiting.is_empty() && errand.is_none() {
+        let Some(writer) = &self.writer else {
+            self.waiting.clear();
+            return false;
+        };
+        if self.waiting.is_empty() && errand.is_none() {
             return true;
         }
         self.time = self.time.max(now());
-        let size: usize = waiting.iter().map(Submission::size).sum();
+        let size: usize = self.waiting.iter().map(Submission::size).sum();
         self.passed += size as u64;
-        let (ahead, submissions) = match &self.ahead {
-            Some(ahead) if self.passed <= ahead.until => {
-                waiting.into_iter().partition(|it| it.may_go_ahead(&ahead.signer))
-            }
-            _ => (Vec::new(), waiting),
-        };
-        let (signed, told) = self.sign(ahead).unzip();
+        let ahead = self.ahead.as_ref().filter(|ahead| self.passed <= ahead.until);
+        let (signed, told) =
+            ahead.and_then(|ahead| sign(&ahead.signer, self.time, &mut self.waiting)).unzip();
+        // The desk keeps its room for the next turn.
+        let submissions: Vec<_> = self.waiting.drain(..).collect();
         let opens = |it: &Submission| it.entry.entry_type == EntryType::OPENED;
         if matches!(errand, Some(Errand::Begin(_))) || submissions.iter().any(opens) {
             // [NKY-5] [LOG-19] What comes behind it is signed by other keys once they are noted, or is of another log.
@@ -218,20 +218,28 @@ impl Desk {
         told.into_iter().flatten().for_each(Settled::tell);
         true
     }
+}
 
-    /// Signs what goes ahead of the writer.
-    fn sign(&self, ahead: Vec<Submission>) -> Option<(Commit, Vec<Settled>)> {
-        let signer = &self.ahead.as_ref().filter(|_| !ahead.is_empty())?.signer;
-        let (mut drafts, mut replies) = (Vec::new(), Vec::new());
-        for Submission { entry, hidden, reply, .. } in ahead {
-            drafts.push((entry, None, hidden));
-            replies.push(reply);
-        }
-        let (commit, receipts) = signer.sign(JournalMode::ASYNC, (0, self.time), drafts);
-        let recorded = receipts.into_iter().map(|receipt| Ok((receipt, None)));
-        let settled = replies.into_iter().zip(recorded);
-        Some((commit, settled.map(|(reply, result)| Settled { reply, result }).collect()))
+/// Takes what may go ahead of the writer out of those that wait, and signs it.
+fn sign(
+    signer: &Signer,
+    time: u64,
+    waiting: &mut Vec<Submission>,
+) -> Option<(Commit, impl Iterator<Item = Settled> + use<>)> {
+    let (mut drafts, mut replies) =
+        (Vec::with_capacity(waiting.len()), Vec::with_capacity(waiting.len()));
+    for Submission { entry, hidden, reply, .. } in
+        waiting.extract_if(.., |it| it.may_go_ahead(signer))
+    {
+        drafts.push((entry, None, hidden));
+        replies.push(reply);
     }
+    if drafts.is_empty() {
+        return None;
+    }
+    let (commit, receipts) = signer.sign(JournalMode::ASYNC, (0, time), drafts);
+    let settled = replies.into_iter().zip(receipts);
+    Some((commit, settled.map(|(reply, receipt)| Settled { reply, result: Ok((receipt, None)) })))
 }
 
 impl Settled {
