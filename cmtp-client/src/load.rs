@@ -38,6 +38,7 @@ pub use crate::load::report::Report;
 /// # }
 /// ```
 pub struct Load {
+    slots: usize,
     targets: Vec<Fqmn>,
     body: Bytes,
     span: Duration,
@@ -56,7 +57,22 @@ impl Load {
 
     /// One slot for each target. Calls with an empty body, reads unsigned, for 5 seconds; every answer is verified.
     pub const fn new(targets: Vec<Fqmn>) -> Self {
-        Self { targets, body: Bytes::new(), span: SPAN, signed: false, verified: 1, keep: None }
+        Self {
+            slots: targets.len(),
+            targets,
+            body: Bytes::new(),
+            span: SPAN,
+            signed: false,
+            verified: 1,
+            keep: None,
+        }
+    }
+
+    /// Sets another number of slots, which then take the targets in turn.
+    #[must_use]
+    pub const fn slots(mut self, slots: usize) -> Self {
+        self.slots = slots;
+        self
     }
 
     /// Sets how many bytes the body of each request has.
@@ -104,7 +120,7 @@ impl Load {
     /// # Errors
     /// [`LoadError::Length`].
     pub fn start(self, channels: Vec<Channel>) -> Result<Running, LoadError> {
-        let Self { targets, body, span, signed, verified, keep } = self;
+        let Self { slots: count, targets, body, span, signed, verified, keep } = self;
         if span > Duration::from_secs(Self::SECONDS_MAX) {
             return Err(LoadError::Length);
         }
@@ -112,11 +128,11 @@ impl Load {
         let until = began + span;
         let report = Mutex::new(Report::new());
         let verified = if keep.is_some() { 1 } else { verified };
-        let shared = Arc::new(Shared { body, signed, verified, keep, until, report });
+        let shared = Arc::new(Shared { targets, body, signed, verified, keep, until, report });
         let mut slots = JoinSet::new();
-        for (target, channel) in targets.into_iter().zip(channels.iter().cycle()) {
+        for (slot, channel) in (0..count).zip(channels.iter().cycle()) {
             let (shared, channel) = (Arc::clone(&shared), channel.clone());
-            slots.spawn(async move { shared.slot(&channel, target).await });
+            slots.spawn(async move { shared.slot(&channel, slot, count).await });
         }
         Ok(Running { shared, channels, began, slots })
     }
@@ -124,9 +140,10 @@ impl Load {
 
 impl fmt::Debug for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { targets, body, span, signed, verified, keep } = self;
+        let Self { slots, targets, body, span, signed, verified, keep } = self;
         f.debug_struct("Load")
-            .field("slots", &targets.len())
+            .field("slots", slots)
+            .field("targets", &targets.len())
             .field("size", &body.len())
             .field("span", span)
             .field("signed", signed)
@@ -175,6 +192,7 @@ impl Running {
 
 /// What all slots share.
 struct Shared {
+    targets: Vec<Fqmn>,
     body: Bytes,
     signed: bool,
     verified: u64,
@@ -186,13 +204,16 @@ struct Shared {
 
 impl Shared {
     /// One request after the other.
-    async fn slot(&self, channel: &Channel, target: Fqmn) -> io::Result<()> {
-        for number in 0.. {
+    async fn slot(&self, channel: &Channel, slot: usize, slots: usize) -> io::Result<()> {
+        let targets = (slot..)
+            .step_by(slots)
+            .map_while(|turn| self.targets.get(turn.checked_rem(self.targets.len())?));
+        for (number, target) in (0..).zip(targets) {
             let began = Instant::now();
             if began >= self.until {
                 break;
             }
-            let request = self.request(&target, began);
+            let request = self.request(target, began);
             let answer = if number % self.verified == 0 {
                 channel.call(request).await
             } else {
@@ -206,7 +227,7 @@ impl Shared {
             };
             self.report().take(began.elapsed(), self.body.len(), &answer);
             match (&answer, &self.keep) {
-                (Ok(answer), Some(keep)) => keep(answer, &target)?,
+                (Ok(answer), Some(keep)) => keep(answer, target)?,
                 // Another attempt of the same kind would fail the same way, as fast as this machine can.
                 (Err(error), _) if !error.is_retryable() => break,
                 _ => {}

@@ -40,6 +40,9 @@ pub(crate) struct Bench {
     /// Call the write form of the target; slot k writes to TARGET:k, so that slots do not contend.
     #[arg(long)]
     write: bool,
+    /// Call so many targets below it in turn: TARGET:0, TARGET:1 and so on.
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<u32>::new().range(1..=1_000_000))]
+    keys: Option<u32>,
     /// Requests under way at a time.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = RangedU64ValueParser::<u32>::new().range(1..=100_000))]
     in_flight: u32,
@@ -68,7 +71,7 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) fn run(self) -> Outcome {
-        let targets: Vec<_> = (0..self.in_flight)
+        let targets: Vec<_> = (0..self.keys.unwrap_or(self.in_flight))
             .map(|slot| self.target(slot))
             .collect::<anyhow::Result<_>>()
             .map_err(Failure::usage)?;
@@ -132,7 +135,10 @@ impl Bench {
 
     fn load(&self, targets: Vec<Fqmn>, receipts: Option<Arc<Receipts>>) -> anyhow::Result<Load> {
         let size = usize::try_from(self.size).context("the size")?;
-        let mut load = Load::new(targets).size(size).lasts(Duration::from_secs(self.seconds));
+        let mut load = Load::new(targets)
+            .slots(self.in_flight as usize)
+            .size(size)
+            .lasts(Duration::from_secs(self.seconds));
         load = load.verify(self.verify);
         if self.signed {
             load = load.signed();
@@ -148,12 +154,12 @@ impl Bench {
     /// The target of a slot.
     fn target(&self, slot: u32) -> anyhow::Result<Fqmn> {
         let target = Fqmn::from_sugar(&self.url.path).with_context(|| self.url.path.clone())?;
-        if !self.write {
+        if !self.write && self.keys.is_none() {
             return Ok(target);
         }
         let (opcode, rest) = target.target().split_once(':').context("a target has an element")?;
         // Chapter 6: W is the write form.
-        let form = if target.is_write() { "" } else { "W" };
+        let form = if target.is_write() || !self.write { "" } else { "W" };
         let slot = Fqmn::parse_target(&format!("{opcode}{form}:{rest}:{slot}"))?;
         Ok(match target.args() {
             Some(args) => slot.with_args(args)?,
