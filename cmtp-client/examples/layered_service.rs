@@ -26,7 +26,7 @@ async fn hello(call: Call) -> Result<Reply, Refusal> {
     Ok(Reply::text(format!("Hello, {}! You are {}.", names.join(" and "), call.caller())))
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let node =
         env::args().nth(1).or(env::var("CMTP_NODE").ok()).context("argument: DID of the node")?;

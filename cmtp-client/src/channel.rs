@@ -93,12 +93,13 @@ impl Channel {
     pub async fn connect(&self) -> Result<Connection, ConnectError> {
         let Shared { client, host, port, line, connections, .. } = &*self.shared;
         let mut line = line.lock().await;
-        if let Some(connection) = line.connection.as_ref().filter(|open| open.is_open()) {
-            return Ok(connection.clone());
+        if let Some(connection) = line.open() {
+            return Ok(connection);
         }
         // [QUI-22] Those below go on to their end, and the client MUST keep the connection for them: they hold it.
         line.connection = None;
-        let connection = client.connect_to(host, *port, line.trust).await?;
+        // Boxed: each call carries this future, and few connect.
+        let connection = Box::pin(client.connect_to(host, *port, line.trust)).await?;
         line.settle(&connection)?;
         line.connection = Some(connection.clone());
         connections.fetch_add(1, Ordering::Relaxed);
@@ -256,6 +257,10 @@ impl Channel {
             if left.is_zero() {
                 return Err(CallError::TooLate.into());
             }
+            if let Some(connection) = self.shared.line.try_lock().ok().and_then(|line| line.open())
+            {
+                return Ok(connection);
+            }
             let connected = tokio::time::timeout(left, self.connect()).await;
             let error = match connected {
                 Ok(Ok(connection)) => return Ok(connection),
@@ -275,6 +280,10 @@ impl Channel {
 }
 
 impl Line {
+    fn open(&self) -> Option<Connection> {
+        self.connection.as_ref().filter(|open| open.is_open()).cloned()
+    }
+
     /// From now on it is this node or none.
     fn settle(&mut self, connection: &Connection) -> Result<(), ConnectError> {
         let shown = connection.node();

@@ -47,11 +47,14 @@ impl Exchange {
     /// May be dropped and called again at any time.
     pub(crate) async fn next(&mut self) -> Result<Part, CallError> {
         let part = loop {
+            if self.outgoing.is_done() {
+                break self.incoming.next().await;
+            }
             tokio::select! {
                 biased;
                 // [QUI-17] The client MUST accept an answer that comes so, whether or not it had sent everything.
                 part = self.incoming.next() => break part,
-                sent = self.outgoing.advance(), if !self.outgoing.is_done() => {
+                sent = self.outgoing.advance() => {
                     if let Err(error) = sent {
                         break Err(error);
                     }

@@ -26,7 +26,11 @@ pub(crate) struct Outgoing {
 impl Outgoing {
     pub(crate) fn new(stream: SendStream, auth: Option<Bytes>, origin: &Layer) -> Self {
         // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends none.
-        let mut ready = BytesMut::from(auth.unwrap_or_default());
+        let auth = auth.unwrap_or_default();
+        let mut ready = BytesMut::with_capacity(
+            auth.len() + HEAD + origin.data().map_or(0, Bytes::len).min(WRITE_AT),
+        );
+        ready.extend_from_slice(&auth);
         origin.encode_head(&mut ready);
         let (rest, end) = match &origin.body {
             Body::Present { salt, data } => {
@@ -98,6 +102,8 @@ impl Outgoing {
     }
 }
 
+/// Bytes of most origins, without their bodies.
+const HEAD: usize = 320;
 /// Bytes of a full BODY frame.
 const BODY_FRAME: usize = limits::BODY_FRAME_MAX as usize;
 /// Four BODY frames are handed to QUIC at once: enough to fill packets, little to hold.

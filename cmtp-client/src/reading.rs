@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_codec::{Layer, Link, Part, PublicKey};
-use cmtp_spec::{LayerFlags, Status, Step, limits};
+use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
 
 use crate::answer::Answer;
@@ -124,9 +124,15 @@ impl Reading {
     /// Waits for the next part of the answer, and judges it; the end, verified, is the last. May be dropped and called again.
     pub(crate) async fn advance(&mut self) -> Result<Option<Ending>, CallError> {
         if self.held.is_none() {
-            self.held = Some((self.part().await?, Instant::now() + KEYS_WAIT));
+            let part = self.part().await?;
+            let keys = self.wire.keys();
+            if node_key(&part).is_none_or(|key| keys.lists(KeyUse::LAYER, &key)) {
+                self.judge.renew(&keys);
+                return self.take(part).inspect_err(|error| self.fail(error));
+            }
+            self.held = Some((part, Instant::now() + KEYS_WAIT));
         }
-        self.await_keys().await;
+        Box::pin(self.await_keys()).await;
         let Some((part, _)) = self.held.take() else { return Ok(None) };
         self.take(part).inspect_err(|error| self.fail(error))
     }

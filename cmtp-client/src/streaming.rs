@@ -158,13 +158,13 @@ impl Streaming {
                 return Ok(Some(chunk));
             }
             if self.refused.is_some() {
-                self.show_another().await?;
+                Box::pin(self.show_another()).await?;
             }
             if self.ending.is_some() {
                 return Ok(None);
             }
             if self.token == TokenShown::Asked {
-                self.show_token().await?;
+                Box::pin(self.show_token()).await?;
             }
             let needs_keeper = self.needs_keeper();
             tokio::select! {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::{CloseCode, KeyUse};
+use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -98,19 +99,27 @@ impl Wire {
         if request.is_over() {
             return Err(CallError::TooLate);
         }
-        let streams = tokio::select! {
-            biased;
-            // [QUI-22] After GOAWAY a client MUST NOT open request streams on this connection.
-            () = self.going_away() => {
-                let closed = self.quic.close_reason();
-                return Err(closed.map_or(CallError::GoingAway, CallError::NotSent));
-            }
-            // [QUI-4] Each exchange is one bidirectional stream that the client opens.
-            streams = self.quic.open_bi() => streams.map_err(CallError::NotSent)?,
+        // Most often a stream is there, and nothing has to be watched.
+        let may_open = self.goaway.borrow().is_none();
+        let streams = match may_open.then(|| self.quic.open_bi().now_or_never()).flatten() {
+            Some(streams) => streams.map_err(CallError::NotSent)?,
+            None => Box::pin(self.wait_for_stream()).await?,
         };
         let auth = authentication.frame(whole_token);
         // [IDM-6] The same origin bytes, whether sent before or not.
         Ok(Exchange::new(streams, auth, request.origin(), self.limits))
+    }
+
+    async fn wait_for_stream(&self) -> Result<(quinn::SendStream, quinn::RecvStream), CallError> {
+        tokio::select! {
+            biased;
+            // [QUI-22] After GOAWAY a client MUST NOT open request streams on this connection.
+            () = self.going_away() => {
+                Err(self.quic.close_reason().map_or(CallError::GoingAway, CallError::NotSent))
+            }
+            // [QUI-4] Each exchange is one bidirectional stream that the client opens.
+            streams = self.quic.open_bi() => streams.map_err(CallError::NotSent),
+        }
     }
 
     /// Whether the node said that it does not process the request stream with this number.

@@ -121,7 +121,7 @@ impl Authenticator {
         if !self.is_due() {
             return;
         }
-        let renewed = self.renew_session(false).await;
+        let renewed = Box::pin(self.renew_session(false)).await;
         let renewed =
             renewed.inspect_err(|error| tracing::debug!(%error, "the session is not renewed"));
         if !matches!(renewed, Ok(true)) {
