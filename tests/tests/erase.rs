@@ -182,7 +182,10 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     let other_written = caller.insist(&mut connection, &other).await;
     let echo = request(&connection, "0xS:echo");
     let echoed = caller.insist(&mut connection, &echo).await;
-    let value = read(&caller, &mut connection, "0xS:0x001:secret").await;
+    // [STT-9] A read leaves no copy of the value; the next one has the canary in its request.
+    let bare = read(&caller, &mut connection, "0xS:0x001:secret").await;
+    let get = request(&connection, "0xS:0x001:secret");
+    let value = caller.insist(&mut connection, &get).await;
     assert_eq!(value.body().unwrap(), CANARY);
     let ticks = request(&connection, "0xS:time:ticks:[5, 1]");
     let ticked = caller.insist(&mut connection, &ticks).await;
@@ -190,6 +193,7 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     let answers = [&written, &other_written, &echoed, &value, &ticked];
     let [written, other_written, echoed, value, ticked] =
         answers.map(|answer| known(&node, &seal(answer)));
+    assert!(!has(&export(&node, &seal(&bare)).unwrap(), CANARY.as_bytes()));
     assert!(ticked.keys.len() > 1, "a stream has several pieces");
 
     // While it runs.
@@ -489,7 +493,7 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
     for (who, key) in [(&ada, "color"), (&bob, "color"), (&bob, "colors"), (&ada, "food")] {
         says(&node, who, "put", &format!("0x001:{key}"), &["blue"]);
     }
-    // Others are told of both.
+    // Others are told of both, of which the journal has no copy: [STT-9].
     says(&node, &bob, "list", "0x001", &[]);
     says(&node, &ada, "pub", "visits", &["hello"]);
     says(&node, &bob, "sub", "visits", &["--from", "1", "--count", "1", "--json"]);
@@ -504,7 +508,7 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
         told.map(|(_, index)| index).collect::<Vec<_>>()
     };
     let did: PublicKey = ada.did.parse().unwrap();
-    assert!(still(&node, &did.0).len() >= 3 && still(&node, b"0x001:color").len() >= 4);
+    assert!(still(&node, &did.0).len() >= 3 && still(&node, b"0x001:color").len() >= 3);
     for (subject, is_running) in [("0xS:0x001:color", true), (ada.did.as_str(), false)] {
         if !is_running {
             node.signal("TERM");

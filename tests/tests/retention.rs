@@ -177,12 +177,13 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
     scene.cmtpd("erase --redact --of 0xS:0x001:secret --yes");
     scene.at(2);
     assert_eq!(scene.says("pub ~orders young"), "6");
+    // [STT-9] What reads them now is young, and has no copy.
     assert_eq!(scene.says("get ~0x001:color --version 1"), "old-blue");
+    assert_eq!(scene.says("sub ~quiet --from 1 --count 1"), "old-news");
     scene.at(4);
     scene.loses("old-order").await;
-    scene.loses("old-key").await;
-    for text in ["old-lease", "old-echo", "old-news"] {
-        assert!(!scene.has(text), "{text}");
+    for text in ["old-key", "old-blue", "old-lease", "old-echo", "old-news"] {
+        scene.loses(text).await;
     }
     // What expired may be erased all the same.
     let emptied = scene.pieces().iter().position(|it| it.hidden == Hidden::EMPTIED).unwrap();

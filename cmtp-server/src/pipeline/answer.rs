@@ -115,6 +115,11 @@ impl<'a> Answering<'a> {
         self.mode = route.max(asked_mode(&self.origin));
     }
 
+    /// [STT-9] The bodies of this answer are journalled as their hashes.
+    pub(crate) fn withhold_bodies(&mut self) {
+        self.message.withhold_bodies();
+    }
+
     /// [JRN-20] It may take the room that is kept on the disk for what must not wait.
     pub(crate) const fn must_not_wait(&mut self) {
         self.is_urgent = true;

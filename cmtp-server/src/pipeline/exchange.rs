@@ -116,6 +116,9 @@ impl Exchange<'_, '_> {
             return self.refuse_dispatch(admitted, refusal).await;
         }
         self.answer.journal_as(route.journal);
+        if !target.is_write() && route.service.reads_journal() {
+            self.answer.withhold_bodies();
+        }
         self.serve(admitted, &targets, route, claimed).await
     }
 

@@ -47,6 +47,11 @@ impl Handler {
         matches!(self, Self::State(_))
     }
 
+    /// Whether what it answers to a read stands in the journal already.
+    pub(crate) const fn reads_journal(&self) -> bool {
+        matches!(self, Self::State(_) | Self::Channels(_))
+    }
+
     pub(crate) const fn is_layered(&self) -> bool {
         matches!(self, Self::Layered(_))
     }

@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
-use cmtp_codec::{Chain, Frame, Layer, Link, RedactedLayer};
+use cmtp_codec::{Body, Chain, Frame, Layer, Link, RedactedLayer};
 use cmtp_spec::Status;
 
 use crate::pipeline::fault::Fault;
@@ -23,6 +23,8 @@ pub(super) struct Growing {
     unsent: usize,
     /// Of the layers that no entry covers yet.
     pub(super) cores: BytesMut,
+    /// What the journal gets in place of those frames, where bodies are withheld from it.
+    withheld: Option<BytesMut>,
     after_origin: Mark,
     after_dispatch: Option<Box<Mark>>,
 }
@@ -49,6 +51,7 @@ impl Growing {
             unsent: 0,
             after_origin: Mark { chain, status, frames: 0, cores: 0 },
             after_dispatch: None,
+            withheld: None,
         };
         message.keep(origin);
         message.unsent = message.frames.len();
@@ -82,7 +85,12 @@ impl Growing {
 
     /// The frames that no entry covers yet.
     pub(super) fn unrecorded(&self) -> &[u8] {
-        &self.frames[self.unrecorded..]
+        self.withheld.as_deref().unwrap_or(&self.frames[self.unrecorded..])
+    }
+
+    /// The journal gets the hashes of the bodies that are appended from now on, and not their bytes.
+    pub(super) fn withhold_bodies(&mut self) {
+        self.withheld = Some(self.unrecorded().into());
     }
 
     /// What a layered service gets: all until its dispatch layer, of which nothing is journalled yet.
@@ -95,6 +103,7 @@ impl Growing {
         self.drop_origin();
         self.unrecorded = self.frames.len();
         self.cores.clear();
+        self.withheld.iter_mut().for_each(BytesMut::clear);
     }
 
     /// It has the intent of a dispatch, to which can be gone back.
@@ -133,6 +142,7 @@ impl Growing {
         (self.chain, self.status) = (mark.chain, mark.status);
         self.frames.truncate(mark.frames);
         self.cores.truncate(mark.cores);
+        self.withheld = None;
     }
 
     /// Keeps frames and core of the layer that the chain took last.
@@ -143,6 +153,13 @@ impl Growing {
         if let Some(core) = self.chain.core() {
             let redacted = RedactedLayer { core: *core, signature: layer.signature };
             Link::Core(redacted).encode(&mut self.cores);
+            match &mut self.withheld {
+                Some(withheld) if layer.data().is_some() => {
+                    Layer { body: Body::Withheld(core.body), ..layer.clone() }.encode(withheld)
+                }
+                Some(withheld) => layer.encode(withheld),
+                None => {}
+            }
         }
         if layer.status != Status::NONE {
             self.status = layer.status;
