@@ -6,6 +6,7 @@
 mod file;
 mod flush;
 mod layered;
+mod scrub;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
@@ -169,6 +170,11 @@ impl Index {
     /// written.
     pub(crate) fn change(&self, rows: impl IntoIterator<Item = Row>) {
         self.take(rows.into_iter().map(|row| (0, row)), None);
+    }
+
+    /// Has the file written anew before long, so that nothing is left in it of the rows that were removed.
+    pub(crate) fn scrub(&self) {
+        self.change([Row { key: scrub::WANTED.to_vec(), value: Some(Vec::new()) }]);
     }
 
     /// Waits until the file has all that was merged or changed before. On a disk that is full that comes later.

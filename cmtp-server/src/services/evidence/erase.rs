@@ -132,7 +132,11 @@ impl Shared {
         // From then on nobody can say any more which rows it made: a start after a crash would find them.
         let index = Arc::clone(self.state.rows().index());
         // One that panicked said so, and has written nothing.
-        let _panicked = tokio::task::spawn_blocking(move || index.keep()).await;
+        let _panicked = tokio::task::spawn_blocking(move || {
+            index.scrub();
+            index.keep();
+        })
+        .await;
         self.journal.destroy(pieces, degree).await
     }
 

@@ -55,7 +55,7 @@ impl RowsFile {
         Self::read(path).map(|(file, _)| (file, 0))
     }
 
-    fn read(path: &Path) -> io::Result<(Self, Option<Position>)> {
+    pub(super) fn read(path: &Path) -> io::Result<(Self, Option<Position>)> {
         // Its rows are in clear.
         OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;
         let database = sound(|| Ok(redb::Builder::new().set_cache_size(CACHE).create(path)?))?;
@@ -121,6 +121,25 @@ impl RowsFile {
         }
         *self = file;
         Ok(())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Gives another file its place; the one of before stays open for who still reads it.
+    pub(super) fn replace(&mut self, mut new: Self) -> io::Result<Self> {
+        // One that was removed is not trusted, nor is its copy.
+        fs::metadata(&self.path)?;
+        fs::rename(&new.path, &self.path)?;
+        new.path.clone_from(&self.path);
+        // What is written from now on stands in the new one alone.
+        if let Some(Err(error)) =
+            self.path.parent().map(|folder| fs::File::open(folder)?.sync_all())
+        {
+            tracing::warn!(%error, "the folder of the index can't be synced");
+        }
+        Ok(std::mem::replace(self, new))
     }
 
     fn database(&self) -> Result<&Database, redb::Error> {

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::storage::index::file::{Position, RowsFile};
+use crate::storage::index::scrub::{Scrub, WANTED};
 use crate::storage::index::{Changes, Seals, View, read, write};
 
 /// When rows are written.
@@ -47,8 +48,10 @@ impl Flusher {
     ) -> Self {
         let (full, is_full) = mpsc::sync_channel(0);
         let written = read(&view).next;
-        let writing = Writing { view, file, seals, written, failed: None };
-        let thread = thread::spawn(move || writing.run(&is_full, pace.every));
+        Scrub::remove_leftover(file.path());
+        let (scrub, replaced, look) = (None, None, Instant::now());
+        let writing = Writing { view, file, seals, written, failed: None, scrub, replaced, look };
+        let thread = thread::spawn(move || writing.run(&is_full, pace));
         Self { full: Some(full), thread: Some(thread), rows: pace.rows }
     }
 
@@ -92,12 +95,21 @@ struct Writing {
     written: u64,
     /// When it could not be written.
     failed: Option<Instant>,
+    scrub: Option<Scrub>,
+    /// The file of before the last one, until the next look.
+    replaced: Option<RowsFile>,
+    /// When to look next whether a new file is wanted: erasures that come together share one.
+    look: Instant,
 }
 
 impl Writing {
-    fn run(mut self, is_full: &Receiver<Written>, every: Duration) {
+    fn run(mut self, is_full: &Receiver<Written>, pace: Pace) {
         loop {
-            let asked = is_full.recv_timeout(every);
+            let asked = is_full.recv_timeout(if self.scrub.is_some() {
+                Duration::ZERO
+            } else {
+                pace.every
+            });
             let ends = matches!(asked, Err(RecvTimeoutError::Disconnected));
             if ends || self.failed.is_none_or(|failed| failed.elapsed() >= AGAIN) {
                 self.write();
@@ -106,7 +118,44 @@ impl Writing {
                 return;
             }
             drop(asked);
+            if let Err(error) = self.scrub(pace) {
+                tracing::warn!(%error, "the index can't be written anew, and may have erased names in free pages; tried again");
+                self.look = Instant::now() + SCRUB_AGAIN;
+            }
         }
+    }
+
+    /// Goes on with a new file, where one is wanted.
+    fn scrub(&mut self, pace: Pace) -> io::Result<()> {
+        let Some(rows) = read(&self.view).file.clone() else { return Ok(()) };
+        let mut scrub = match self.scrub.take() {
+            Some(scrub) => scrub,
+            None if Instant::now() < self.look => return Ok(()),
+            None => {
+                (self.replaced, self.look) = (None, Instant::now() + pace.every);
+                if rows.get(WANTED)?.is_none() {
+                    return Ok(());
+                }
+                Scrub::begin(self.file.path())?
+            }
+        };
+        if !scrub.copy(&rows, pace.rows, self.position(self.written)?)? {
+            self.scrub = Some(scrub);
+            return Ok(());
+        }
+        let snapshot = Arc::new(scrub.file.snapshot()?);
+        self.replaced = Some(self.file.replace(scrub.file)?);
+        self.look = Instant::now() + pace.every;
+        write(&self.view).file = Some(snapshot);
+        tracing::info!("the index was written anew: nothing that was erased before is left in it");
+        Ok(())
+    }
+
+    /// Behind so many entries, 1 at least.
+    fn position(&self, next: u64) -> io::Result<Position> {
+        let last = next.saturating_sub(1);
+        let missing = || io::Error::new(ErrorKind::NotFound, format!("no entry {last}"));
+        Ok(Position { next, seal: (self.seals)(last)?.ok_or_else(missing)? })
     }
 
     /// Writes what is in memory; where that fails it stays there, and is written with what comes next.
@@ -115,6 +164,7 @@ impl Writing {
             self.failed = None;
             return;
         };
+        self.scrub = None;
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, "the index can't be written yet, what it lacks stays in memory; tried again");
         }
@@ -128,10 +178,13 @@ impl Writing {
     fn try_write(&mut self) -> io::Result<()> {
         let (changes, next) = self.freeze();
         let is_behind = next != self.written || !changes.is_empty();
-        let Some(last) = next.checked_sub(1).filter(|_| is_behind) else { return Ok(()) };
-        let missing = || io::Error::new(ErrorKind::NotFound, format!("no entry {last}"));
-        let seal = (self.seals)(last)?.ok_or_else(missing)?;
-        self.file.write(&changes, Position { next, seal })?;
+        if next == 0 || !is_behind {
+            return Ok(());
+        }
+        let (position, scrub) = (self.position(next)?, self.scrub.take());
+        self.file.write(&changes, position)?;
+        // One that misses a part is begun again.
+        self.scrub = scrub.filter(|scrub| scrub.file.write(&changes, position).is_ok());
         let snapshot = Arc::new(self.file.snapshot()?);
         self.written = next;
         let written = {
@@ -159,3 +212,4 @@ impl Writing {
 
 /// After it could not be written.
 const AGAIN: Duration = Duration::from_secs(1);
+const SCRUB_AGAIN: Duration = Duration::from_secs(60);

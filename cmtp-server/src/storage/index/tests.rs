@@ -161,3 +161,33 @@ fn one_of_another_journal_or_ahead_of_it_is_made_anew() {
         assert_eq!(Index::open(&path, other).unwrap().next(), 0);
     }
 }
+
+#[test]
+fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("index");
+    let pace = Pace { rows: 100, every: Duration::from_millis(5) };
+    let index = Index::with_pace(&path, seals(0, u64::MAX), pace).unwrap();
+    let secret = |value| [Row { key: b"jane-doe".to_vec(), value }];
+    let is_left = || String::from_utf8_lossy(&fs::read(&path).unwrap()).contains("jane-doe");
+    merge(&index, 0..3_000);
+    index.change(secret(Some(Vec::new())));
+    index.keep();
+    assert!(is_left());
+    index.change(secret(None));
+    index.scrub();
+    let mut entries = 3_000;
+    while index.get(scrub::WANTED).unwrap().is_some() {
+        merge(&index, entries..entries + 10);
+        index.keep();
+        entries += 10;
+    }
+    assert!(entries > 3_020 && !is_left());
+    drop(index);
+    let index = open(&path, seals(0, u64::MAX));
+    assert_eq!(
+        (index.next(), index.all(0).map(Result::unwrap).collect()),
+        (entries, model(entries))
+    );
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
