@@ -542,3 +542,30 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
     assert_eq!(events(&node, "4"), "(erased)\n(erased)\n(erased)\nagain\n");
     holds(&node);
 }
+
+#[tokio::test]
+async fn a_name_whose_release_is_erased_stays_free_and_no_file_has_its_owner() {
+    // [NAM-5]
+    let (mut node, ada, bob) = (Node::start(CONFIG), Home::new(), Home::new());
+    let name = |node: &Node, who: &Home, verb: &str, more: &[&str]| {
+        let token = node.grant(&who.did, &["--scope", "0xR:**", "--write", "0xR:**"]);
+        who.cmtp([&["name", verb, &node.url("shop.mcom"), "--token", &token], more].concat())
+    };
+    for (who, verb, more) in [
+        (&ada, "register", &["0xS:echo"][..]),
+        (&ada, "transfer", &[&bob.did]),
+        (&bob, "release", &[]),
+    ] {
+        assert!(name(&node, who, verb, more).status.success(), "{verb}");
+    }
+    let files_with_bob = || grep(node.data(), bob.did.as_bytes());
+    cmtp_tests::until("the index has him", async || !files_with_bob().is_empty()).await;
+    assert!(node.cmtpd(&["erase", "--forget", "--of", &bob.did, "--yes"]).status.success());
+    cmtp_tests::until("no file has him", async || files_with_bob().is_empty()).await;
+    node.kill();
+    fs::remove_file(node.data().join("index")).unwrap();
+    node.restart();
+    let taken = name(&node, &Home::new(), "register", &["0xS:echo"]);
+    assert!(taken.status.success(), "{}", err(&taken));
+    holds(&node);
+}

@@ -44,6 +44,8 @@ pub struct Erasure {
     pub write: Option<(Digest, Digest)>,
     /// Of a write to State, for each key that it wrote: a keyed hash of where, and the version that it made.
     pub state: Vec<(Digest, u64)>,
+    /// Of a write to a name: the entries of earlier ones, which must not count again in its place.
+    pub void: Vec<u64>,
 }
 
 impl Erasure {
@@ -67,6 +69,9 @@ impl Erasure {
         for (key, version) in &self.state {
             let _always = writeln!(text, "state {key} {version}");
         }
+        for index in &self.void {
+            let _always = writeln!(text, "void {index}");
+        }
         text
     }
 
@@ -77,6 +82,10 @@ impl Erasure {
         let pieces = pieces.map(|index| index.parse().ok()).collect::<Option<_>>()?;
         let mut erasure = Self { pieces, ..Self::default() };
         for line in lines {
+            if let Some(index) = line.strip_prefix("void ") {
+                erasure.void.push(index.parse().ok()?);
+                continue;
+            }
             let mut words = line.split(' ');
             match (words.next()?, words.next()?, words.next()?, words.next()) {
                 ("write", id, bytes, None) => erasure.write = Some((digest(id)?, digest(bytes)?)),
@@ -113,7 +122,12 @@ mod tests {
         for (write, state) in
             [(None, &state[..0]), (write, &state[..0]), (None, &state[..1]), (write, &state[..])]
         {
-            let erasure = Erasure { pieces: vec![3, 17], write, state: state.to_vec() };
+            let erasure = Erasure {
+                pieces: vec![3, 17],
+                write,
+                state: state.to_vec(),
+                void: vec![2; state.len()],
+            };
             assert_eq!(Erasure::from_text(&erasure.to_text()), Some(erasure));
         }
         for text in [

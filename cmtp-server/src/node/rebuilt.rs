@@ -5,7 +5,7 @@ use std::io;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::{Commit, Degree, Erasure, Expiry, Record};
 use cmtp_codec::log::log_origin;
-use cmtp_spec::EntryType;
+use cmtp_spec::{EntryType, Opcode};
 
 use crate::node_keys::NodeKeys;
 use crate::services::events::{channels, groups};
@@ -26,6 +26,9 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
         && let Some(erasure) = Erasure::read(piece)
     {
         rows.push(Pending::row(at, &erasure, degree));
+        if piece.entry.opcode == Opcode::RW {
+            rows.extend(registrar::erase(index, &erasure)?);
+        }
     }
     Ok(rows)
 }

@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 use crate::services::order::{Command, View, behind};
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
-pub(crate) use crate::services::registrar::record::{Record, name_write};
+pub(crate) use crate::services::registrar::record::{Record, erase, name_write};
 use crate::services::registrar::write::Change;
 use crate::services::service::{Call, Reply, Service};
 use crate::storage::index::Index;

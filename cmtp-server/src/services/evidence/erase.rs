@@ -1,10 +1,11 @@
 //! Erasure of messages: noted first, then the keys are destroyed. `cmtp-spec/spec/17-journal.md`, section Erasure.
 
+use std::io;
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Degree, Erasure, Record};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, Status};
+use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -170,6 +171,13 @@ impl Shared {
         }
         self.check_name(&piece)?;
         let mut erasure = Erasure { pieces: found.pieces.clone(), ..Erasure::default() };
+        if let Some(written) = registrar::name_write(&piece) {
+            let journal = Arc::clone(&self.journal);
+            let earlier =
+                tokio::task::spawn_blocking(move || writes_to(&journal, &written.name, first));
+            erasure.void =
+                earlier.await.map_err(io::Error::other).flatten().map_err(FindError::Io)?;
+        }
         let id = found.last.message_id;
         if let Some((caller, origin)) = known_write(found, &piece) {
             erasure.write = Some(self.writes.hashes(&caller, &id, &origin));
@@ -191,6 +199,20 @@ impl Shared {
         }
         Ok(recorded.index)
     }
+}
+
+/// The entries before `end` that are writes to a name, and can be read. Reads all entries, so it takes its time.
+fn writes_to(journal: &Journal, name: &str, end: u64) -> io::Result<Vec<u64>> {
+    let (mut all, mut found) = (Vec::new(), Vec::new());
+    journal.each_entry(|at, entry| {
+        all.extend((at < end && entry.opcode == Opcode::RW).then_some(at))
+    })?;
+    for at in all {
+        found.extend(
+            registrar::name_write(&journal.piece(at)?).filter(|it| it.name == name).map(|_| at),
+        );
+    }
+    Ok(found)
 }
 
 /// Caller and L_0 of a write that claims its id, while that may be sent again.
@@ -310,7 +332,6 @@ mod tests {
     use std::path::Path;
 
     use cmtp_codec::Digest;
-    use cmtp_spec::Opcode;
 
     use super::*;
     use crate::node::rebuilt::{Known, learn};

@@ -1,5 +1,7 @@
 //! A name as it stands in the index, and in the answer to the write that made it so.
 
+use std::io;
+
 use cmtp_codec::{Fqmn, PublicKey, journal};
 use cmtp_spec::{Opcode, Status};
 use jiff::Timestamp;
@@ -11,7 +13,7 @@ use crate::clock::on_calendar;
 use crate::refusal::Refusal;
 use crate::services::order::{View, done};
 use crate::services::service::Reply;
-use crate::storage::index::Row;
+use crate::storage::index::{Index, Row};
 
 /// Who has a name, and what it stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +100,18 @@ impl Record {
 pub(crate) fn name_write(piece: &journal::Record) -> Option<Record> {
     let (_, serve) = done(piece, Opcode::RW)?;
     Record::parse(serve.data()?)
+}
+
+/// Removes what an erased write made of a name, and what those before it would make of it again.
+pub(crate) fn erase(index: &Index, erasure: &journal::Erasure) -> io::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for row in index.all(NAMES).chain(index.all(OWNERS)) {
+        let (key, kept) = row?;
+        if erasure.pieces.contains(&kept.entry) || erasure.void.contains(&kept.entry) {
+            rows.push(Row { key, value: None });
+        }
+    }
+    Ok(rows)
 }
 
 /// The key of a name's row.

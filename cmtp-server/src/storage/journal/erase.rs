@@ -182,7 +182,8 @@ impl Journal {
         }
     }
 
-    fn each_entry(&self, mut show: impl FnMut(u64, Entry)) -> io::Result<()> {
+    /// Shows each entry with its index.
+    pub(crate) fn each_entry(&self, mut show: impl FnMut(u64, Entry)) -> io::Result<()> {
         self.store.each_entry(|index, bytes| {
             if let Some(entry) = Entry::from_bytes(bytes) {
                 show(index, entry);
