@@ -58,8 +58,18 @@ impl Commit {
     pub fn sign(&mut self, log_origin: &str, key: &SigningKey) -> Vec<Receipt> {
         let (statement, tree) = self.statement(log_origin);
         self.signature = statement.sign(key);
+        self.receipts_under(&statement, &tree)
+    }
+
+    /// R0 of each record.
+    pub fn receipts(&self, log_origin: &str) -> Vec<Receipt> {
+        let (statement, tree) = self.statement(log_origin);
+        self.receipts_under(&statement, &tree)
+    }
+
+    fn receipts_under(&self, statement: &Statement, tree: &Tree) -> Vec<Receipt> {
         let receipt = |(offset, record): (usize, &Record)| {
-            receipt(&statement, self.signature, &tree, offset, &record.entry)
+            receipt(statement, self.signature, tree, offset, &record.entry)
         };
         self.pieces.iter().enumerate().map(receipt).collect()
     }

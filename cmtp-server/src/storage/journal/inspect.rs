@@ -9,7 +9,7 @@ use cmtp_codec::journal::{
     RecordError, Sealers,
 };
 use cmtp_codec::log::log_origin;
-use cmtp_codec::{Digest, Entry, Message, PublicKey, ReceiptError};
+use cmtp_codec::{Digest, Entry, KnownStatements, Message, PublicKey, ReceiptError};
 use cmtp_spec::{EntryFlags, EntryType};
 
 use crate::storage::journal::open::Walk;
@@ -141,12 +141,14 @@ impl JournalCheck {
         seen: &mut Seen,
         show: &mut impl FnMut(&JournalEntry),
     ) {
-        for (offset, piece) in commit.pieces.iter().enumerate() {
-            let (index, entry, begin) = (commit.first + offset as u64, piece.entry, piece.begin);
+        let known = KnownStatements::default();
+        for ((index, piece), receipt) in
+            (commit.first..).zip(&commit.pieces).zip(commit.receipts(log_origin))
+        {
+            let (entry, begin) = (piece.entry, piece.begin);
             let mut fault = |what| self.faults.push(JournalFault { index, what });
             let mut shown = JournalEntry { index, entry, begin, message: None, erased: None };
-            let Some(receipt) = commit.receipt(log_origin, offset) else { continue };
-            let verified = sealers.iter().map(|key| receipt.verify(key, &entry));
+            let verified = sealers.iter().map(|key| receipt.verify_knowing(key, &entry, &known));
             match verified.reduce(Result::or) {
                 Some(Ok(())) => {}
                 Some(Err(error)) => fault(error.into()),
