@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::iter;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::Poll;
@@ -84,12 +85,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
                 }
                 continue;
             }
-            accepted = connection.accept_bi() => match accepted {
-                Ok(streams) => streams,
-                Err(_over) => break,
-            },
-            // After all that came was accepted: what is ready by then is journalled together.
-            never = advance(&mut exchanges) => match never {},
+            // Before more is taken: a busy client always has more.
             _ = looks.tick(), if is_busy => {
                 is_busy = conduct.look_through(&pipeline.limits);
                 if let Some(code) = conduct.verdict(&pipeline.limits) {
@@ -101,20 +97,35 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
                 }
                 continue;
             }
+            accepted = connection.accept_bi() => match accepted {
+                Ok(streams) => streams,
+                Err(_over) => break,
+            },
+            // After all that came was accepted: what is ready by then is journalled together.
+            never = advance(&mut exchanges) => match never {},
         };
         is_busy = true;
-        let mut accepted = Some(first);
-        while let Some((send, recv)) = accepted {
+        let mut left = if pipeline.metrics.connections.get() > 1 { SHARED_TURN } else { TURN };
+        let more = iter::from_fn(|| connection.accept_bi().now_or_never()?.ok());
+        for (send, recv) in iter::once(first).chain(more).take(left) {
+            left -= 1;
             if streams.take(u64::from(VarInt::from(send.id()))) {
                 conduct.stream_began();
-                // Boxed, so that it is moved once.
                 let of = (send, recv, pipeline.traffic.exchanges.token());
+                // Boxed, so that it is moved once.
                 let exchange = Box::pin(exchange(&pipeline, &conduct, &connection, of));
                 exchanges.push(AssertUnwindSafe(exchange).catch_unwind());
             } else {
                 refuse_stream(send, recv);
             }
-            accepted = connection.accept_bi().now_or_never().and_then(Result::ok);
+        }
+        if left == 0 {
+            // Answers leave, and other connections have their turn, before more is taken.
+            tokio::select! {
+                biased;
+                never = advance(&mut exchanges) => match never {},
+                () = tokio::task::yield_now() => {}
+            }
         }
     }
     drop(checkpoint);
@@ -291,6 +302,10 @@ fn close(connection: &Connection, reason: CloseCode) {
     connection.close(VarInt::from(code(reason)), words.as_bytes());
 }
 
+/// Requests that a connection begins in one turn of its task: as many as share a signature.
+const TURN: usize = 32;
+/// The same beside other connections, which then wait for a fifth of a millisecond.
+const SHARED_TURN: usize = 8;
 const CONTROL_READ_MAX: usize = 4096;
 /// How often a connection that is in use is looked through for answers that its client does not take.
 const LOOK: Duration = Duration::from_secs(1);
