@@ -74,12 +74,13 @@ impl Scene {
 
 #[test]
 fn a_queue_that_is_killed_again_and_again_is_drained_once() {
-    const COUNT: usize = 3_000;
+    let lines: usize = std::env::var("CMTP_REQUESTS").map_or(3_000, |it| it.parse().unwrap());
     let mut queue = String::new();
-    for number in 0..COUNT {
+    for number in 0..lines {
         writeln!(queue, "{number};0xSW:0x001:key{number};{number}").unwrap();
     }
     let scene = Scene::new(&queue);
+    let begun = std::time::Instant::now();
     for round in 0..5 {
         let mut miner = scene.start(&[scene.queue.to_str().unwrap()]);
         std::thread::sleep(Duration::from_millis(300 + 170 * round));
@@ -87,14 +88,18 @@ fn a_queue_that_is_killed_again_and_again_is_drained_once() {
         miner.wait().unwrap();
     }
     scene.drain();
+    println!(
+        "{:.0} requests a second, kills included",
+        lines as f64 / begun.elapsed().as_secs_f64()
+    );
     let mut seen = BTreeMap::<u64, usize>::new();
     for outcome in scene.outcomes() {
         assert_eq!(outcome["status"], 201, "{outcome}");
         *seen.entry(outcome["id"].as_str().unwrap().parse().unwrap()).or_default() += 1;
     }
-    assert!(seen.len() == COUNT && seen.values().all(|&count| count == 1), "{seen:?}");
+    assert!(seen.len() == lines && seen.values().all(|&count| count == 1), "{seen:?}");
     // No write was done twice: each would have made a version.
-    for number in (0..COUNT).step_by(211) {
+    for number in (0..lines).step_by(211) {
         let history = scene.cmtp("history", &format!("0x001:key{number}"), &["--json"]);
         let history: Value = serde_json::from_str(&history).unwrap();
         assert_eq!(history.as_array().unwrap().len(), 1, "{history}");
