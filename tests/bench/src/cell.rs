@@ -29,8 +29,8 @@ pub(crate) struct Cell {
 enum Setup {
     /// A peer's name, and the threads of server and client.
     Peer(&'static str, usize),
-    /// nats-server and the echo service, without anything before them.
-    Bus,
+    /// A peer that has no server but nats-server, if any.
+    Bare(&'static str),
     /// `curl`, again and again, to the gateway without the check.
     Curl,
     /// nginx before the HTTP service.
@@ -48,7 +48,7 @@ pub(crate) struct Load {
 
 /// All cells, in the order of the table.
 pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
-    use Service::{Http, Layered, Local, Plain};
+    use Service::{Get, Http, Layered, Local, Plain, Publish, Put};
     let cell = |key, name, setup| Cell { key, name, in_flight: 64, size: None, setup };
     let peer = |key, name, peer, threads| cell(key, name, Setup::Peer(peer, threads));
     let bench = |connections, signed, verify| Caller::Bench { connections, signed, verify };
@@ -60,6 +60,8 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
     let door = Cmtp { service: Http, ..by(Caller::Door) };
     let wide = |cell| Cell { in_flight: 256, ..cell };
     let large = |cell| Cell { size: Some(64 << 10), ..cell };
+    let ten = |cell| Cell { in_flight: 10, ..cell };
+    let kept = |service| Cmtp { service, ..wal };
     let single = |cell| Cell { in_flight: 1, ..cell };
     let ceiling = "*ceiling*: that with the cryptography and bytes of an exchange";
     let layered = "**CMTP** over NATS, layered service under MAC (which greets), `async`";
@@ -70,7 +72,7 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
         peer("ceiling", ceiling, "ceiling", 1),
         peer("h3", "h3 over quinn, POST, 12 headers", "h3", 2),
         peer("tonic", "tonic gRPC over TLS, unary, 12 metadata entries", "grpc", 2),
-        cell("nats", "async-nats request and reply alone", Setup::Bus),
+        cell("nats", "async-nats request and reply alone", Setup::Bare("nats")),
         peer("gateway", "HTTP/2 gateway, JWT check, async-nats", "gateway", 2),
         peer("gateway-open", "the same gateway without the check", "gateway-unchecked", 2),
         peer("ceiling-nats", "*ceiling* over NATS", "ceiling-nats", 1),
@@ -81,12 +83,26 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
         cmtp("async-4", "`async`, 4 connections", by(bench(4, false, 64))),
         cmtp("async-day", "`async`, a node with 864,000 entries", Cmtp { is_old: true, ..usual }),
         wide(cmtp("async-256", "`async`, 256 in flight", usual)),
+        ten(cmtp(
+            "ten",
+            "`async`, 10 connections with one in flight each",
+            by(bench(10, false, 64)),
+        )),
+        ten(cmtp("ten-beside", "the same beside one with 256", by(Caller::BesideBusy))),
         cmtp("wal", "**CMTP** echo, `wal`", wal),
         wide(cmtp("wal-256", "`wal`, 256 in flight", wal)),
         large(peer("ceiling-64k", "*ceiling*, 64 KiB each way", "ceiling", 1)),
         large(cmtp("async-64k", "**CMTP** echo, `async`, 64 KiB each way", usual)),
-        cmtp("plain", "**CMTP** over NATS, plain service, `async`", over(Plain)),
+        cmtp("plain", "**CMTP** over NATS, plain service, `async`", over(Plain { signs: true })),
+        cmtp("plain-unsigned", "the same with `sign = false`", over(Plain { signs: false })),
         cmtp("layered", layered, over(Layered)),
+        cell("get-redb", "redb alone, get of 10,000 keys", Setup::Bare("redb-get")),
+        cmtp("get", "**CMTP** get of 10,000 keys, `async`", over(Get)),
+        cell("put-redb", "redb alone, put to 10,000 keys, commits shared", Setup::Bare("redb-put")),
+        cmtp("put", "**CMTP** put to 10,000 keys", kept(Put { keys: KEYS })),
+        cmtp("put-one", "the same to one key", kept(Put { keys: 1 })),
+        cell("publish-js", "JetStream alone, publish, not synced", Setup::Bare("jetstream")),
+        cmtp("publish", "**CMTP** publish", kept(Publish)),
         peer("http", "an HTTP service, GET on 64 connections", "http", 2),
         cell("http-nginx", "the same behind nginx", Setup::Nginx),
         cmtp("http-async", "the same behind **CMTP**, door and node, `async`", door),
@@ -168,8 +184,8 @@ impl Cell {
                 command.args(["--threads", &threads.to_string()]);
                 measure(load.arguments(&mut command), &server)
             }
-            Setup::Bus => {
-                let mut command = load_peer(stage, "nats", &stage.nats);
+            Setup::Bare(peer) => {
+                let mut command = load_peer(stage, peer, &stage.nats);
                 measure(load.arguments(&mut command), &stage.nats_server)
             }
             Setup::Curl => {
@@ -243,3 +259,6 @@ pub(crate) fn quantile(sorted: &[f64], share: f64) -> f64 {
     let at = (sorted.len() as f64 * share) as usize;
     sorted.get(at.min(sorted.len().saturating_sub(1))).copied().unwrap_or(f64::NAN)
 }
+
+/// Keys that are read or written in turn.
+pub(crate) const KEYS: u64 = 10_000;

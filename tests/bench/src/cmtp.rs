@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use crate::cell::{Load, Measure, Stage, load_peer, measure, serve};
+use crate::cell::{KEYS, Load, Measure, Stage, load_peer, measure, serve};
 use crate::http::SOCKET;
 use crate::nats::SUBJECT;
 use crate::process::{Process, output};
@@ -27,12 +28,18 @@ pub(crate) struct Cmtp {
 pub(crate) enum Service {
     /// The echo in the node.
     Local,
-    /// The echo that the peers use, too.
-    Plain,
+    /// The echo that the peers use, too; whether the node signs who calls.
+    Plain { signs: bool },
     /// `cmtp-client/examples/layered_service.rs`.
     Layered,
     /// The one that nginx stands before, too.
     Http,
+    /// Reads of State.
+    Get,
+    /// Writes to so many keys of it.
+    Put { keys: u64 },
+    /// Events of one channel.
+    Publish,
 }
 
 /// How it is called.
@@ -40,6 +47,8 @@ pub(crate) enum Service {
 pub(crate) enum Caller {
     /// `cmtp bench`; one answer in so many is verified in full.
     Bench { connections: u32, signed: bool, verify: u32 },
+    /// `cmtp bench` on ten connections, while another keeps 256 requests under way on one.
+    BesideBusy,
     /// `cmtp call`, again and again.
     Shell,
     /// By HTTP, through `cmtp door`.
@@ -48,8 +57,15 @@ pub(crate) enum Caller {
 
 impl Cmtp {
     pub(crate) fn measure(self, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
-        let fresh = tempfile::tempdir()?;
-        let data = if self.is_old { stage.day()? } else { fresh.path() };
+        let fresh = tempfile::tempdir_in(stage.keys.folder())?.keep();
+        let measured = self.measure_in(&fresh, load, stage);
+        // The log's many small files stay until the run ends: ext4 is slow to make files where many were just removed.
+        let _none = std::fs::remove_dir_all(fresh.join("journal"));
+        measured
+    }
+
+    fn measure_in(self, fresh: &Path, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
+        let data = if self.is_old { stage.day()? } else { fresh };
         let http = (self.service == Service::Http).then(|| serve(stage, "http", 2)).transpose()?;
         let http = http.as_ref().map(|service| service.word(0)).transpose()?;
         let node = self.node(data, stage, http)?;
@@ -60,11 +76,46 @@ impl Cmtp {
             let answered = (0..ATTEMPTS).any(|_| output(&mut node.command("call", stage)).is_ok());
             ensure!(answered, "the layered service does not answer");
         }
+        if self.service == Service::Get {
+            let mut fill = node.command("bench", stage);
+            let printed = output(fill.args([
+                "--write",
+                "--keys",
+                &KEYS.to_string(),
+                "--json",
+                "--seconds",
+                "4",
+            ]))?;
+            ensure!(requests(&printed)? > KEYS, "not each key got a value");
+        }
         match self.caller {
+            Caller::BesideBusy => std::thread::scope(|scope| {
+                let mut busy = node.command("bench", stage);
+                busy.args([
+                    "--in-flight",
+                    "256",
+                    "--verify",
+                    "64",
+                    "--seconds",
+                    &(load.seconds + 1).to_string(),
+                ]);
+                let busy = scope.spawn(move || output(&mut busy));
+                std::thread::sleep(Duration::from_millis(500));
+                let mut ten = node.command("bench", stage);
+                ten.args(["--connections", "10", "--verify", "64", "--json"]);
+                let measured = measure(load.arguments(&mut ten), &node.process);
+                busy.join().ok().context("the busy caller")?.and(measured)
+            }),
             Caller::Bench { connections, signed, verify } => {
                 let mut command = node.command("bench", stage);
                 command.args(["--connections", &connections.to_string()]);
                 command.args(["--json", "--verify", &verify.to_string()]);
+                let keys = match self.service {
+                    Service::Get => Some(KEYS),
+                    Service::Put { keys } => Some(keys),
+                    _ => None,
+                };
+                command.args(keys.map(|keys| format!("--keys={keys}")));
                 if signed {
                     command.arg("--signed");
                 }
@@ -76,7 +127,7 @@ impl Cmtp {
                 shell::measure(&mut command, load, &node.process)
             }
             Caller::Door => {
-                let socket = fresh.path().join("door").join(SOCKET).display().to_string();
+                let socket = fresh.join("door").join(SOCKET).display().to_string();
                 let mut command = node.command("door", stage);
                 let door = Process::start(command.args(["--socket", &socket]))?;
                 let mut command = load_peer(stage, "http", &socket);
@@ -100,10 +151,16 @@ impl Cmtp {
         )?;
         let token = output(
             Command::new(&stage.cmtpd)
-                .args(["grant", "--to", &stage.caller.did, "--scope", "0xS:**", "--data"])
+                .args(["grant", "--to", &stage.caller.did, "--scope", "0xS:**"])
+                .args(["--write", "0xS:**", "--write", "0xE:**", "--data"])
                 .arg(data),
         )?;
-        let target = if self.service == Service::Local { "0xS:echo" } else { TARGET };
+        let target = match self.service {
+            Service::Local => "0xS:echo",
+            Service::Put { .. } => "0xSW:0x001:bench",
+            Service::Publish => "0xEW:bench",
+            _ => TARGET,
+        };
         let url = format!("cmtp://{}/{target}", process.word(3)?);
         let did = process.word(5)?.to_owned();
         Ok(Node { process, url, did, token })
@@ -114,9 +171,11 @@ impl Cmtp {
         let Self { mode, service, .. } = self;
         let journal = format!("[journal]\nmode = \"{mode}\"\n");
         let actors = format!("actors = [\"{}\"]\n", stage.service.did);
-        let (subject, actors) = match service {
-            Service::Local => return journal,
-            Service::Plain => (SUBJECT, ""),
+        let (subject, more) = match service {
+            Service::Local | Service::Get | Service::Put { .. } | Service::Publish => {
+                return journal;
+            }
+            Service::Plain { signs } => (SUBJECT, if signs { "" } else { "sign = false" }),
             Service::Layered => (LAYERED_SUBJECT, actors.as_str()),
             Service::Http => {
                 return format!(
@@ -126,7 +185,7 @@ impl Cmtp {
         };
         let bus = format!("bus = \"nats={}\"\n", stage.nats);
         let route = format!("[[route]]\ntarget = \"{TARGET}\"\nto = \"nats:{subject}\"\n");
-        bus + &journal + &route + actors
+        bus + &journal + &route + more
     }
 }
 
@@ -175,10 +234,15 @@ pub(crate) fn make_day(stage: &Stage) -> anyhow::Result<TempDir> {
     while answered < DAY {
         let mut load = node.command("bench", stage);
         let printed = output(load.args(["--json", "--verify", "64", "--seconds", "10"]))?;
-        let printed: serde_json::Value = serde_json::from_str(&printed)?;
-        answered += printed["requests"].as_u64().context("a number of requests")?;
+        answered += requests(&printed)?;
     }
     Ok(data)
+}
+
+/// How many `cmtp bench` made.
+fn requests(printed: &str) -> anyhow::Result<u64> {
+    let printed: serde_json::Value = serde_json::from_str(printed)?;
+    printed["requests"].as_u64().context("a number of requests")
 }
 
 /// Starts the example of a layered service for the node with this DID.

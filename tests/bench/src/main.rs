@@ -20,6 +20,7 @@ mod nats;
 mod peer;
 mod process;
 mod quic;
+mod redb;
 mod run;
 mod shell;
 mod table;

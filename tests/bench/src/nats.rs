@@ -1,6 +1,6 @@
 //! NATS alone: async-nats, request and reply.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt;
@@ -41,6 +41,30 @@ impl Request {
 impl Call for Request {
     async fn call(&mut self, body: Bytes) -> anyhow::Result<usize> {
         Ok(self.0.request(SUBJECT, body).await?.payload.len())
+    }
+}
+
+/// A message to a stream of JetStream for each call, which acknowledges it before it is durable.
+#[derive(Clone)]
+pub(crate) struct Publish(async_nats::Client);
+
+impl Publish {
+    /// Begins with an empty stream on the disk.
+    pub(crate) async fn connect(url: &str) -> anyhow::Result<Self> {
+        let client = async_nats::connect(url).await?;
+        client.request("$JS.API.STREAM.DELETE.events", Bytes::new()).await?;
+        client
+            .request("$JS.API.STREAM.CREATE.events", r#"{"name":"events","storage":"file"}"#.into())
+            .await?;
+        Ok(Self(client))
+    }
+}
+
+impl Call for Publish {
+    async fn call(&mut self, body: Bytes) -> anyhow::Result<usize> {
+        let ack = self.0.request("events", body.clone()).await?.payload;
+        ensure!(ack.starts_with(br#"{"stream""#), "{ack:?}");
+        Ok(body.len())
     }
 }
 

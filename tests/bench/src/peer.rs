@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::keys::Keys;
 use crate::load::{Outcome, Plan, load};
-use crate::{ceiling, gateway, grpc, h3, http, lanes, nats, quic};
+use crate::{ceiling, gateway, grpc, h3, http, lanes, nats, quic, redb};
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -34,6 +34,12 @@ pub(crate) enum Peer {
     GatewayUnchecked,
     /// NATS alone; its servers are started by themselves.
     Nats,
+    /// JetStream alone.
+    Jetstream,
+    /// redb alone, read.
+    RedbGet,
+    /// The same, written.
+    RedbPut,
     /// A GET by HTTP/1.1, on as many connections as there are requests under way.
     Http,
 }
@@ -66,7 +72,9 @@ impl Serve {
                 Peer::Grpc => grpc::serve(&keys).await,
                 Peer::Gateway => gateway::serve(&keys, &self.nats, true).await,
                 Peer::GatewayUnchecked => gateway::serve(&keys, &self.nats, false).await,
-                Peer::Nats => anyhow::bail!("nats-server and nats-echo serve this"),
+                Peer::Nats | Peer::Jetstream | Peer::RedbGet | Peer::RedbPut => {
+                    anyhow::bail!("this has no server of its own")
+                }
                 Peer::Http => http::serve().await,
             }
         })
@@ -125,6 +133,11 @@ impl LoadPeer {
                 load(plan, gateway::Post::connect(address()?, keys).await?).await
             }
             Peer::Nats => load(plan, nats::Request::connect(&self.address).await?).await,
+            Peer::Jetstream => load(plan, nats::Publish::connect(&self.address).await?).await,
+            Peer::RedbGet | Peer::RedbPut => {
+                let table = redb::Table::make(&plan.body, self.peer == Peer::RedbPut)?;
+                load(plan, table).await
+            }
             Peer::Http => load(plan, http::Get::new(&self.address, &self.path)?).await,
         }
     }

@@ -58,7 +58,9 @@ impl Run {
         let program = std::env::current_exe().context("where this program is")?;
         let folder = tempfile::tempdir()?;
         let nats_server = Process::start_logging(
-            Command::new(&self.nats_server).args(["--addr", "127.0.0.1", "--port", "-1"]),
+            Command::new(&self.nats_server)
+                .args(["--addr", "127.0.0.1", "--port", "-1", "-js", "-sd"])
+                .arg(folder.path()),
             LISTENS,
         )?;
         let (_, address) = nats_server.ready.split_once(LISTENS).context("an address")?;

@@ -40,9 +40,18 @@ impl Table {
 
     /// The median over the rounds of the ratio of two rates in one round.
     fn ratio(&self, of: &str, to: &str) -> Option<f64> {
+        self.ratio_by(of, to, |it| it.rate)
+    }
+
+    /// How many times its own p99 a modest caller has beside a busy one.
+    fn fairness(&self) -> Option<f64> {
+        self.ratio_by("ten-beside", "ten", |it| it.p99)
+    }
+
+    fn ratio_by(&self, of: &str, to: &str, by: fn(&Measure) -> f64) -> Option<f64> {
         let (of, to) = (self.row(of)?, self.row(to)?);
         let pairs = of.measured.iter().zip(&to.measured);
-        median(pairs.map(|(of, to)| of.rate / to.rate))
+        median(pairs.map(|(of, to)| by(of) / by(to)))
     }
 
     fn floors(&self) -> impl Iterator<Item = (&Floor, f64)> {
@@ -77,6 +86,12 @@ impl Table {
                 "| {of} ÷ {to} | {least:.2} | {measured:.2} | {verdict} | {goal:.2} |"
             );
         }
+        if let Some(times) = self.fairness() {
+            let verdict = if times <= FAIR { "holds" } else { "**missed**" };
+            text += &format!(
+                "| p99 of ten-beside ÷ ten | at most {FAIR:.2} | {times:.2} | {verdict} | |\n"
+            );
+        }
         text
     }
 
@@ -102,6 +117,7 @@ impl Table {
         });
         json!({
             "cells": cells.collect::<serde_json::Map<_, _>>(),
+            "p99_beside_busy": self.fairness(),
             "floors": floors.collect::<Vec<_>>(),
         })
     }
@@ -128,8 +144,10 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 
 /// The cell that the others are divided by.
 const BASE: &str = "quinn";
+/// The most that a busy caller may multiply the p99 of others by.
+const FAIR: f64 = 3.0;
 /// What the node must reach. A ceiling is what its work costs at least, so it says more than a peer on a machine whose cores are few.
-const FLOORS: [Floor; 9] = [
+const FLOORS: [Floor; 10] = [
     Floor { of: "async", to: "ceiling", least: 0.75, goal: 0.9 },
     Floor { of: "async", to: "h3", least: 1.6, goal: 2.0 },
     Floor { of: "async", to: "tonic", least: 2.4, goal: 3.0 },
@@ -137,6 +155,7 @@ const FLOORS: [Floor; 9] = [
     Floor { of: "plain", to: "gateway", least: 2.4, goal: 3.0 },
     Floor { of: "layered", to: "gateway", least: 1.8, goal: 2.4 },
     Floor { of: "http-async", to: "http-nginx", least: 0.5, goal: 0.5 },
+    Floor { of: "put-one", to: "put", least: 0.5, goal: 0.5 },
     Floor { of: "wal-256", to: "async-256", least: 0.8, goal: 0.8 },
     Floor { of: "async-verified", to: "async", least: 0.85, goal: 0.9 },
 ];
