@@ -13,8 +13,10 @@ try {
   const place = await page.run("location.href");
   if (place.includes(new URL(link).hash)) throw Error(`the code is still in the address: ${place}`);
 
+  const asked = Date.now();
   await call("<b>hello</b>");
   await page.shows("200 ok, authentic", "#calls");
+  console.error(`the call appeared within ${Date.now() - asked} ms`);
   await page.run("document.querySelector('#calls ol a').focus()");
   await page.press("Enter");
   const told = await page.shows("somebody asked for 0xS:echo and was answered", "#call");

@@ -27,7 +27,7 @@ async function start() {
     const { alarm: fault, calls: listed } = await (await ask("calls")).json();
     alarm(fault);
     await calls.take(listed);
-    await new Promise(resolve => setTimeout(resolve, 1000));
+    await new Promise(resolve => setTimeout(resolve, LIST_EVERY));
   }
 }
 
@@ -77,3 +77,5 @@ function notice(text) {
 
 // Each look is an entry in the node's log.
 const LOOK_EVERY = 5 * 60 * 1000;
+// Only the door is asked for its calls; one shows well within a second.
+const LIST_EVERY = 250;
