@@ -250,3 +250,25 @@ async fn a_caller_may_ask_for_more_than_the_route_has_and_never_less() {
     let less = signed(wire.origin(&key(1), "0xS:echo").with_public(less), &key(1));
     assert_eq!(mode(&send(&wire, &node, &key(1), &less).await), (JournalMode::WAL, true));
 }
+
+#[tokio::test]
+async fn each_of_many_callers_learns_that_its_node_was_started_again() {
+    let mut node = Node::start("");
+    let caller = Caller::new(&node);
+    let echo = || {
+        cmtp_client::Request::new(cmtp_codec::Fqmn::parse("0xS:echo").unwrap())
+            .unsigned()
+            .valid_for(std::time::Duration::from_secs(15))
+    };
+    let mut channels = Vec::new();
+    for _ in 0..100 {
+        let channel = caller.channel();
+        assert!(channel.call(echo()).await.unwrap().is_success());
+        channels.push(channel);
+    }
+    node.kill();
+    node.restart();
+    for answer in futures::future::join_all(channels.iter().map(|it| it.call(echo()))).await {
+        assert!(answer.unwrap().is_success());
+    }
+}

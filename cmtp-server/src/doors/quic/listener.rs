@@ -345,6 +345,8 @@ fn endpoint_config(keys: &NodeKeys) -> EndpointConfig {
     let [a, b, c, d, e, f, g, h, ..] = keys.derived("connection ids");
     let ids = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
+    // All clients ask at once after a start. Only ids that this node gave are answered, and with less than came.
+    config.min_reset_interval(Duration::ZERO);
     config
 }
 
