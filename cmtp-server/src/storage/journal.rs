@@ -109,6 +109,17 @@ impl Follower {
         read.await.map_err(io::Error::other)?
     }
 
+    /// The pieces of these entries, ascending, as far as reading so many bytes gets; each commit is read once.
+    pub(crate) async fn read_pieces(
+        &self,
+        entries: Vec<u64>,
+        bytes: usize,
+    ) -> io::Result<Vec<Record>> {
+        let store = Arc::clone(&self.store);
+        let read = tokio::task::spawn_blocking(move || store.pieces(&entries, bytes));
+        read.await.map_err(io::Error::other)?
+    }
+
     /// Durable entries from `from` on, `max` at most; none where there is none yet. Reads files where they are old.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let left = usize::try_from(self.durable().saturating_sub(from)).unwrap_or(usize::MAX);

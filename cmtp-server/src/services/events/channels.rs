@@ -1,5 +1,7 @@
 //! Channels: `0xEW:CHANNEL` publishes, `0xE:CHANNEL` follows. `cmtp-spec/spec/29-events.md`.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Digest, Field, Fqmn, Layer};
@@ -133,25 +135,39 @@ impl Channels {
         })
     }
 
-    /// The event with a number that was given already.
-    pub(crate) async fn read(&self, channel: &str, sequence: u64) -> Result<Event, Refusal> {
-        let event = self.event(channel, sequence).await?.filter(|it| it.sequence == sequence);
+    /// The event with a number that was given already. Where `ahead` lacks it, so many are read from it on, and the others left there.
+    pub(crate) async fn read(
+        &self,
+        channel: &str,
+        sequence: u64,
+        (ahead, count): (&mut VecDeque<Event>, usize),
+    ) -> Result<Event, Refusal> {
+        ahead.drain(..ahead.partition_point(|it| it.sequence < sequence));
+        if ahead.front().is_none_or(|it| it.sequence != sequence) {
+            *ahead = self.events(channel, sequence, count).await?.into();
+        }
         // Its keys were destroyed, and nothing tells when.
         let gone = || Event { sequence, line: line::erased(sequence, 0), key: None };
-        Ok(event.unwrap_or_else(gone))
+        Ok(ahead.pop_front_if(|it| it.sequence == sequence).unwrap_or_else(gone))
     }
 
-    /// The next event from `next` on.
-    async fn event(&self, channel: &str, next: u64) -> Result<Option<Event>, Refusal> {
+    /// The next event from `next` on, and those that follow it without a gap, `max` in all at most.
+    async fn events(&self, channel: &str, next: u64, max: usize) -> Result<Vec<Event>, Refusal> {
         let view = View::durable(self.rows.index());
         let rows = events(channel);
         let from = [&rows[..], &next.to_be_bytes()].concat();
-        let found = view.first(&from..&behind(rows))?;
-        let found = found
-            .and_then(|(row, entry, _)| Some((u64::from_be_bytes(*row.last_chunk()?), entry?)));
+        let found = self
+            .rows
+            .index()
+            .range(&from..&behind(rows), max.min(PAGE))
+            .map_err(|error| unreadable(&error))?;
+        let numbered = found
+            .iter()
+            .filter_map(|(row, kept)| Some((u64::from_be_bytes(*row.last_chunk()?), kept.entry)));
+        let found: Vec<_> = numbered.collect();
         // [EVT-1] What was erased has its number.
-        let end = match found {
-            Some((sequence, _)) => sequence,
+        let end = match found.first() {
+            Some(&(sequence, _)) => sequence,
             None => self.rows.erased(&view, &erased_in(channel))?.map_or(0, |erased| erased + 1),
         };
         let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
@@ -160,34 +176,48 @@ impl Channels {
                 let piece =
                     self.journal.read_piece(entry).await.map_err(|error| unreadable(&error))?;
                 let line = line::erased(sequence, piece.entry.time);
-                return Ok(Some(Event { sequence, line, key: None }));
+                return Ok(vec![Event { sequence, line, key: None }]);
             }
         }
-        let Some((sequence, entry)) = found else { return Ok(None) };
-        let piece = self.journal.read_piece(entry).await.map_err(|error| unreadable(&error))?;
-        let (line, key) = match published(&piece) {
+        let Some(run) = found.chunk_by(|before, next| before.0 + 1 == next.0).next() else {
+            return Ok(Vec::new());
+        };
+        let pieces = self
+            .journal
+            .read_pieces(run.iter().map(|(_, entry)| *entry).collect(), PAGE_BYTES)
+            .await;
+        let pieces = pieces.map_err(|error| unreadable(&error))?;
+        Ok((end..).zip(&pieces).map(|(sequence, piece)| Event::of(sequence, piece)).collect())
+    }
+}
+
+impl Event {
+    fn of(sequence: u64, piece: &Record) -> Self {
+        let (line, key) = match published(piece) {
             Some((_, _, origin)) => {
-                let key = text(&origin, KEY)?.map(str::to_owned);
+                // One that is no text is none: it must not hold up all who follow.
+                let key = text(&origin, KEY).ok().flatten().map(str::to_owned);
                 (line::event(sequence, piece.entry.time, &origin, key.as_deref()), key)
             }
             // Its keys were destroyed just now.
             None => (line::erased(sequence, piece.entry.time), None),
         };
-        Ok(Some(Event { sequence, line, key }))
+        Self { sequence, line, key }
     }
 }
 
 impl Tail {
-    /// [EVT-2] The next line, once there is one: rows are of what is durable.
+    /// [EVT-2] The next lines, once there are some: rows are of what is durable.
     async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
         loop {
             self.published.mark_unchanged();
-            match self.channels.event(&self.channel, self.next).await {
-                Ok(Some(Event { sequence, line, .. })) => {
-                    self.next = sequence + 1;
-                    return Some((Ok(line::ended(&line)), self));
+            match self.channels.events(&self.channel, self.next, PAGE).await {
+                Ok(events) if events.is_empty() => self.published.changed().await.ok()?,
+                Ok(events) => {
+                    self.next = events.last()?.sequence + 1;
+                    let lines: Vec<_> = events.iter().map(|it| line::ended(&it.line)).collect();
+                    return Some((Ok(lines.concat().into()), self));
                 }
-                Ok(None) => self.published.changed().await.ok()?,
                 Err(refusal) => return Some((Err(refusal), self)),
             }
         }
@@ -294,6 +324,9 @@ fn newest(channel: &str) -> Vec<u8> {
     [&[LAST], channel.as_bytes()].concat()
 }
 
+/// Events that are read at a time: each read waits for a turn of a runtime that may be busy.
+const PAGE: usize = 256;
+const PAGE_BYTES: usize = 512 << 10;
 /// First bytes of the rows in the index.
 const EVENTS: u8 = b'v';
 const LAST: u8 = b'w';

@@ -4,7 +4,7 @@ mod members;
 mod progress;
 
 use std::collections::btree_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -162,7 +162,8 @@ impl Channels {
     }
 
     async fn dead_letter(&self, channel: &str, dead: &Dead) -> Result<Bytes, Refusal> {
-        let Event { mut line, .. } = self.read(channel, dead.sequence).await?;
+        let Event { mut line, .. } =
+            self.read(channel, dead.sequence, (&mut VecDeque::new(), 1)).await?;
         line["tries"] = json!(dead.tries);
         let said = self.journal().read_piece(dead.entry).await.map_err(|it| unreadable(&it))?;
         line["reason"] = json!(progress::reason(&said));
@@ -217,6 +218,7 @@ impl Member {
         let numbers: HashSet<u64> = unfinished.iter().map(|it| it.sequence).collect();
         keys.retain(|sequence, _| numbers.contains(sequence));
         let (mut lines, mut later, mut busy) = (Vec::new(), None, HashSet::new());
+        let mut ahead = VecDeque::new();
         for waiting in unfinished {
             if free == 0 || lines.len() > BYTES {
                 break;
@@ -225,7 +227,7 @@ impl Member {
             let (key, event) = match keys.entry(sequence) {
                 Entry::Occupied(known) => (known.get().clone(), None),
                 Entry::Vacant(unknown) => {
-                    let event = self.channels.read(channel, sequence).await?;
+                    let event = self.channels.read(channel, sequence, (&mut ahead, free)).await?;
                     (unknown.insert(event.key.clone()).clone(), Some(event))
                 }
             };
@@ -242,7 +244,7 @@ impl Member {
             };
             let Event { mut line, .. } = match event {
                 Some(event) => event,
-                None => self.channels.read(channel, sequence).await?,
+                None => self.channels.read(channel, sequence, (&mut ahead, free)).await?,
             };
             line["tries"] = json!(waiting.tries.saturating_add(1));
             if lost > 0 {

@@ -268,6 +268,22 @@ impl Store {
         Ok(commit.pieces.swap_remove(offset))
     }
 
+    /// The pieces of these entries, ascending, until the commits that were read for them have so many bytes.
+    pub(crate) fn pieces(&self, entries: &[u64], bytes: usize) -> io::Result<Vec<Record>> {
+        let (mut pieces, mut read) = (Vec::new(), 0);
+        while read < bytes
+            && let Some(&next) = entries.get(pieces.len())
+        {
+            let commit = self.read(next)?;
+            let piece = |index: &u64| {
+                commit.pieces.get(usize::try_from(index.checked_sub(commit.first)?).ok()?)
+            };
+            pieces.extend(entries[pieces.len()..].iter().map_while(piece).cloned());
+            read += commit.size();
+        }
+        Ok(pieces)
+    }
+
     /// Where the commit is that holds the entry `index`. Nothing is read under the lock, for which the writer waits.
     fn find(&self, index: u64) -> Option<Place> {
         match self.files().range(..=index).next_back()?.1 {

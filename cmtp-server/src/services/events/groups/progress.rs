@@ -117,6 +117,8 @@ impl Place {
     ) -> Result<Vec<Waiting>, Refusal> {
         let position = self.position(&View::durable(index), expired)?;
         let mut found = self.waiting(index, max)?;
+        // A write may have come between the two looks: each event stands once, in its order.
+        found.retain(|it| it.sequence <= position);
         let new =
             (position + 1..=last).map(|sequence| Waiting { sequence, tries: 0, not_before: 0 });
         let room = max - found.len();
