@@ -324,7 +324,7 @@ async fn a_full_disk_gets_room_from_what_expires() {
     let volume = Volume::new(32);
     let mut scene = Scene::in_folder(volume.path(), "age = \"2h\"");
     let put = format!("call ~0xSW:0x001:key -d {}", "x".repeat(100_000));
-    (0..30).for_each(|_| assert_eq!(scene.says(&put), ""));
+    (0..80).for_each(|_| assert_eq!(scene.says(&put), ""));
     // What the node moves gives some room back, which the same ballast takes.
     let (_ballast, mut refused) = (volume.fill(), 0);
     while refused < 3 {
@@ -335,7 +335,13 @@ async fn a_full_disk_gets_room_from_what_expires() {
     scene.at(25);
     until("it expired", async || scene.says("get ~0x001:key --version 1") == "404").await;
     for _ in 0..5 {
-        until("there is room", async || scene.says(&put).is_empty()).await;
+        let mut said = String::new();
+        until("there is room", async || {
+            said = scene.says(&put);
+            !["507", "429"].contains(&said.as_str())
+        })
+        .await;
+        assert_eq!(said, "");
     }
     scene.is_sound(&[]);
 }

@@ -168,6 +168,10 @@ impl Writing {
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, "the index can't be written yet, what it lacks stays in memory; tried again");
         }
+        // The file was not touched, and on a full disk it could not be opened again.
+        if error.kind() == ErrorKind::StorageFull && error.raw_os_error().is_none() {
+            return;
+        }
         let reopened = self.file.reopen(self.written).and_then(|()| self.file.snapshot());
         match reopened {
             Ok(snapshot) => write(&self.view).file = Some(Arc::new(snapshot)),
