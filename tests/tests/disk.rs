@@ -87,7 +87,9 @@ async fn a_full_disk_is_refused_and_resumes_by_itself() {
     assert!(answer.retry_after().is_some());
     // Reads are refused, too: nothing is answered that can't be recorded.
     let target = cmtp_codec::Fqmn::parse("0xS:disk:full").unwrap();
-    let read = connection.call(cmtp_client::Request::new(target)).await.unwrap();
+    // [STT-9] The value takes no room again, so the request is what does not fit.
+    let read = cmtp_client::Request::new(target).body("x".repeat(21_000));
+    let read = connection.call(read).await.unwrap();
     assert_eq!(read.status(), Status::STORAGE_FULL);
     // A node that is started on a full disk refuses, too, even where it has something to note.
     node.kill();
