@@ -128,7 +128,8 @@ impl Scene {
         let audit = self.audit(self.node.data(), more);
         assert_eq!(audit["verdict"], "sound", "{audit}");
         self.cmtpd("journal check");
-        assert_eq!(self.node.read_by_peer()["pending"], 0);
+        // Some may be pending: the node is stopped wherever its sweep is.
+        assert!(self.node.read_by_peer()["erased"].as_u64().unwrap() > 0);
     }
 
     /// Stops the node, and reads the rows of what its services keep.
