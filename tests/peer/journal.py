@@ -288,7 +288,7 @@ class Audit:
         require(content is not None, "entry", "the content of the node's own is destroyed")
         require((entry["message_id"], entry["opcode"]) == self.seals.get(entry["seal"], ())[:2], "ERA-1", "it erases no message before it")
         text = content.decode(errors="replace")
-        lines = r"pieces( [0-9]+)+\n(write [0-9a-f]{64} [0-9a-f]{64}\n)?(state [0-9a-f]{64} [0-9]+\n)*(void [0-9]+\n)*"
+        lines = r"pieces( [0-9]+)+\n(write [0-9a-f]{64} [0-9a-f]{64}\n)?(state [0-9a-f]{64} [0-9]+\n)*(void [0-9]+\n)*(group [0-9a-f]{64} [0-9]+ \S+\n)?"
         require(re.fullmatch(lines, text), "entry", "an erasure has other lines")
         self.erasures[entry["seal"]] = max(ERASURES[kind], self.erasures.get(entry["seal"], 0))
 

@@ -142,7 +142,7 @@ impl Scene {
         let rows = rows.iter().unwrap().map(Result::unwrap);
         let rows =
             rows.map(|(key, row)| (key.value().to_vec(), row.value().0, row.value().1.to_vec()));
-        rows.filter(|(key, ..)| b"sevwqno".contains(&key[0])).collect()
+        rows.filter(|(key, ..)| b"sevwpmrno".contains(&key[0])).collect()
     }
 }
 
@@ -213,6 +213,44 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
         assert_eq!(scene.says(line), said, "{line}");
     }
     assert!(!scene.says("list ~0x001").contains("right"));
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn a_group_stays_as_far_as_it_was_whichever_of_its_writes_are_erased() {
+    // [GRP-5]
+    let mut scene = Scene::new("age = \"3h\"");
+    (1..=6).for_each(|it| drop(scene.says(&format!("pub ~orders order-{it}"))));
+    let say = |scene: &Scene, group: &str, said: &str| {
+        assert!(
+            scene.says(&format!("call ~0xEW:orders:{group} -H verb:{said}")).contains("position")
+        );
+        scene.pieces().iter().rposition(|it| it.entry.opcode == Opcode::EW).unwrap()
+    };
+    // The first has 1 to 3 wait, of which the next two finish one each.
+    let said =
+        ["ack -H events:4", "ack -H events:1", "ack -H events:2 -d old-ack", "bury -H events:5"];
+    let [first, second, ..] = said.map(|it| say(&scene, "billing", it));
+    say(&scene, "ada", "ack -H events:1-5");
+    for erased in [first.to_string(), second.to_string(), "--of 0xE:orders:ada".to_owned()] {
+        scene.cmtpd(&format!("erase --forget {erased} --yes"));
+    }
+    let rebuild = |scene: &mut Scene| {
+        let live = scene.index();
+        assert!(live.iter().all(|(.., value)| value != b"ada"));
+        fs::remove_file(scene.node.data().join("index")).unwrap();
+        scene.node.restart();
+        assert_eq!(scene.index(), live);
+        scene.node.restart();
+    };
+    rebuild(&mut scene);
+    let listed = "billing: 2 events left, 0 of them with members, 1 dead letters";
+    assert_eq!(scene.says("group list ~orders"), listed);
+    assert_eq!(scene.says("sub ~orders --group ada --count 1"), "order-6");
+    scene.cmtpd("erase --redact --of 0xE:orders:ada --yes");
+    scene.at(4);
+    scene.loses("old-ack").await;
+    rebuild(&mut scene);
     scene.is_sound(&[]);
 }
 

@@ -46,6 +46,8 @@ pub struct Erasure {
     pub state: Vec<(Digest, u64)>,
     /// Of a write to a name: the entries of earlier ones, which must not count again in its place.
     pub void: Vec<u64>,
+    /// Of a group's write: a keyed hash of the group, until when what was handed back waits, and the answer, which has numbers only.
+    pub group: Option<(Digest, u64, String)>,
 }
 
 impl Erasure {
@@ -72,6 +74,9 @@ impl Erasure {
         for index in &self.void {
             let _always = writeln!(text, "void {index}");
         }
+        if let Some((group, not_before, made)) = &self.group {
+            let _always = writeln!(text, "group {group} {not_before} {made}");
+        }
         text
     }
 
@@ -91,6 +96,9 @@ impl Erasure {
                 ("write", id, bytes, None) => erasure.write = Some((digest(id)?, digest(bytes)?)),
                 ("state", key, version, None) => {
                     erasure.state.push((digest(key)?, version.parse().ok()?));
+                }
+                ("group", group, time, Some(made)) if words.next().is_none() => {
+                    erasure.group = Some((digest(group)?, time.parse().ok()?, made.to_owned()));
                 }
                 _ => return None,
             }
@@ -127,6 +135,7 @@ mod tests {
                 write,
                 state: state.to_vec(),
                 void: vec![2; state.len()],
+                group: write.map(|(it, _)| (it, 7, r#"{"position":3}"#.to_owned())),
             };
             assert_eq!(Erasure::from_text(&erasure.to_text()), Some(erasure));
         }

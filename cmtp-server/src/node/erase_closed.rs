@@ -48,13 +48,13 @@ pub async fn erase_closed(
         learn,
     };
     let found = FoundJournal::look(&config.folder, segment_bytes, &keys.public())?;
-    let known = Known::read(&found, &index, clock::now())?;
+    let rows = state::Rows::of_node(&index, &keys);
+    let known = Known::read(&found, &rows, clock::now())?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
     // They may have been replaced while no node ran.
     journal.begin(Arc::clone(&keys), known.notes.missing(&keys)?);
     let secret = keys.derived("erased writes");
     let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
-    let rows = state::Rows::new(index, &keys.derived("erased State"));
     let shared = (Arc::clone(&journal), Arc::new(writes), State::new(rows, journal.follow()));
     let eraser = Eraser::new(keys.public(), shared, None);
     eraser.erase_again(&known.erased).await;
@@ -89,7 +89,7 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
             learn,
         };
         let found = FoundJournal::look(folder, COPY_LOG, &keys.public())?;
-        let known = Known::read(&found, &index, clock::now())?;
+        let known = Known::read(&found, &state::Rows::of_node(&index, keys), clock::now())?;
         let journal = Journal::start(&config, Arc::clone(keys), found)?;
         for Pending { pieces, degree, .. } in &known.erased {
             journal.destroy(pieces, *degree).await?;

@@ -59,7 +59,7 @@ impl Node {
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
         let found = FoundJournal::look(&folder, config.journal.segment_bytes, &keys.public())?;
-        let (index, known) = read(config, &found)?;
+        let (index, known) = read(config, &found, &keys)?;
         let Known { notes, grants, erased, unfinished } = known;
         policies.check(notes.policy)?;
         let secret = keys.derived("erased writes");
@@ -81,7 +81,7 @@ impl Node {
         let log = Arc::new(log);
         let most = Most { grants: config.limits.grants_max, personas: config.limits.personas_max };
         let sessions = Arc::new(Sessions::new(Arc::clone(&journal), grants.with_room(most))?);
-        let rows = state::Rows::new(Arc::clone(&index), &keys.derived("erased State"));
+        let rows = state::Rows::of_node(&index, &keys);
         let state = State::new(rows.clone(), journal.follow());
         let shared = (Arc::clone(&journal), Arc::clone(&writes), state.clone());
         let eraser = Eraser::new(keys.public(), shared, Some(Arc::clone(&sessions)));
@@ -167,15 +167,19 @@ impl Node {
 }
 
 /// The index, and what a node begins with; one that is no good is made anew from the journal.
-fn read(config: &Config, found: &FoundJournal) -> Result<(Arc<Index>, Known), RebuildError> {
+fn read(
+    config: &Config,
+    found: &FoundJournal,
+    keys: &NodeKeys,
+) -> Result<(Arc<Index>, Known), RebuildError> {
     let index = Arc::new(open_index(config, found));
-    match Known::read(found, &index, now()) {
+    match Known::read(found, &state::Rows::of_node(&index, keys), now()) {
         Err(RebuildError::Index(error)) => index.distrust(&error),
         known => return Ok((index, known?)),
     }
     drop(index);
     let index = Arc::new(open_index(config, found));
-    let known = Known::read(found, &index, now())?;
+    let known = Known::read(found, &state::Rows::of_node(&index, keys), now())?;
     Ok((index, known))
 }
 

@@ -1,5 +1,6 @@
 //! What a node knows again when it opens: all of it stands in the index, which a start first brings up to the journal's end.
 
+use std::collections::HashMap;
 use std::io;
 
 use cmtp_codec::Digest;
@@ -26,6 +27,7 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
         && let Some(erasure) = Erasure::read(piece)
     {
         rows.push(Pending::row(at, &erasure, degree));
+        rows.extend(groups::erase(index, &erasure)?);
         if piece.entry.opcode == Opcode::RW {
             rows.extend(registrar::erase(index, &erasure)?);
         }
@@ -34,13 +36,13 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
 }
 
 /// What services handed in with an entry that the journal holds: a line for each.
-fn handed_in(at: u64, piece: &Record) -> Vec<Row> {
+fn handed_in(kept: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
     let mut rows = Vec::new();
     // What has an intent before it was dispatched to another service.
     if piece.begin == at {
         rows.extend(state::Rows::replay(piece));
         rows.extend(registrar::name_write(piece).map(|it| it.rows()).unwrap_or_default());
-        rows.extend(channels::replay(piece));
+        rows.extend(channels::replay(kept, piece));
     }
     if Degree::of(piece.entry.entry_type).is_some() {
         rows.extend(Erasure::read(piece).iter().flat_map(state::Rows::replay_erasure));
@@ -66,14 +68,17 @@ impl Known {
     /// [`RebuildError::Index`], where the index is no good; else what is wrong with the journal.
     pub(crate) fn read(
         found: &FoundJournal,
-        index: &Index,
+        kept: &state::Rows,
         now: u64,
     ) -> Result<Self, RebuildError> {
+        let index = &**kept.index();
+        groups::take_over(kept)?;
+        let mut erased = ErasedProgress { found, notes: None };
         let mut forgotten = writes::forgotten(index)?;
         let mut taken = Ok(());
         found.read(index.next(), |commit| {
             if taken.is_ok() {
-                taken = take(index, commit, &mut forgotten, now);
+                taken = take(kept, commit, (&mut forgotten, &mut erased), now);
             }
         })?;
         taken?;
@@ -87,7 +92,13 @@ impl Known {
 }
 
 /// Has the index take the next commit of the journal.
-fn take(index: &Index, commit: &Commit, forgotten: &mut u64, now: u64) -> io::Result<()> {
+fn take(
+    kept: &state::Rows,
+    commit: &Commit,
+    (forgotten, erased): (&mut u64, &mut ErasedProgress<'_>),
+    now: u64,
+) -> Result<(), RebuildError> {
+    let index = kept.index();
     let (mut rows, before) = (Vec::new(), *forgotten);
     for (at, piece) in (commit.first..).zip(&commit.pieces) {
         // A node's messages of several pieces have a commit for each; whoever else wrote a journal may have put them together.
@@ -108,13 +119,40 @@ fn take(index: &Index, commit: &Commit, forgotten: &mut u64, now: u64) -> io::Re
             learnt.extend(state::Rows::replay_expiry(&expiry));
             learnt.extend(groups::replay_expiry(index, &expiry)?);
         }
-        rows.extend(learnt.into_iter().chain(handed_in(at, piece)).map(|row| (at, row)));
+        learnt.extend(erased.rows(at, piece)?);
+        rows.extend(learnt.into_iter().chain(handed_in(kept, at, piece)).map(|row| (at, row)));
     }
     if before < *forgotten {
         rows.push((commit.first, writes::forgotten_row(*forgotten)));
     }
     index.merge(rows, commit.first + commit.pieces.len() as u64);
     Ok(())
+}
+
+/// Groups' writes that were erased. Each counts in its own place, and its note comes later: so these are looked for, once.
+struct ErasedProgress<'a> {
+    found: &'a FoundJournal,
+    /// By the write.
+    notes: Option<HashMap<u64, Erasure>>,
+}
+
+impl ErasedProgress<'_> {
+    fn rows(&mut self, at: u64, piece: &Record) -> Result<Vec<Row>, RebuildError> {
+        if piece.entry.opcode != Opcode::EW || piece.hidden.keys.has_content() {
+            return Ok(Vec::new());
+        }
+        if self.notes.is_none() {
+            let notes = self.notes.insert(HashMap::new());
+            self.found.read(at, |commit| {
+                let all =
+                    commit.pieces.iter().filter(|it| Degree::of(it.entry.entry_type).is_some());
+                let all = all.filter_map(Erasure::read).filter(|it| it.group.is_some());
+                notes.extend(all.filter_map(|it| Some((*it.pieces.first()?, it))));
+            })?;
+        }
+        let note = self.notes.as_mut().and_then(|notes| notes.remove(&at));
+        Ok(note.as_ref().and_then(groups::replay_erased).unwrap_or_default())
+    }
 }
 
 /// The newest of the node's own notes.

@@ -21,6 +21,7 @@ use crate::doors::quic::listener::Listener;
 use crate::node::rebuilt::Known;
 use crate::node_keys::{NodeKeys, RootKey, Rotation};
 use crate::services::iam::token::Grant;
+use crate::services::state::Rows;
 use crate::storage::index::{Index, Kept};
 use crate::storage::journal::{FoundJournal, Named, check_journal};
 
@@ -104,8 +105,8 @@ fn rows(data: &Path, keys: &NodeKeys, has_index: bool) -> (Vec<(Vec<u8>, Kept)>,
         true => Index::open(&data.join(INDEX), found.seals()).unwrap(),
         false => Index::default(),
     };
-    let from = index.next();
-    let known = Known::read(&found, &index, now()).unwrap();
+    let (from, index) = (index.next(), Arc::new(index));
+    let known = Known::read(&found, &Rows::of_node(&index, keys), now()).unwrap();
     assert_eq!(index.next(), found.report().entries);
     (index.range(&[0][..]..&[u8::MAX], usize::MAX).unwrap(), known, from)
 }

@@ -263,9 +263,9 @@ impl Command for Publish {
 }
 
 /// What an entry makes of the index when the journal is opened.
-pub(crate) fn replay(piece: &Record) -> Vec<Row> {
+pub(crate) fn replay(kept: &Rows, piece: &Record) -> Vec<Row> {
     let event = published(piece).map(|(channel, sequence, _)| rows(&channel, sequence));
-    event.unwrap_or_else(|| groups::replay(piece))
+    event.unwrap_or_else(|| groups::replay(kept, piece))
 }
 
 /// Channel, number and origin of the event that is this piece.

@@ -2,6 +2,7 @@
 
 mod members;
 mod progress;
+mod replay;
 
 use std::collections::btree_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -20,10 +21,11 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::events::channels::{Channels, Event, FROM};
 use crate::services::events::groups::members::{Members, Room};
-pub(crate) use crate::services::events::groups::progress::{
-    Change, replay, replay_expiry, sequence_of,
-};
+pub(crate) use crate::services::events::groups::progress::{Change, sequence_of};
 use crate::services::events::groups::progress::{Dead, Place};
+pub(crate) use crate::services::events::groups::replay::{
+    erase, erased, remains, replay, replay_erased, replay_expiry, take_over,
+};
 use crate::services::events::line;
 use crate::services::fields::{VERB, number, text};
 use crate::services::iam::standing::Standing;
@@ -84,7 +86,7 @@ impl Channels {
         name: &str,
         standing: &Standing,
     ) -> Result<Reply, Refusal> {
-        let place = Place { channel: key(call.target), group: name.to_owned() };
+        let place = Place::new(self.rows(), &key(call.target), name);
         // [GRP-1] Who takes events from others has to be one who may say what became of them.
         let target = format!("{}:{}:{name}", Opcode::EW, place.channel);
         let target = Fqmn::parse_target(&target).map_err(|error| {
@@ -131,7 +133,7 @@ impl Channels {
         let last = self.last(&View::durable(index), &channel)?;
         let expired = self.expired(&View::durable(index), &channel)?;
         let mut lines = Vec::new();
-        for place in Place::all(index, &channel)? {
+        for place in Place::all(self.rows(), &channel)? {
             let position = place.position(&View::durable(index), expired)?;
             let waiting = place.waiting(index, COUNTED)?.len() as u64;
             lines.push(json!({

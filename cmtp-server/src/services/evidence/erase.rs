@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use crate::clock;
 use crate::node_keys::NodeKeysError;
 use crate::refusal::Refusal;
-use crate::services::events::channels;
+use crate::services::events::{channels, groups};
 use crate::services::iam::sessions::Sessions;
 use crate::services::order::View;
 use crate::services::registrar;
@@ -188,6 +188,7 @@ impl Shared {
         let event = channels::erase(rows, &piece);
         let (taken, removed) = event.map_or_else(Default::default, |(it, rows)| (Some(it), rows));
         erasure.state.extend(taken);
+        erasure.group = groups::remains(rows, &piece);
         let draft = Draft::erasure(degree, &found.last, erasure.to_text().as_bytes());
         let mut draft = draft.map_err(|_crypto| EraseError::Journal(JournalError::Failed))?;
         draft.rows.extend(Rows::replay_erasure(&erasure));
@@ -356,10 +357,11 @@ mod tests {
             learn,
         };
         let found = FoundJournal::look(data, config.segment_bytes, &key.public()).unwrap();
-        let Known { erased, .. } = Known::read(&found, &index, 0).unwrap();
+        let rows = Rows::new(Arc::clone(&index), &[7; 32]);
+        let Known { erased, .. } = Known::read(&found, &rows, 0).unwrap();
         let journal = Arc::new(Journal::start(&config, Arc::clone(&key), found).unwrap());
         let writes = Arc::new(Writes::open(Arc::clone(&index), &[7; 32], 1).unwrap());
-        let state = State::new(Rows::new(index, &[7; 32]), journal.follow());
+        let state = State::new(rows, journal.follow());
         let eraser = Eraser::new(key.public(), (journal, writes, state), None);
         Opened { eraser, erased }
     }

@@ -7,7 +7,7 @@ use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Layer};
 use cmtp_spec::Status;
 
-use crate::node_keys::keyed_hash;
+use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
 use crate::services::fields::number;
 use crate::services::order::{View, behind};
@@ -58,6 +58,11 @@ impl Rows {
     /// Erased writes are known by hashes under `secret`.
     pub(crate) fn new(index: Arc<Index>, secret: &[u8; 32]) -> Self {
         Self { index, secret: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret)) }
+    }
+
+    /// Those of the node that has these keys.
+    pub(crate) fn of_node(index: &Arc<Index>, keys: &NodeKeys) -> Self {
+        Self::new(Arc::clone(index), &keys.derived("erased State"))
     }
 
     pub(crate) const fn index(&self) -> &Arc<Index> {

@@ -1,20 +1,20 @@
 //! How far a group is: up to which event all were given, which of them are not finished, and which are dead letters.
 
-use std::collections::{BTreeMap, HashSet};
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cmtp_codec::Fqmn;
-use cmtp_codec::journal::{Expiry, Record};
-use cmtp_spec::{FieldIndex, Opcode, Status};
+use cmtp_codec::journal::Record;
+use cmtp_codec::{Digest, Fqmn};
+use cmtp_spec::{Opcode, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
 use crate::services::events::beginning::Beginning;
 use crate::services::events::channels::Channels;
 use crate::services::events::groups::OUT;
-use crate::services::fields::{VERB, number, text};
+use crate::services::fields::{number, text};
 use crate::services::order::{Command, Decision, View, behind, done, key, unreadable};
 use crate::services::service::{Call, Reply};
+use crate::services::state::Rows;
 use crate::storage::index::{Index, Row};
 
 /// A group of a channel.
@@ -22,6 +22,8 @@ use crate::storage::index::{Index, Row};
 pub(crate) struct Place {
     pub(crate) channel: String,
     pub(crate) group: String,
+    /// What its rows stand under, half of it by the channel: how far a group is outlasts the erasure of both names.
+    pub(super) hash: Digest,
 }
 
 /// An event that is to be given.
@@ -64,7 +66,7 @@ enum Said {
 
 /// What a write makes of a group: its answer, from which the index can be made anew.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Made {
+pub(super) struct Made {
     /// All events up to this one were given.
     position: u64,
     /// Those that are neither to be given nor dead any more.
@@ -78,28 +80,29 @@ struct Made {
 }
 
 impl Place {
-    /// The group that stands behind `0xEW:CHANNEL:GROUP`.
-    fn of(target: &Fqmn) -> Option<Self> {
-        let (channel, group) =
-            key(target).rsplit_once(':').map(|(a, b)| (a.to_owned(), b.to_owned()))?;
-        Some(Self { channel, group })
+    pub(crate) fn new(rows: &Rows, channel: &str, group: &str) -> Self {
+        let mut hash = rows.hash(&format!("{channel}\0\0\0"));
+        hash.0[HALF..].copy_from_slice(&rows.hash(&format!("{channel}\0{group}")).0[HALF..]);
+        Self { channel: channel.to_owned(), group: group.to_owned(), hash }
     }
 
-    /// The groups of a channel.
-    pub(crate) fn all(index: &Index, channel: &str) -> Result<Vec<Self>, Refusal> {
-        let rows = [&[GROUPS], channel.as_bytes(), &[0]].concat();
-        let (mut from, end) = (rows.clone(), behind(rows.clone()));
-        let mut found = Vec::new();
-        while let Some((row, _)) = index.range(&from..&end, 1).map_err(|it| unreadable(&it))?.pop()
-        {
-            let name = row.get(rows.len()..).unwrap_or_default();
-            let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
-            let group = String::from_utf8_lossy(name).into_owned();
-            let place = Self { channel: channel.to_owned(), group };
-            from = behind(place.rows(&[]));
-            found.push(place);
-        }
-        Ok(found)
+    /// A group of which a write was erased, and its names with it.
+    pub(super) const fn nameless(hash: Digest) -> Self {
+        Self { channel: String::new(), group: String::new(), hash }
+    }
+
+    /// The group that stands behind `0xEW:CHANNEL:GROUP`.
+    pub(super) fn of(rows: &Rows, target: &Fqmn) -> Option<Self> {
+        key(target).rsplit_once(':').map(|(channel, group)| Self::new(rows, channel, group))
+    }
+
+    /// The groups of a channel, by their names.
+    pub(crate) fn all(rows: &Rows, channel: &str) -> Result<Vec<Self>, Refusal> {
+        let from = Self::new(rows, channel, "").name_row()[..=HALF].to_vec();
+        let names = rows.index().range(&from..&behind(from.clone()), usize::MAX);
+        let names = names.map_err(|it| unreadable(&it))?.into_iter().map(|(_, kept)| kept.value);
+        let names = names.collect::<BTreeSet<_>>().into_iter();
+        Ok(names.map(|name| Self::new(rows, channel, &String::from_utf8_lossy(&name))).collect())
     }
 
     /// Up to which event all were given, in a channel of which so many expired.
@@ -146,12 +149,14 @@ impl Place {
     }
 
     /// What a write made changes in the index.
-    fn changed(&self, made: &Made, not_before: u64) -> Vec<Row> {
+    pub(super) fn changed(&self, made: &Made, not_before: u64) -> Vec<Row> {
         let event =
             |kind, sequence: u64| self.rows(&[&[kind][..], &sequence.to_be_bytes()].concat());
         let removed = |kind, sequence| Row { key: event(kind, sequence), value: None };
         let position = made.position.to_be_bytes().to_vec();
         let mut rows = vec![Row { key: self.rows(&[POSITION]), value: Some(position) }];
+        let name = Row { key: self.name_row(), value: Some(self.group.clone().into()) };
+        rows.extend((!self.group.is_empty()).then_some(name));
         rows.extend(
             made.finished.iter().flat_map(|it| [removed(WAITING, *it), removed(DEAD, *it)]),
         );
@@ -172,9 +177,12 @@ impl Place {
         rows
     }
 
-    fn rows(&self, rest: &[u8]) -> Vec<u8> {
-        let (channel, group) = (self.channel.as_bytes(), self.group.as_bytes());
-        [&[GROUPS], channel, &[0], group, &[0], rest].concat()
+    pub(super) fn rows(&self, rest: &[u8]) -> Vec<u8> {
+        [&[GROUPS], &self.hash.0[..], rest].concat()
+    }
+
+    pub(super) fn name_row(&self) -> Vec<u8> {
+        [&[NAMES], &self.hash.0[..]].concat()
     }
 }
 
@@ -196,7 +204,7 @@ impl Change {
     /// Reads a write with the field `verb`.
     pub(crate) fn read(channels: &Channels, call: &Call<'_>, verb: &str) -> Result<Self, Refusal> {
         let bad = |detail: &str| Refusal::new(Status::BAD_REQUEST, detail.to_owned());
-        let place = Place::of(call.target)
+        let place = Place::of(channels.rows(), call.target)
             .ok_or_else(|| bad("a group stands behind its channel: 0xEW:CHANNEL:GROUP"))?;
         let events = || {
             let events = text(call.origin, EVENTS)?.and_then(numbers);
@@ -309,42 +317,13 @@ impl Command for Change {
     }
 }
 
-/// What an entry makes of the index when the journal is opened.
-pub(crate) fn replay(piece: &Record) -> Vec<Row> {
-    written(piece).unwrap_or_default()
-}
-
-/// Removes what writes that stay made of the index, and writes that expired took back.
-pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Row>> {
-    let (settled, mut rows) = (expiry.settled.iter().collect::<HashSet<_>>(), Vec::new());
-    if settled.is_empty() {
-        return Ok(rows);
-    }
-    for row in index.all(GROUPS) {
-        let (key, kept) = row?;
-        if sequence_of(&key).is_some_and(|event| settled.contains(&(kept.entry, event))) {
-            rows.push(Row { key, value: None });
-        }
-    }
-    Ok(rows)
-}
-
-fn written(piece: &Record) -> Option<Vec<Row>> {
-    let (origin, serve) = done(piece, Opcode::EW)?;
-    text(&origin, VERB).ok()??;
-    let place = Place::of(&Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
-    let made = serde_json::from_slice(serve.data()?).ok()?;
-    let delay = number(&origin, DELAY).ok()?.unwrap_or_default();
-    Some(place.changed(&made, not_before(serve.time, delay)))
-}
-
 /// Why an event was buried.
 pub(crate) fn reason(piece: &Record) -> Option<String> {
     let (origin, _) = done(piece, Opcode::EW)?;
     text(&origin, REASON).ok().flatten().map(str::to_owned)
 }
 
-const fn not_before(now: u64, delay: u64) -> u64 {
+pub(super) const fn not_before(now: u64, delay: u64) -> u64 {
     now.saturating_add(delay.saturating_mul(1_000_000))
 }
 
@@ -364,14 +343,17 @@ fn numbers(text: &str) -> Option<Vec<u64>> {
     Some(found)
 }
 
-/// First byte of the rows in the index, and what follows the name of the group.
-const GROUPS: u8 = b'q';
-const POSITION: u8 = b'p';
+/// Bytes of a group's hash that are its channel's.
+const HALF: usize = 16;
+/// First bytes of the rows in the index, and what follows the hash of the group.
+pub(super) const GROUPS: u8 = b'p';
+const NAMES: u8 = b'm';
+pub(super) const POSITION: u8 = b'p';
 const WAITING: u8 = b'w';
 const DEAD: u8 = b'x';
 /// Literal fields of an origin.
 const EVENTS: &str = "events";
-const DELAY: &str = "delay";
+pub(super) const DELAY: &str = "delay";
 const TO: &str = "to";
 const REASON: &str = "reason";
 
@@ -384,7 +366,7 @@ mod tests {
     fn a_group_knows_what_is_left_to_do() {
         // [GRP-2]
         let (index, last) = (Index::default(), 5_000);
-        let place = Place { channel: "orders".to_owned(), group: "billing".to_owned() };
+        let place = Place::nameless(Digest::ZERO);
         let say = |said: Said| {
             let made = said.make(&place, &View::durable(&index), (0, last)).unwrap();
             let rows = place.changed(&made, 7);

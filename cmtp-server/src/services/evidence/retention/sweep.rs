@@ -66,6 +66,8 @@ impl Sweep {
             let commit = commit?;
             let pieces = (commit.first..).zip(&commit.pieces);
             for (at, piece) in pieces.filter(|(_, piece)| !stays(&piece.entry)) {
+                // What its note keeps of it stays for ever, so each sweep has to come by.
+                left += usize::from(self.erased_progress(at, piece)?);
                 let is_free = piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)?;
                 *if is_free { &mut free } else { &mut left } +=
                     piece.hidden.cores.len() + piece.hidden.content.len();
@@ -134,7 +136,7 @@ impl Sweep {
             self.due.rows.extend(rows);
             return Ok(true);
         }
-        Ok(self.progress_expires(at, groups::replay(piece))?)
+        Ok(self.progress_expires(at, groups::replay(self.state.rows(), piece))?)
     }
 
     /// A write to State expires once all versions do that it made.
@@ -185,6 +187,19 @@ impl Sweep {
             self.due.expiry.settled.extend(settled);
         }
         Ok(!is_needed)
+    }
+
+    /// Says whether this is a group's write that was erased, and notes its rows for whichever write removes them.
+    fn erased_progress(&mut self, at: u64, piece: &Record) -> io::Result<bool> {
+        if piece.entry.opcode != Opcode::EW || piece.hidden.keys.has_content() {
+            return Ok(false);
+        }
+        let index = self.state.rows().index();
+        let Some(rows) = groups::erased(index, at)? else { return Ok(false) };
+        for Row { key, .. } in rows.into_iter().filter(|row| row.value.is_some()) {
+            self.outdated.entry(key).or_default().push(at);
+        }
+        Ok(true)
     }
 
     fn before(&self, age: Duration) -> u64 {

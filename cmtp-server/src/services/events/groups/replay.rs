@@ -1,0 +1,127 @@
+//! How far groups are, by what the journal has: their writes, and the notes of those that were erased or expired.
+
+use std::collections::HashSet;
+use std::io;
+
+use cmtp_codec::journal::{Erasure, Expiry, Record};
+use cmtp_codec::{Digest, Fqmn};
+use cmtp_spec::{FieldIndex, Opcode};
+
+use crate::services::events::groups::progress::{
+    DELAY, GROUPS, Made, POSITION, Place, not_before, sequence_of,
+};
+use crate::services::fields::{VERB, number, text};
+use crate::services::order::done;
+use crate::services::state::Rows;
+use crate::storage::index::{Index, Row};
+
+/// What an entry makes of the index when the journal is opened.
+pub(crate) fn replay(rows: &Rows, piece: &Record) -> Vec<Row> {
+    written(rows, piece).map(|(place, made, time)| place.changed(&made, time)).unwrap_or_default()
+}
+
+fn written(rows: &Rows, piece: &Record) -> Option<(Place, Made, u64)> {
+    let (origin, serve) = done(piece, Opcode::EW)?;
+    text(&origin, VERB).ok()??;
+    let place = Place::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
+    let made = serde_json::from_slice(serve.data()?).ok()?;
+    let delay = number(&origin, DELAY).ok()?.unwrap_or_default();
+    Some((place, made, not_before(serve.time, delay)))
+}
+
+/// [GRP-5] What the note of its erasure keeps of a group's write.
+pub(crate) fn remains(rows: &Rows, piece: &Record) -> Option<(Digest, u64, String)> {
+    let (place, made, not_before) = written(rows, piece)?;
+    Some((place.hash, not_before, serde_json::to_string(&made).ok()?))
+}
+
+/// What the write that is noted so makes of the index, in its own place.
+pub(crate) fn replay_erased(erasure: &Erasure) -> Option<Vec<Row>> {
+    let (hash, not_before, made) = erasure.group.as_ref()?;
+    Some(Place::nameless(*hash).changed(&serde_json::from_str(made).ok()?, *not_before))
+}
+
+/// What the note changes: the group has no name until its next write, and the note can be found by the erased one.
+pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
+    let (Some((hash, ..)), Some(&write)) = (&erasure.group, erasure.pieces.first()) else {
+        return Ok(Vec::new());
+    };
+    let mut rows = vec![Row { key: erased_row(write), value: Some(erasure.to_text().into()) }];
+    let key = Place::nameless(*hash).name_row();
+    if index.get(&key)?.is_some_and(|name| name.entry <= write) {
+        rows.push(Row { key, value: None });
+    }
+    Ok(rows)
+}
+
+/// What the entry `at` made of the index, where it is a group's write that was erased.
+pub(crate) fn erased(index: &Index, at: u64) -> io::Result<Option<Vec<Row>>> {
+    let note = index.get(&erased_row(at))?;
+    Ok(note.and_then(|it| replay_erased(&Erasure::from_text(str::from_utf8(&it.value).ok()?)?)))
+}
+
+fn erased_row(write: u64) -> Vec<u8> {
+    [&[ERASED][..], &write.to_be_bytes()].concat()
+}
+
+/// Removes what writes that stay made of the index, and writes that expired took back.
+pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Row>> {
+    let (settled, mut rows) = (expiry.settled.iter().collect::<HashSet<_>>(), Vec::new());
+    if settled.is_empty() {
+        return Ok(rows);
+    }
+    for row in index.all(GROUPS) {
+        let (key, kept) = row?;
+        if sequence_of(&key).is_some_and(|event| settled.contains(&(kept.entry, event))) {
+            rows.push(Row { key, value: None });
+        }
+    }
+    Ok(rows)
+}
+
+/// Moves the rows of an index that has groups under their names.
+pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
+    let index = rows.index();
+    for row in index.all(BY_NAME) {
+        let (key, kept) = row?;
+        let parts: Vec<_> = key[1..].splitn(3, |byte| *byte == 0).collect();
+        let [channel, group, rest] = parts[..] else { continue };
+        let [channel, name] = [channel, group].map(String::from_utf8_lossy);
+        let place = Place::new(rows, &channel, &name);
+        let mut moved = vec![Row { key: place.rows(rest), value: Some(kept.value) }];
+        if rest == [POSITION] {
+            moved.push(Row { key: place.name_row(), value: Some(group.to_vec()) });
+        }
+        moved.push(Row { key, value: None });
+        index.merge(moved.into_iter().map(|row| (kept.entry, row)), index.next());
+    }
+    Ok(())
+}
+
+/// First bytes of rows in the index.
+const ERASED: u8 = b'r';
+const BY_NAME: u8 = b'q';
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+    use crate::services::order::View;
+
+    #[test]
+    fn groups_that_an_index_has_under_their_names_go_on() {
+        let rows = Rows::new(Default::default(), &[7; 32]);
+        let (index, three) = (rows.index(), 3_u64.to_be_bytes());
+        let row = |rest: &[u8], value: &[u8]| Row {
+            key: [b"qorders\0billing\0", rest].concat(),
+            value: Some(value.to_vec()),
+        };
+        let dead = row(&[b"x", &three[..]].concat(), &[0, 0, 0, 1]);
+        index.merge([(5, dead), (6, row(b"p", &three))], 7);
+        take_over(&rows).unwrap();
+        let place = Place::all(&rows, "orders").unwrap().pop().unwrap();
+        assert_eq!((&*place.group, place.position(&View::durable(index), 0)), ("billing", Ok(3)));
+        assert_eq!(place.dead(index, 0, 9).unwrap()[0].entry, 5);
+        assert_eq!(index.all(BY_NAME).count(), 0);
+    }
+}
