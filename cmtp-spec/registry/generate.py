@@ -133,6 +133,11 @@ def rust(registry):
     out += module("limits", "Limits: `spec/15-limits.md`.", lines)
 
     lines = []
+    for e in registry["prices"]["entry"]:
+        lines += [f"/// Fuel for {e['note']}.", f"pub const {constant(e['name'])}: u64 = {grouped(e['value'])};"]
+    out += module("prices", "What a contract pays: `spec/30-contracts.md`.", lines)
+
+    lines = []
     for e in registry["binding"]["entry"]:
         value, name = e["value"], constant(e["name"])
         lines.append(f"/// {e['note'][0].upper() + e['note'][1:]}.")

@@ -83,6 +83,7 @@ crate::registry! {
         POLICY = 12, "policy", "The policies in force; F is their digest.";
         REVOKED = 13, "revoked", "A grant, token or persona was revoked; F is the digest of the line that says which.";
         EXPIRED = 14, "expired", "Retention ended for messages; F is the digest of the lines that say which.";
+        CHANGES = 15, "changes", "What the request of the next entry read and changed of contracts; F is its digest.";
     }
 }
 
@@ -264,9 +265,17 @@ crate::registry! {
         TARGET_TOO_LONG = 0x019e, "target-too-long", "The target or its subject is above its limit.";
         WRONG_AUDIENCE = 0x01a5, "wrong-audience", "The origin was made for another node.";
         ID_REUSED = 0x01a6, "id-reused", "The id belongs to other bytes.";
+        PAUSED = 0x01a7, "paused", "Its owner has paused the contract.";
         TOO_MANY_REQUESTS = 0x01ad, "too-many-requests", "A quota is used up.";
         FIELDS_TOO_LARGE = 0x01af, "fields-too-large", "Fields above the node's limit.";
         ID_OUTSIDE_WINDOW = 0x01cc, "id-outside-window", "The time in the message id is too far from the node's clock.";
+        OUT_OF_FUEL = 0x01cd, "out-of-fuel", "A contract used up its fuel.";
+        OUT_OF_MEMORY = 0x01ce, "out-of-memory", "A contract wanted more memory than it has.";
+        TOO_DEEP = 0x01cf, "too-deep", "Functions or contracts called each other too deeply.";
+        OVER_BUDGET = 0x01d0, "over-budget", "A contract asked too much of its host: calls, rows or bytes.";
+        OUT_OF_TIME = 0x01d1, "out-of-time", "A contract ran past its deadline.";
+        CODE_REFUSED = 0x01d2, "code-refused", "A module breaks the rules for contracts.";
+        OVER_QUOTA = 0x01d3, "over-quota", "A contract would keep more than it may.";
         INTERNAL_ERROR = 0x01f4, "internal-error", "The node failed.";
         NOT_IMPLEMENTED = 0x01f5, "not-implemented", "This node has no such part.";
         BAD_SERVICE_ANSWER = 0x01f6, "bad-service-answer", "The service's answer can't be used.";
@@ -557,6 +566,66 @@ pub mod limits {
     pub const JWKS_INTERVAL_MIN: u64 = 60;
     /// For one of them, from the connection to the last byte, in seconds.
     pub const JWKS_TIMEOUT: u64 = 10;
+    /// A module: seven times a token in Rust, in bytes.
+    pub const CONTRACT_CODE_MAX: u64 = 3_145_728;
+    /// Functions of a module; also its data segments, and elements of its table, in items.
+    pub const CONTRACT_FUNCTIONS_MAX: u64 = 20_000;
+    /// Imports of a module; also its exports, globals, element segments, and locals of a function, in items.
+    pub const CONTRACT_ITEMS_MAX: u64 = 1_024;
+    /// Parameters and results of a function, in values.
+    pub const CONTRACT_PARAMETERS_MAX: u64 = 64;
+    /// Processor time to compile a module, in seconds.
+    pub const CONTRACT_COMPILE_TIME: u64 = 20;
+    /// Memory to compile a module, in bytes.
+    pub const CONTRACT_COMPILE_MEMORY: u64 = 1_073_741_824;
+    /// Memory of an instance, in bytes.
+    pub const CONTRACT_MEMORY_MAX: u64 = 16_777_216;
+    /// A request, with all contracts that it calls: about a tenth of a second, in fuel.
+    pub const CONTRACT_FUEL_MAX: u64 = 100_000_000;
+    /// For the same, where disk or machine are slow, in seconds.
+    pub const CONTRACT_DEADLINE: u64 = 5;
+    /// That call each other in one request, in contracts.
+    pub const CONTRACT_DEPTH_MAX: u64 = 8;
+    /// Of imports, in one request, in calls.
+    pub const CONTRACT_HOST_CALLS_MAX: u64 = 10_000;
+    /// A message, a value, or what an entry point returns, in bytes.
+    pub const CONTRACT_MESSAGE_MAX: u64 = 262_144;
+    /// A key of a contract's storage, in bytes.
+    pub const CONTRACT_KEY_MAX: u64 = 1_024;
+    /// That one request changes, in rows.
+    pub const CONTRACT_WRITES_MAX: u64 = 1_024;
+    /// Keys and values that one request reads and writes: room for `contract-code-max`, in bytes.
+    pub const CONTRACT_CHANGES_MAX: u64 = 4_194_304;
+    /// Quota of a contract that names none, in rows.
+    pub const CONTRACT_ROWS: u64 = 100_000;
+    /// The same for its keys and values, in bytes.
+    pub const CONTRACT_BYTES: u64 = 67_108_864;
+    /// The greatest quota, in rows.
+    pub const CONTRACT_ROWS_MAX: u64 = 10_000_000;
+    /// The same for keys and values, in bytes.
+    pub const CONTRACT_BYTES_MAX: u64 = 4_294_967_296;
+    /// That contracts work on at a time, each with up to `contract-depth-max` instances, in requests.
+    pub const CONTRACT_WORKERS: u64 = 32;
+}
+
+/// What a contract pays: `spec/30-contracts.md`.
+pub mod prices {
+    /// Fuel for an instruction but `nop`, `drop`, `block`, `loop`, `else`, `end`, `return` and `unreachable`; and each byte or element that one fills or copies.
+    pub const INSTRUCTION: u64 = 1;
+    /// Fuel for each entry point that is called.
+    pub const INSTANCE: u64 = 100_000;
+    /// Fuel for each call of an import, beside what follows.
+    pub const HOST_CALL: u64 = 500;
+    /// Fuel for each byte that passes between contract and host.
+    pub const BYTE_COPIED: u64 = 1;
+    /// Fuel for a row that is looked up, a step of a scan, a query.
+    pub const READ: u64 = 5_000;
+    /// Fuel for a row that is written or removed.
+    pub const WRITE: u64 = 10_000;
+    /// Fuel for each byte of its key and value.
+    pub const BYTE_WRITTEN: u64 = 10;
+    /// Fuel for a signature that is checked; twice for a key that is recovered.
+    pub const SIGNATURE: u64 = 200_000;
 }
 
 /// Constants of the bindings: `spec/09-quic.md`, `spec/11-nats.md`, `spec/12-stored.md`.
@@ -657,6 +726,14 @@ pub mod binding {
     pub const HTTP_METHOD: &str = "http-method";
     /// Literal private field of an origin: the query that an HTTP service is asked with.
     pub const HTTP_QUERY: &str = "http-query";
+    /// Literal private field of an assemble layer: F of its entry `changes`, in hexadecimal.
+    pub const CONTRACT_CHANGES: &str = "changes";
+    /// Literal private field of an assemble layer: the node's clock when the contract ran, microseconds since 1970 in decimal.
+    pub const CONTRACT_TIME: &str = "block-time";
+    /// Literal private field of an assemble layer: what contracts told, as JSON.
+    pub const CONTRACT_EVENTS: &str = "events";
+    /// Literal private field of an assemble layer: what they read of State, as JSON.
+    pub const CONTRACT_STATE: &str = "state-read";
 }
 
 /// First eight bytes of every hash pre-image: `spec/04-hashing.md`.
@@ -794,6 +871,7 @@ impl Status {
             Self::TOKEN_INVALID
             | Self::TOO_LATE
             | Self::VERSION_CONFLICT
+            | Self::PAUSED
             | Self::ID_OUTSIDE_WINDOW
             | Self::IDENTITY_REQUIRED => Retry::New,
             _ => Retry::Never,
@@ -816,9 +894,17 @@ impl Status {
             Self::TARGET_TOO_LONG => Some(remedies::SEND_LESS),
             Self::WRONG_AUDIENCE => Some(remedies::USE_AUDIENCE),
             Self::ID_REUSED => Some(remedies::NEW_ID),
+            Self::PAUSED => Some(remedies::ASK_OPERATOR),
             Self::TOO_MANY_REQUESTS => Some(remedies::WAIT),
             Self::FIELDS_TOO_LARGE => Some(remedies::SEND_LESS),
             Self::ID_OUTSIDE_WINDOW => Some(remedies::NEW_ID),
+            Self::OUT_OF_FUEL => Some(remedies::SEND_LESS),
+            Self::OUT_OF_MEMORY => Some(remedies::SEND_LESS),
+            Self::TOO_DEEP => Some(remedies::SEND_LESS),
+            Self::OVER_BUDGET => Some(remedies::SEND_LESS),
+            Self::OUT_OF_TIME => Some(remedies::SEND_LESS),
+            Self::CODE_REFUSED => Some(remedies::FIX_REQUEST),
+            Self::OVER_QUOTA => Some(remedies::SEND_LESS),
             Self::INTERNAL_ERROR => Some(remedies::ASK_OPERATOR),
             Self::NOT_IMPLEMENTED => Some(remedies::ASK_OPERATOR),
             Self::BAD_SERVICE_ANSWER => Some(remedies::ASK_OPERATOR),

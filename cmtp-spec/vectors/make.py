@@ -14,6 +14,7 @@ import json
 import sys
 
 import caller
+import contracts
 import ed25519
 import exchange
 import http_signature
@@ -467,6 +468,18 @@ def run_token(group, case):
 
 
 NAMED_KINDS = {"FRM-3": "unknown-critical", "FRM-13": "unknown-critical", "FRM-5": "unexpected", "QUI-19": "unexpected"}
+
+
+def run_contract_message(group, case):
+    return contracts.read_message(case["method"], case["args"], case["body"])
+
+
+def run_contract_address(group, case):
+    return {"address": contracts.address(case["code"], case["owner"], case["messageId"])}
+
+
+def run_changes(group, case):
+    return contracts.read_changes(case["input"])
 
 
 def compute(group: dict, case: dict) -> dict:
@@ -2758,7 +2771,7 @@ def replace_without(seal: Seal, name: str) -> Seal:
 FILES = [make_varint, make_frame, make_field, make_leaf, make_body, make_layer, make_signature, make_chain, make_seal, make_key_list, make_receipt, make_did,
          make_stored, make_fqmn, make_subject, make_pattern, make_process, make_message, make_envelope, make_checkpoint, make_log_proof,
          make_consistency, make_policy, make_token, lambda: make_identity(File), lambda: policies.make(File), lambda: caller.make(File, key_list, seed, T0),
-         lambda: http_signature.make(File, seed, T0),
+         lambda: http_signature.make(File, seed, T0), lambda: contracts.make(File),
          *(lambda make=make: make(File) for make in session.MAKERS)]
 
 

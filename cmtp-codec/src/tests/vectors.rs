@@ -481,7 +481,7 @@ fn to_salt(value: &Value) -> Salt {
 }
 
 /// Files that are no matter of the codec's: the crate that has what they are for reads them.
-const ELSEWHERE: &[&str] = &["caller", "http-signature", "revoked", "token"];
+const ELSEWHERE: &[&str] = &["caller", "contract", "http-signature", "revoked", "token"];
 
 /// Keys that every case has, or may have.
 const COMMON: [&str; 7] = ["tcId", "comment", "flags", "result", "rule", "kind", "assumes"];
