@@ -78,6 +78,7 @@ impl Known {
         let mut taken = Ok(());
         found.read(index.next(), |commit| {
             if taken.is_ok() {
+                index.lacks(found.report().entries.saturating_sub(commit.first));
                 taken = take(kept, commit, (&mut forgotten, &mut erased), now);
             }
         })?;

@@ -172,6 +172,13 @@ impl Index {
         self.take(rows.into_iter().map(|row| (0, row)), None);
     }
 
+    /// So many entries are still to come at a start. While they are many nobody is served, and the file is written in larger parts.
+    pub(crate) fn lacks(&self, entries: u64) {
+        if let Some(flusher) = &self.flusher {
+            flusher.in_bulk(entries > MANY);
+        }
+    }
+
     /// Has the file written anew before long, so that nothing is left in it of the rows that were removed.
     pub(crate) fn scrub(&self) {
         self.change([Row { key: scrub::WANTED.to_vec(), value: Some(Vec::new()) }]);
@@ -223,3 +230,5 @@ fn write(view: &RwLock<View>) -> RwLockWriteGuard<'_, View> {
 
 /// Rows that are read at a time.
 const PAGE: usize = 1 << 12;
+/// More entries than a start after a crash has to read.
+const MANY: u64 = 50_000;

@@ -1,6 +1,7 @@
 //! The thread that writes to the index's file what came last.
 
 use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, RwLock};
 use std::thread::{self, JoinHandle};
@@ -36,7 +37,8 @@ pub(super) struct Flusher {
     /// Has no room: who sends waits until the part before is written.
     full: Option<SyncSender<Written>>,
     thread: Option<JoinHandle<()>>,
-    rows: usize,
+    rows: AtomicUsize,
+    pace: Pace,
 }
 
 impl Flusher {
@@ -52,14 +54,20 @@ impl Flusher {
         let (scrub, replaced, look) = (None, None, Instant::now());
         let writing = Writing { view, file, seals, written, failed: None, scrub, replaced, look };
         let thread = thread::spawn(move || writing.run(&is_full, pace));
-        Self { full: Some(full), thread: Some(thread), rows: pace.rows }
+        Self { full: Some(full), thread: Some(thread), rows: pace.rows.into(), pace }
+    }
+
+    /// Whether parts may be large: each writes most pages of a large file anew, however few rows it has.
+    pub(super) fn in_bulk(&self, is_bulk: bool) {
+        self.rows.store(self.pace.rows * if is_bulk { BULK } else { 1 }, Ordering::Relaxed);
     }
 
     /// So many rows are in memory.
     pub(super) fn merged(&self, rows: usize) {
-        if rows >= 2 * self.rows {
+        let part = self.rows.load(Ordering::Relaxed);
+        if rows >= 2 * part {
             self.flush();
-        } else if rows >= self.rows {
+        } else if rows >= part {
             // While a part is written this one waits for the next rows.
             let _busy = self.full.as_ref().map(|full| full.try_send(None));
         }
@@ -217,3 +225,5 @@ impl Writing {
 /// After it could not be written.
 const AGAIN: Duration = Duration::from_secs(1);
 const SCRUB_AGAIN: Duration = Duration::from_secs(60);
+/// Times the usual part: with the one that is being written, some 100 MB at most.
+const BULK: usize = 15;
