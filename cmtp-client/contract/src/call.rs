@@ -1,0 +1,212 @@
+//! One request, with all contracts that it calls.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use cmtp_codec::{Digest, Fqmn, PublicKey, encode_segment};
+use cmtp_spec::{Opcode, Status, limits};
+use serde::Serialize;
+
+use crate::changes::Changes;
+use crate::contract::{Code, Contract, is_address};
+use crate::engine::Program;
+use crate::message::method_of;
+use crate::request::{Request, Verb};
+use crate::response::Event;
+use crate::rows::{self, Transaction};
+use crate::stop::Stop;
+use crate::world::World;
+
+/// Who asks whom, and when.
+#[derive(Clone, Copy, Debug)]
+pub struct Context {
+    /// The node's root key.
+    pub node: PublicKey,
+    /// Who signed the request.
+    pub caller: PublicKey,
+    /// The request's id.
+    pub message_id: [u8; 16],
+    /// The node's clock, microseconds since 1970.
+    pub time: u64,
+}
+
+/// What a request may use of that which engines count each in their own way.
+#[derive(Clone, Copy, Debug)]
+pub struct Allowance {
+    /// For all contracts that it calls.
+    pub fuel: u64,
+    /// Without the time in which code is compiled.
+    pub time: Duration,
+}
+
+impl Allowance {
+    /// As the registry has it.
+    pub const NODE: Self = Self {
+        fuel: limits::CONTRACT_FUEL_MAX,
+        time: Duration::from_secs(limits::CONTRACT_DEADLINE),
+    };
+    /// What ran on a node has to run again.
+    pub const AUDITOR: Self =
+        Self { fuel: 100 * Self::NODE.fuel, time: Self::NODE.time.saturating_mul(100) };
+}
+
+/// What a request came to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The answer.
+    pub body: Bytes,
+    /// The code of the contract that was asked.
+    pub code: Option<Digest>,
+    /// What contracts told, as a JSON array; `None` where they told nothing.
+    pub events: Option<String>,
+    /// What they read of State, as a JSON object; `None` where they read nothing.
+    pub state: Option<String>,
+    /// Its salt is zero.
+    pub changes: Changes,
+    /// By this engine's count.
+    pub fuel: u64,
+}
+
+/// Runs a request. The thread needs a stack of [`STACK`] bytes.
+///
+/// # Errors
+/// A contract failed, a limit was met, or the request is refused: nothing is to be changed.
+pub fn run(
+    world: Rc<dyn World>,
+    request: &Request,
+    context: Context,
+    allowance: Allowance,
+) -> Result<Outcome, Stop> {
+    let call = Rc::new(Call {
+        rows: RefCell::new(Transaction::new(Rc::clone(&world))),
+        world,
+        context,
+        time: Cell::new(context.time),
+        fuel: Cell::new(allowance.fuel),
+        deadline: Cell::new(Instant::now() + allowance.time),
+        host_calls: Cell::default(),
+        events: RefCell::default(),
+        state: RefCell::default(),
+    });
+    let (code, body) = match request.verb {
+        Verb::Execute | Verb::Query => call.ask(request)?,
+        _ => call.manage(request)?,
+    };
+    let (events, state, mut rows) = (call.events.take(), call.state.take(), call.rows.borrow_mut());
+    let (read, written) = (std::mem::take(&mut rows.read), std::mem::take(&mut rows.written));
+    Ok(Outcome {
+        body,
+        code: code.map(|Code(digest)| digest),
+        events: (!events.is_empty()).then(|| json(&events)),
+        state: (!state.is_empty()).then(|| json(&state)),
+        changes: Changes { read, written, ..Changes::default() },
+        fuel: allowance.fuel.saturating_sub(call.fuel.get()),
+    })
+}
+
+/// What the contracts of one request share.
+pub(crate) struct Call {
+    pub(crate) world: Rc<dyn World>,
+    pub(crate) context: Context,
+    pub(crate) rows: RefCell<Transaction>,
+    /// What contracts are told, microseconds since 1970.
+    pub(crate) time: Cell<u64>,
+    /// What is left.
+    pub(crate) fuel: Cell<u64>,
+    deadline: Cell<Instant>,
+    pub(crate) host_calls: Cell<usize>,
+    pub(crate) events: RefCell<Vec<Event>>,
+    pub(crate) state: RefCell<BTreeMap<String, Option<String>>>,
+}
+
+impl Call {
+    fn ask(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
+        let contract = self.find(&request.contract)?;
+        self.admit(request.opcode, &contract, &request.body)?;
+        // [CON-4] A contract whose version is not among those asked for MUST NOT run.
+        if let Some(asked) = request.version.as_ref().filter(|it| !it.matches(&contract.version)) {
+            let detail = format!("{} is at {}, not at {asked}", contract.name, contract.version);
+            return Err(Stop::new(Status::VERSION_CONFLICT, detail));
+        }
+        let code = contract.code;
+        let body = match request.verb {
+            Verb::Query => self.query(contract, &request.body, 0)?,
+            _ => {
+                let sender = self.context.caller.to_string();
+                self.execute(contract, &sender, &request.body, 0)?.unwrap_or_default()
+            }
+        };
+        Ok((Some(code), body.into()))
+    }
+
+    /// The contract with this name or address.
+    pub(crate) fn find(&self, named: &str) -> Result<Contract, Stop> {
+        let missing = || Stop::new(Status::NOT_FOUND, format!("there is no contract {named}"));
+        let mut rows = self.rows.borrow_mut();
+        let key = if is_address(named) {
+            rows::record(named)
+        } else {
+            let address = rows.get(&rows::name(named))?.ok_or_else(missing)?;
+            rows::record(&String::from_utf8_lossy(&address))
+        };
+        let contract: Contract = serde_json::from_slice(&rows.get(&key)?.ok_or_else(missing)?)
+            .map_err(|it| Stop::new(Status::INTERNAL_ERROR, format!("record of {named}: {it}")))?;
+        // [CON-8] A contract's time MUST NOT go back.
+        self.time.set(self.time.get().max(contract.time));
+        Ok(contract)
+    }
+
+    pub(crate) fn keep(&self, contract: &Contract) -> Result<(), Stop> {
+        let record = json(&Contract { time: self.time.get(), ..contract.clone() });
+        self.rows.borrow_mut().set(rows::record(&contract.address), Some(record.into()))
+    }
+
+    /// [CON-3] Each message is judged as if the caller had sent it to the contract's name and its method.
+    pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, message: &[u8]) -> Result<(), Stop> {
+        let method = method_of(message)?;
+        self.admit_target(&format!("{opcode}:{}:{}", to.name, encode_segment(&method)))
+    }
+
+    pub(crate) fn admit_target(&self, target: &str) -> Result<(), Stop> {
+        let parsed = Fqmn::parse_target(target).ok();
+        self.world.admit(&parsed.ok_or_else(|| Stop::failed(format!("no target: {target}")))?)
+    }
+
+    /// The program of code that was deployed, or is being deployed.
+    pub(crate) fn program(&self, Code(digest): Code) -> Result<Program, Stop> {
+        let begun = Instant::now();
+        let program = self.world.program(digest, &|| self.module(Code(digest)));
+        self.deadline.set(self.deadline.get() + begun.elapsed());
+        program
+    }
+
+    /// Code does not count as read: its digest says what it is.
+    pub(crate) fn module(&self, Code(digest): Code) -> Result<Bytes, Stop> {
+        let key = rows::code(&digest);
+        if let Some(Some(module)) = self.rows.borrow().written.get(&key) {
+            return Ok(module.clone());
+        }
+        let missing = || Stop::new(Status::NOT_FOUND, format!("no code {digest} was deployed"));
+        self.world.get(&key)?.ok_or_else(missing)
+    }
+
+    pub(crate) fn charge(&self, fuel: u64) -> Result<(), Stop> {
+        self.fuel.set(self.fuel.get().checked_sub(fuel).ok_or_else(Stop::out_of_fuel)?);
+        Ok(())
+    }
+
+    pub(crate) fn time_left(&self) -> Result<Duration, Stop> {
+        self.deadline.get().checked_duration_since(Instant::now()).ok_or_else(Stop::out_of_time)
+    }
+}
+
+/// Of a value whose keys are text, which does not fail.
+pub(crate) fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// Bytes of stack for [`run`]: half a MiB for each contract that queries the next, and as much for the host between them.
+pub const STACK: usize = (limits::CONTRACT_DEPTH_MAX as usize + 2) << 20;

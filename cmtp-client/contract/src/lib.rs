@@ -1,0 +1,39 @@
+//! Runs WebAssembly contracts that speak CosmWasm's ABI, `interface_version_8`: `cmtp-spec/spec/30-contracts.md`.
+//!
+//! A node, its auditor and `cmtp contract test` all call [`run`]. It stores nothing: it reads from a [`World`], and what the
+//! request changes is part of the [`Outcome`]. [`Offline`] is a world in memory.
+
+mod call;
+mod changes;
+mod contract;
+mod engine;
+mod host;
+pub mod interpreted;
+mod lifecycle;
+mod message;
+#[cfg_attr(not(feature = "wasmtime"), path = "native_disabled.rs")]
+pub mod native;
+mod offline;
+mod query;
+mod request;
+mod response;
+pub mod rows;
+mod rules;
+mod stop;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod vectors;
+mod world;
+
+pub use semver::Version;
+
+pub use crate::call::{Allowance, Context, Outcome, STACK, run};
+pub use crate::changes::Changes;
+pub use crate::contract::Rule;
+pub use crate::engine::Program;
+pub use crate::message::method_of;
+pub use crate::offline::Offline;
+pub use crate::request::Request;
+pub use crate::rules::{Refused, check};
+pub use crate::stop::Stop;
+pub use crate::world::{Direction, World};

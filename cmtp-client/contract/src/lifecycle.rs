@@ -1,0 +1,218 @@
+//! What stands under `0xA:code` and `0xAW:code`: modules are deployed, and contracts made of them, upgraded and paused.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use cmtp_codec::Digest;
+use cmtp_spec::{Status, limits};
+use semver::Version;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::call::{self, Call};
+use crate::contract::{Announcement, Code, Contract, Rule, Size, address, is_address};
+use crate::engine::Host;
+use crate::message::method_of;
+use crate::request::{CODE, Request, Verb};
+use crate::response::info;
+use crate::stop::Stop;
+use crate::world::Direction;
+use crate::{rows, rules};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Instantiate {
+    code: Code,
+    version: Option<Version>,
+    message: Option<Box<RawValue>>,
+    upgrade: Option<Rule>,
+    rows: Option<u64>,
+    bytes: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Upgrade {
+    code: Code,
+    version: Version,
+    message: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Forget {
+    address: String,
+}
+
+impl Call {
+    /// Gives the code that it was about, and the answer.
+    pub(crate) fn manage(self: &Rc<Self>, asked: &Request) -> Result<(Option<Code>, Bytes), Stop> {
+        let Request { verb, contract: name, body, .. } = asked;
+        // Policies name a contract here in one way only.
+        if is_address(name) {
+            return Err(Stop::failed("under code a contract goes by its name, not its address"));
+        }
+        match verb {
+            Verb::Deploy => return self.deploy(body),
+            Verb::List => return Ok((None, self.list(name)?)),
+            Verb::Instantiate => self.instantiate(name, settings(body)?)?,
+            Verb::Announce => self.announce(self.own(name)?, settings(body)?)?,
+            Verb::Upgrade => self.upgrade(self.own(name)?, settings(body)?)?,
+            Verb::Pause => self.keep(&Contract { paused: true, ..self.own(name)? })?,
+            Verb::Resume => self.keep(&Contract { paused: false, ..self.own(name)? })?,
+            Verb::Forget => self.forget(self.find(name)?, &settings(body)?)?,
+            Verb::Info | Verb::Execute | Verb::Query => {}
+        }
+        let contract = self.find(name)?;
+        Ok((Some(contract.code), call::json(&contract).into()))
+    }
+
+    fn deploy(self: &Rc<Self>, module: &Bytes) -> Result<(Option<Code>, Bytes), Stop> {
+        rules::check(module).map_err(|it| Stop::new(Status::CODE_REFUSED, it.to_string()))?;
+        let code = Code(Digest::of(module));
+        self.rows.borrow_mut().set(rows::code(&code.0), Some(module.clone()))?;
+        // [CON-5] Code that can't start MUST be refused.
+        if let Err(stop) = self.program(code)?.start(Host::new(self, None)) {
+            let detail = format!("it does not start: {}", stop.detail);
+            return Err(Stop::new(Status::CODE_REFUSED, detail));
+        }
+        Ok((Some(code), json!({ "code": code }).to_string().into()))
+    }
+
+    fn instantiate(self: &Rc<Self>, name: &str, asked: Instantiate) -> Result<(), Stop> {
+        let is_letter = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
+        if name == CODE || name.len() > NAME || !name.bytes().all(is_letter) {
+            let detail = format!("a name has up to {NAME} of a-z 0-9 - _ . and is not {CODE}");
+            return Err(Stop::failed(detail));
+        }
+        if self.rows.borrow_mut().get(&rows::name(name))?.is_some() {
+            let detail = format!("there is a contract {name}; upgrade it, or take another name");
+            return Err(Stop::new(Status::VERSION_CONFLICT, detail));
+        }
+        let quota = Size {
+            rows: asked.rows.unwrap_or(limits::CONTRACT_ROWS),
+            bytes: asked.bytes.unwrap_or(limits::CONTRACT_BYTES),
+        };
+        let (rows, bytes) = (limits::CONTRACT_ROWS_MAX, limits::CONTRACT_BYTES_MAX);
+        if quota.rows > rows || quota.bytes > bytes {
+            return Err(Stop::failed(format!("a quota is {rows} rows and {bytes} bytes at most")));
+        }
+        // A program may be at hand whose deployment never became durable.
+        self.module(asked.code)?;
+        let owner = self.context.caller;
+        let contract = Contract {
+            name: name.to_owned(),
+            address: address(asked.code, &owner, &self.context.message_id),
+            owner: owner.to_string(),
+            code: asked.code,
+            version: asked.version.unwrap_or(Version::new(1, 0, 0)),
+            upgrade: asked.upgrade.unwrap_or_default(),
+            announced: None,
+            paused: false,
+            quota,
+            used: Size::default(),
+            time: 0,
+        };
+        if self.rows.borrow_mut().get(&rows::record(&contract.address))?.is_some() {
+            return Err(Stop::new(Status::ID_REUSED, "this id has made a contract before"));
+        }
+        self.rows.borrow_mut().set(rows::name(name), Some(contract.address.clone().into()))?;
+        self.keep(&contract)?;
+        let (info, message) = (info(&contract.owner), asked.message.as_deref());
+        let arguments = [info.as_bytes(), message.map_or("{}", RawValue::get).as_bytes()];
+        self.respond(contract, "instantiate", &arguments, 0).map(drop)
+    }
+
+    /// [CON-11] Only its owner changes a contract, and nobody one that is immutable.
+    fn own(&self, name: &str) -> Result<Contract, Stop> {
+        let contract = self.find(name)?;
+        if contract.upgrade == Rule::Immutable {
+            return Err(Stop::new(Status::FORBIDDEN, format!("{name} is immutable")));
+        }
+        if contract.owner != self.context.caller.to_string() {
+            let detail = format!("{name} belongs to {}", contract.owner);
+            return Err(Stop::new(Status::FORBIDDEN, detail));
+        }
+        Ok(contract)
+    }
+
+    /// An upgrade that would be announced now.
+    fn plan(&self, contract: &Contract, asked: Upgrade) -> Result<Announcement, Stop> {
+        let Upgrade { code, version, message } = asked;
+        if version.cmp_precedence(&contract.version).is_le() {
+            let detail = format!("{} is at {}; name a later one", contract.name, contract.version);
+            return Err(Stop::new(Status::VERSION_CONFLICT, detail));
+        }
+        self.module(code)?;
+        let days = if let Rule::OwnerAfter(days) = contract.upgrade { days } else { 0 };
+        let not_before = self.time.get().saturating_add(u64::from(days) * 24 * HOUR);
+        Ok(Announcement { code, version, message: message.map(|it| it.to_string()), not_before })
+    }
+
+    fn announce(&self, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
+        let plan = self.plan(&contract, asked)?;
+        // Each call reads and writes the record that has it.
+        Stop::within(call::json(&plan).len(), limits::FIELD_VALUE_MAX, "bytes to announce")?;
+        self.keep(&Contract { announced: Some(plan), ..contract })
+    }
+
+    fn upgrade(self: &Rc<Self>, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
+        let Announcement { code, version, message, .. } = self.plan(&contract, asked)?;
+        if let Rule::OwnerAfter(days) = contract.upgrade {
+            let announced = contract.announced.as_ref();
+            let same = announced
+                .filter(|it| (it.code, &it.version, &it.message) == (code, &version, &message));
+            let early = match same.map(|it| it.not_before.saturating_sub(self.time.get())) {
+                Some(0) => None,
+                Some(left) => Some(format!("it is due in {} hours", left.div_ceil(HOUR))),
+                None => Some(format!("announce this code, version and message {days} days before")),
+            };
+            early.map_or(Ok(()), |detail| Err(Stop::new(Status::VERSION_CONFLICT, detail)))?;
+        }
+        let contract = Contract { code, version, announced: None, ..contract };
+        self.keep(&contract)?;
+        if message.is_none() && !self.program(code)?.exports("migrate") {
+            return Ok(());
+        }
+        let info = format!(r#"{{"sender":"{}","old_migrate_version":null}}"#, contract.owner);
+        let arguments = [message.as_deref().unwrap_or("{}").as_bytes(), info.as_bytes()];
+        self.respond(contract, "migrate", &arguments, 0).map(drop)
+    }
+
+    /// [CON-16] Asks a contract to remove a person's rows, for the node's operator alone.
+    fn forget(self: &Rc<Self>, contract: Contract, asked: &Forget) -> Result<(), Stop> {
+        if self.context.caller != self.context.node {
+            let detail = "only the operator of this node erases: cmtpd erase";
+            return Err(Stop::new(Status::FORBIDDEN, detail));
+        }
+        let message = json!({ "forget": { "address": asked.address } }).to_string();
+        self.respond(contract, "sudo", &[message.as_bytes()], 0).map(drop)
+    }
+
+    /// A page of the names that come behind one, as far as the caller may ask about them.
+    fn list(&self, behind: &str) -> Result<Bytes, Stop> {
+        let (mut keys, mut names) = (rows::names(), Vec::new());
+        Direction::Ascending.pass(&mut keys, &rows::name(behind));
+        while names.len() < PAGE
+            && let Some((key, _)) = self.rows.borrow_mut().next(&mut keys, Direction::Ascending)?
+        {
+            let name = String::from_utf8_lossy(&key[1..]).into_owned();
+            names.extend(self.admit_target(&format!("0xA:{CODE}:info:{name}")).ok().map(|()| name));
+        }
+        Ok(call::json(&names).into())
+    }
+}
+
+fn settings<T: DeserializeOwned>(body: &[u8]) -> Result<T, Stop> {
+    method_of(body)?;
+    serde_json::from_slice(body).map_err(|error| Stop::failed(error.to_string()))
+}
+
+/// Bytes of a name.
+const NAME: usize = 64;
+/// Names of one answer.
+const PAGE: usize = 1000;
+/// Microseconds.
+const HOUR: u64 = 3_600_000_000;

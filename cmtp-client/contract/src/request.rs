@@ -1,0 +1,123 @@
+//! What target, arguments and body ask of Assembly.
+
+use bytes::Bytes;
+use cmtp_codec::{Element, Fqmn};
+use cmtp_spec::{Opcode, Status};
+use semver::VersionReq;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::message::method_of;
+use crate::stop::Stop;
+
+/// A request to a contract, or about one.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub(crate) opcode: Opcode,
+    pub(crate) verb: Verb,
+    /// Name or address; empty where it is about none.
+    pub contract: String,
+    /// The message, the module, or the settings.
+    pub body: Bytes,
+    pub(crate) version: Option<VersionReq>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verb {
+    Execute,
+    Query,
+    Deploy,
+    Instantiate,
+    Announce,
+    Upgrade,
+    Pause,
+    Resume,
+    Forget,
+    Info,
+    List,
+}
+
+impl Request {
+    /// Reads a request; `args` are a JSON array.
+    ///
+    /// # Errors
+    /// The target has none of the chapter's forms, or the message is not one for it.
+    pub fn read(target: &Fqmn, args: Option<&str>, body: Option<&Bytes>) -> Result<Self, Stop> {
+        let elements: Vec<_> = target.elements().skip(1).map(Element::decoded).collect();
+        let elements: Vec<&str> = elements.iter().map(|it| &**it).collect();
+        let (opcode, body) = (target.opcode(), body.cloned().unwrap_or_default());
+        let (version, elements) = match &elements[..] {
+            [CODE, rest @ ..] if matches!(opcode, Opcode::A | Opcode::AW) => {
+                let (verb, contract) = about_code(target.is_write(), rest)?;
+                let settings = args.and_then(only_object).filter(|_| body.is_empty());
+                let body = settings.map_or(body, |it| it.to_owned().into());
+                return Ok(Self { opcode, verb, contract: contract.into(), body, version: None });
+            }
+            [version, rest @ ..] if version.starts_with(['~', '^', '=']) => {
+                let bad = |error| Stop::failed(format!("{version} is no version: {error}"));
+                (Some(version.parse().map_err(bad)?), rest)
+            }
+            all => (None, all),
+        };
+        let (contract, body) = match (elements, args, body.is_empty()) {
+            ([contract], None, false) => (contract, body),
+            ([contract, method], args, true) => (contract, message(method, args)),
+            // [CON-2] The method of a target MUST be that of its message.
+            ([contract, method], None, false) if method_of(&body)? == *method => (contract, body),
+            ([_, method], None, false) => {
+                return Err(Stop::failed(format!("expected a message {{\"{method}\": …}}")));
+            }
+            _ => {
+                let forms = "CONTRACT:METHOD with arguments, or CONTRACT with a message as body";
+                return Err(Stop::failed(format!("expected {opcode}:{forms}")));
+            }
+        };
+        let verb = if target.is_write() { Verb::Execute } else { Verb::Query };
+        Ok(Self { opcode, verb, contract: (*contract).to_owned(), body, version })
+    }
+
+    /// Whether it brings a module.
+    pub fn deploys(&self) -> bool {
+        self.verb == Verb::Deploy
+    }
+
+    /// Whether it is a write under `0xAW:code`.
+    pub const fn manages_code(&self) -> bool {
+        !matches!(self.verb, Verb::Execute | Verb::Query | Verb::Info | Verb::List)
+    }
+}
+
+fn about_code<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str), Stop> {
+    Ok(match (is_write, elements) {
+        (true, ["deploy"]) => (Verb::Deploy, ""),
+        (true, ["instantiate", name]) => (Verb::Instantiate, name),
+        (true, ["announce", name]) => (Verb::Announce, name),
+        (true, ["upgrade", name]) => (Verb::Upgrade, name),
+        (true, ["pause", name]) => (Verb::Pause, name),
+        (true, ["resume", name]) => (Verb::Resume, name),
+        (true, ["forget", name]) => (Verb::Forget, name),
+        (false, ["info", name]) => (Verb::Info, name),
+        (false, ["list"]) => (Verb::List, ""),
+        (false, ["list", behind]) => (Verb::List, behind),
+        _ => {
+            let detail = "there are 0xA:code:list, 0xA:code:info:NAME, 0xAW:code:deploy, and \
+                0xAW:code:VERB:NAME with instantiate, announce, upgrade, pause, resume and forget";
+            return Err(Stop::new(Status::NOT_FOUND, detail));
+        }
+    })
+}
+
+/// The message that a method and its arguments make.
+fn message(method: &str, args: Option<&str>) -> Bytes {
+    let args = args.unwrap_or("{}");
+    format!("{{{}:{}}}", Value::from(method), only_object(args).unwrap_or(args)).into()
+}
+
+/// The argument, where there is one only and it is an object.
+fn only_object(args: &str) -> Option<&str> {
+    let [only] = serde_json::from_str::<[&RawValue; 1]>(args).ok()?;
+    Some(only.get()).filter(|it| it.starts_with('{'))
+}
+
+/// The element under which contracts are managed, and which is the name of none.
+pub(crate) const CODE: &str = "code";

@@ -1,0 +1,162 @@
+//! What a module has to be like to be deployed.
+
+use cmtp_spec::limits;
+use wasmparser::types::{EntityType, TypesRef};
+use wasmparser::{
+    BinaryReaderError, FunctionBody, Operator, Parser, Payload, ValType, Validator, WasmFeatures,
+};
+
+use crate::host::IMPORTS;
+
+/// Why a module is not taken.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}{}", offset.map(|it| format!(" (at byte {it})")).unwrap_or_default())]
+pub struct Refused {
+    /// For its author.
+    pub reason: String,
+    /// Bytes of the module before the culprit, where it has a place.
+    pub offset: Option<usize>,
+}
+
+/// Checks a module, in a time that its length bounds. CON-5 has the rules.
+///
+/// # Errors
+/// The first rule that it breaks.
+pub fn check(module: &[u8]) -> Result<(), Refused> {
+    within(module.len() as u64, limits::CONTRACT_CODE_MAX, "bytes")?;
+    if !module.starts_with(b"\0asm") {
+        return Err(refused("this is no WebAssembly module: expected a .wasm file"));
+    }
+    for payload in Parser::new(0).parse_all(module) {
+        match payload? {
+            Payload::TypeSection(types) => {
+                for function in types.into_iter_err_on_gc_types() {
+                    let function = function?;
+                    let values = function.params().len() + function.results().len();
+                    within(values as u64, limits::CONTRACT_PARAMETERS_MAX, "parameters")?;
+                }
+            }
+            Payload::ImportSection(all) => items(all.count(), "imports")?,
+            Payload::ExportSection(all) => items(all.count(), "exports")?,
+            Payload::GlobalSection(all) => items(all.count(), "globals")?,
+            Payload::ElementSection(all) => items(all.count(), "element segments")?,
+            Payload::DataSection(all) => functions(all.count().into(), "data segments")?,
+            Payload::FunctionSection(all) => functions(all.count().into(), "functions")?,
+            Payload::CodeSectionEntry(body) => check_function(&body)?,
+            _ => {}
+        }
+    }
+    let types = Validator::new_with_features(FEATURES).validate_all(module)?;
+    check_imports(types.as_ref())?;
+    check_exports(types.as_ref())
+}
+
+fn check_function(body: &FunctionBody<'_>) -> Result<(), Refused> {
+    let locals = body.get_locals_reader()?.into_iter().map(|it| it.map(|it| u64::from(it.0)));
+    within(locals.sum::<Result<_, _>>()?, limits::CONTRACT_ITEMS_MAX, "locals in a function")?;
+    for operator in body.get_operators_reader()?.into_iter_with_offsets() {
+        let (operator, offset) = operator?;
+        let reason = match (operator, body.as_bytes().get(offset - body.range().start)) {
+            (Operator::TableGrow { .. }, _) => "a table may not grow",
+            // Conversions from floats, which the validator lets pass in code that is never reached.
+            (_, Some(0xa8..=0xab | 0xae..=0xbf)) => "floating-point instruction disallowed",
+            _ => continue,
+        };
+        return Err(Refused { offset: Some(offset), ..refused(reason) });
+    }
+    Ok(())
+}
+
+fn check_imports(types: TypesRef<'_>) -> Result<(), Refused> {
+    for (module, name, entity) in types.core_imports().into_iter().flatten() {
+        let Some(import) = IMPORTS.iter().find(|it| ("env", it.name) == (module, name)) else {
+            return Err(refused(format!("it imports {module}.{name}, which a node does not have")));
+        };
+        let gives = import.gives.of(ValType::I32, ValType::I64);
+        if !is_function(types, entity, &[import.parameters], gives) {
+            return Err(refused(format!("it imports {name} with another type than the ABI's")));
+        }
+    }
+    Ok(())
+}
+
+fn check_exports(types: TypesRef<'_>) -> Result<(), Refused> {
+    within(types.table_count().into(), 1, "tables")?;
+    if types.table_count() == 1 {
+        functions(types.table_at(0).initial, "elements in its table")?;
+    }
+    let mut missing = vec!["interface_version_8", "memory", "allocate", "instantiate"];
+    for (name, entity) in types.core_exports().into_iter().flatten() {
+        missing.retain(|it| *it != name);
+        let takes = |counts: &[usize]| is_function(types, entity, counts, Some(ValType::I32));
+        let is_right = match (name, entity) {
+            ("memory", EntityType::Memory(memory)) => {
+                within(memory.initial << 16, limits::CONTRACT_MEMORY_MAX, "bytes of memory")?;
+                true
+            }
+            ("memory", _) => false,
+            ("allocate", _) => takes(&[1]),
+            ("query" | "reply" | "sudo", _) => takes(&[2]),
+            ("instantiate" | "execute", _) => takes(&[3]),
+            ("migrate", _) => takes(&[2, 3]),
+            _ => true,
+        };
+        if !is_right {
+            return Err(refused(format!("it exports {name} with another type than the ABI's")));
+        }
+        // [CON-9] What needs a chain is refused by name.
+        if let Some(required) = name.strip_prefix("requires_")
+            && required != "iterator"
+            && !required.starts_with("cosmwasm_")
+        {
+            return Err(refused(format!("it requires {required}, which needs a chain")));
+        }
+    }
+    missing.first().map_or(Ok(()), |name| Err(refused(format!("it does not export {name}"))))
+}
+
+/// Whether it is a function that takes one of these numbers of `i32`.
+fn is_function(
+    types: TypesRef<'_>,
+    entity: EntityType,
+    counts: &[usize],
+    gives: Option<ValType>,
+) -> bool {
+    let EntityType::Func(id) = entity else { return false };
+    let function = types[id].unwrap_func();
+    counts.contains(&function.params().len())
+        && function.params().iter().all(|it| *it == ValType::I32)
+        && function.results() == gives.as_slice()
+}
+
+fn items(count: u32, what: &str) -> Result<(), Refused> {
+    within(count.into(), limits::CONTRACT_ITEMS_MAX, what)
+}
+
+fn functions(count: u64, what: &str) -> Result<(), Refused> {
+    within(count, limits::CONTRACT_FUNCTIONS_MAX, what)
+}
+
+fn within(count: u64, max: u64, what: &str) -> Result<(), Refused> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(refused(format!("it has {count} {what}, and may have {max}")))
+}
+
+fn refused(reason: impl Into<String>) -> Refused {
+    Refused { reason: reason.into(), offset: None }
+}
+
+impl From<BinaryReaderError> for Refused {
+    fn from(error: BinaryReaderError) -> Self {
+        Self { reason: error.message().to_owned(), offset: Some(error.offset()) }
+    }
+}
+
+/// WebAssembly 2.0 without floats, SIMD and references to the host's objects.
+const FEATURES: WasmFeatures = WasmFeatures::WASM2
+    .difference(WasmFeatures::FLOATS)
+    .difference(WasmFeatures::SATURATING_FLOAT_TO_INT)
+    .difference(WasmFeatures::SIMD)
+    .difference(WasmFeatures::GC_TYPES);
