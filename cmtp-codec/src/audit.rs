@@ -458,7 +458,9 @@ impl Auditor {
         let entry = &record.entry;
         // [AUD-4] [ERA-8] What the node noted of itself nobody may erase: its configuration, whom it revoked, what was erased.
         let is_gone = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
-        if self.reads_records && is_gone {
+        if self.reads_records && is_gone && entry.entry_type == EntryType::CHANGES {
+            self.erased.lost_changes(index);
+        } else if self.reads_records && is_gone {
             self.findings.push(Finding::at(index, What::NoteGone));
         }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {

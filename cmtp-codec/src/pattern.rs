@@ -81,6 +81,11 @@ impl Pattern {
 }
 
 impl Pattern {
+    /// Whether it begins with `0xA:code:`, as a pattern has to under which contracts are deployed and managed.
+    pub fn names_code(&self) -> bool {
+        self.text.starts_with("0xA:code:")
+    }
+
     /// Whether it covers whatever `other` covers.
     pub fn includes(&self, other: &Self) -> bool {
         let (mut wide, mut narrow) = (self.text.split(':'), other.text.split(':'));

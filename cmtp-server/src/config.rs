@@ -97,6 +97,8 @@ pub struct Config {
     /// Whether a log that the journal does not continue is followed by a new one. Never said by a file: the operator asks
     /// for it once, by a flag, when a backup was restored.
     pub follow_log: bool,
+    /// The argument with which this program compiles a contract, as `cmtp_contract::native::load` says; without one they are interpreted.
+    pub compiler: Option<&'static str>,
     /// The folder of policies, where it is not the folder `policies` in the data directory.
     pub policy: Option<PathBuf>,
     /// What peers may use.
@@ -128,6 +130,7 @@ impl Config {
             session: SessionSettings::default(),
             issuers: Vec::new(),
             follow_log: false,
+            compiler: None,
             policy: None,
             limits: Limits::default(),
             names: BTreeMap::new(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod admit;
 pub(crate) mod answer;
+mod assemble;
 pub(crate) mod claim;
 pub(crate) mod commit;
 pub(crate) mod credentials;

@@ -1,5 +1,6 @@
 //! What answers requests: the services that every node has, a line each, and those of the program that it is in.
 
+pub(crate) mod assembly;
 pub(crate) mod caller;
 pub(crate) mod events;
 pub(crate) mod evidence;
@@ -19,6 +20,7 @@ pub(crate) mod state;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::services::assembly::Assembly;
 use crate::services::events::audit::Audit;
 use crate::services::events::channels::Channels;
 use crate::services::evidence::erase::Eraser;
@@ -48,6 +50,7 @@ const TABLE: &[BuiltIn] = &[
     ("log", &["0xI:log:*"], |shared| Handler::Log(Arc::clone(&shared.log))),
     ("audit", &["0xE:audit"], |shared| Handler::usual(Audit::new(shared.journal.clone()))),
     ("channels", &["0xE:**", "0xEW:**"], |shared| Handler::Channels(shared.channels.clone())),
+    ("assembly", &["0xA:**", "0xAW:**"], |shared| Handler::Assembly(shared.assembly.clone())),
 ];
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
@@ -58,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) state: State,
     pub(crate) registrar: Registrar,
     pub(crate) channels: Channels,
+    pub(crate) assembly: Arc<Assembly>,
     pub(crate) eraser: Arc<Eraser>,
     pub(crate) log: Arc<LogService>,
     pub(crate) sessions: Arc<SessionService>,

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cmtp-spec" / "vectors"))
+import contracts
 import policies
 import reader
 from reader import *
@@ -31,7 +32,7 @@ from session import read_message, read_revoked
 FILE_MAGIC, COMMIT_MAGIC = (bytes.fromhex(BINDING[f"{name}-magic"].removeprefix("hex:")) for name in ("journal", "commit"))
 HEADER, ENTRY, ALIGN = 64, 68, 8
 TYPE_NAME = {number: name for name, number in ENTRY_TYPE.items()}
-OWN_TYPES = ("expired", "opened", "keys", "config", "policy", "revoked", "summary")
+OWN_TYPES = ("changes", "expired", "opened", "keys", "config", "policy", "revoked", "summary")
 ERASURES = {"redacted": 1, "forgotten": 2}           # how much of a message is erased: its content, or its cores, too
 END_TYPES = ("outcome", "exchange", "refusal")
 WRITES = {number for name, number in OPCODE.items() if name.endswith("W")}
@@ -264,7 +265,10 @@ class Audit:
         require(entry["time"] == commit.time, "entry", "another time than R0's")
         require(bool(entry["flags"] & ENTRY_FLAG["async"]) == (commit.mode == MODE["async"]), "RCP-14", "mode and flag async do not agree")
         cores, content = piece.decrypt("cores"), piece.decrypt("content")
-        if kind in OWN_TYPES:
+        if kind == "changes" and content is None:
+            # CON-15: as a message that was forgotten, which an entry `expired` has to name.
+            self.seals[entry["seal"]], self.ends[index] = (entry["message_id"], 0, 2), entry["seal"]
+        elif kind in OWN_TYPES:
             require(begin == index and not cores, "entry", "the node's own, and it has cores or joins another")
             self._own(kind, entry, content)
         elif kind in ERASURES:
@@ -322,6 +326,8 @@ class Audit:
             for first, last in re.findall(r"([0-9]+)-([0-9]+)", text):
                 ended = (self.ends[index] for index in range(int(first), int(last) + 1) if index in self.ends)
                 self.erasures.update(dict.fromkeys(ended, ERASURES["forgotten"]))
+        elif kind == "changes":
+            contracts.read_changes(content)
         elif kind == "revoked":
             read_revoked(content)
         else:

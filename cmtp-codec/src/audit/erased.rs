@@ -42,6 +42,11 @@ impl Erased {
         self.messages.insert(end.seal, message);
     }
 
+    /// [CON-15] An entry `changes` without its key, which an entry `expired` has to name.
+    pub(crate) fn lost_changes(&mut self, index: u64) {
+        self.expired.emptied(index);
+    }
+
     /// An entry that says that messages expired.
     pub(crate) fn expire(&mut self, index: u64, note: &Record) -> Option<Finding> {
         let Some(expiry) = Expiry::read(index, note) else {

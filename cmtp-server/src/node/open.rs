@@ -16,6 +16,7 @@ use crate::node::rebuilt::{Known, Notes, learn};
 use crate::node::reload::{Sources, digest, live};
 use crate::node_keys::{CurrentKeys, NodeKeys};
 use crate::pipeline::Pipeline;
+use crate::services::assembly::Assembly;
 use crate::services::events::channels::Channels;
 use crate::services::events::jetstream::AuditStream;
 use crate::services::evidence::erase::Eraser;
@@ -86,7 +87,10 @@ impl Node {
         let shared = (Arc::clone(&journal), Arc::clone(&writes), state.clone());
         let eraser = Eraser::new(keys.public(), shared, Some(Arc::clone(&sessions)));
         let current = CurrentKeys::new(Arc::clone(&keys));
+        let assembly =
+            Assembly::new(keys.public(), (state.clone(), journal.follow()), config.compiler);
         let shared = Shared {
+            assembly: Arc::new(assembly),
             state,
             registrar: Registrar::new(Arc::clone(&index)),
             channels: Channels::new(rows, journal.follow()),

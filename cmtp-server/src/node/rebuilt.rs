@@ -11,7 +11,7 @@ use cmtp_spec::{EntryType, Opcode};
 use crate::node_keys::NodeKeys;
 use crate::services::events::{channels, groups};
 use crate::services::iam::sessions::{self, Grants, Unreadable};
-use crate::services::{registrar, state};
+use crate::services::{assembly, registrar, state};
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::{Draft, FoundJournal, Pending, unfinished};
 use crate::storage::ledger::RebuildError;
@@ -43,6 +43,7 @@ fn handed_in(kept: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
         rows.extend(state::Rows::replay(piece));
         rows.extend(registrar::name_write(piece).map(|it| it.rows()).unwrap_or_default());
         rows.extend(channels::replay(kept, piece));
+        rows.extend(assembly::replay(piece));
     }
     if Degree::of(piece.entry.entry_type).is_some() {
         rows.extend(Erasure::read(piece).iter().flat_map(state::Rows::replay_erasure));

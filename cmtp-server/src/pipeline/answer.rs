@@ -47,6 +47,8 @@ pub(crate) struct Answering<'a> {
     pieces: Vec<u64>,
     /// In a commit with others, where it is a write that was decided in their order.
     place: Option<Place>,
+    /// The step whose layer has what the service says.
+    pub(crate) work: Step,
     time: u64,
 }
 
@@ -82,6 +84,7 @@ impl<'a> Answering<'a> {
             actor: live.keys.layer_key().public(),
             pieces: Vec::new(),
             place: None,
+            work: Step::SERVE,
             time: 0,
             origin,
         })
@@ -185,7 +188,7 @@ impl<'a> Answering<'a> {
         if let Some(served) = reply.served {
             return self.message.append_served(*served);
         }
-        let mut layer = self.layer(Step::SERVE)?.with_status(reply.status);
+        let mut layer = self.layer(self.work)?.with_status(reply.status);
         for field in reply.fields {
             layer = match Name::default_class(&field.name) {
                 FieldClass::Public => layer.with_public(field),
@@ -379,7 +382,7 @@ impl<'a> Answering<'a> {
     /// Journals a piece: with others, where it was decided in their order.
     async fn record_piece(&mut self, draft: Draft) -> Result<Recorded, JournalError> {
         let Some(place) = &self.place else { return self.ledger.record(self.payer, draft).await };
-        let (size, recording) = (draft.size(), place.record(draft));
+        let (size, recording) = (draft.size() + place.noted, place.record(draft));
         let recorded = self.ledger.charge(self.payer, size, recording).await;
         if !matches!(recorded, Err(JournalError::OtherKey)) {
             self.place = None;

@@ -39,7 +39,7 @@ impl Exchange<'_, '_> {
                 self.record_refused(claimed, refusal.no_effect).await
             }
             Err(refusal) => {
-                self.answer.refuse(Step::SERVE, &refusal)?;
+                self.answer.refuse(self.answer.work, &refusal)?;
                 // [IDM-5] A refusal MUST NOT claim an id.
                 drop(claimed);
                 self.answer.finish_refused(true).await

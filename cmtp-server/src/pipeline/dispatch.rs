@@ -1,6 +1,7 @@
 //! What is given to a service, and what it says. `cmtp-spec/spec/07-processes.md`, `11-nats.md`.
 
 use std::iter;
+use std::sync::Arc;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
 use cmtp_spec::{BusAuth, EntryFlags, EntryType, Status, Step};
@@ -14,6 +15,8 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::stream::{self, StreamRequest};
 use crate::refusal::{Refusal, mark_dispatched};
+use crate::services::assembly::Asked;
+use crate::services::handler::Handler;
 use crate::services::iam::standing::Standing;
 use crate::services::nats;
 use crate::services::routes::Route;
@@ -76,6 +79,10 @@ impl Exchange<'_, '_> {
         }
         let iam = &self.pipeline.iam;
         let standing = || Standing::new(iam, (&admitted.token, &admitted.asker), target);
+        if let Handler::Assembly(assembly) = &route.service {
+            let asked = (assembly, Asked::read(&call, standing(), now).map(Arc::new), time_left);
+            return Box::pin(self.assemble((admitted, targets), route, claimed, asked)).await;
+        }
         let reply = match route.service.list(&call, standing) {
             Some(listed) => listed,
             None => ask(service, &call, claimed.is_some(), &self.answer.outlet).await?,
@@ -92,7 +99,7 @@ impl Exchange<'_, '_> {
     }
 
     /// Gives the caller what the service said.
-    async fn pass_on(
+    pub(super) async fn pass_on(
         &mut self,
         (admitted, targets): (&Admitted, &[Fqmn]),
         route: &Route,
@@ -163,9 +170,11 @@ impl Exchange<'_, '_> {
     fn append_read(&mut self, reply: Result<Reply, Refusal>) -> Result<(), Fault> {
         match reply.map(|reply| self.answer.append_reply(reply)) {
             // [NAT-5] An answer that can't be used is 502.
-            Ok(Err(Fault::Malformed(kind))) => self.answer.refuse(Step::SERVE, &unusable(kind)),
+            Ok(Err(Fault::Malformed(kind))) => {
+                self.answer.refuse(self.answer.work, &unusable(kind))
+            }
             Ok(appended) => appended,
-            Err(refusal) => self.answer.refuse(Step::SERVE, &refusal),
+            Err(refusal) => self.answer.refuse(self.answer.work, &refusal),
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::pipeline::stray::stray;
 use crate::refusal::Refusal;
 use crate::services::iam::standing::Standing;
 use crate::services::order::Command;
+use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
@@ -47,7 +48,8 @@ impl Exchange<'_, '_> {
             let refusal = Refusal::new(Status::DEADLINE_EXCEEDED, detail);
             return self.finish_write(claimed, Err(refusal), false).await;
         };
-        let decided = decided?;
+        // Only contracts work a write out before its turn.
+        let decided = decided.map_err(|_ended| JournalError::Failed)?;
         self.answer.take_place(decided.place, decided.time);
         self.finish_write(claimed, decided.reply, false).await
     }

@@ -6,6 +6,7 @@ use cmtp_codec::{Element, Fqmn, Layer};
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
+use crate::services::assembly::Assembly;
 use crate::services::events::changes;
 use crate::services::events::channels::Channels;
 use crate::services::events::groups::GROUP;
@@ -34,6 +35,8 @@ pub(crate) enum Handler {
     Registrar(Registrar),
     /// Its writes are decided in the order of all, as State's are.
     Channels(Channels),
+    /// Its requests run on workers, and its writes then take their place in the order of all.
+    Assembly(Arc<Assembly>),
     /// Some of its calls only wait.
     Log(Arc<LogService>),
 }
@@ -49,7 +52,7 @@ impl Handler {
 
     /// Whether what it answers to a read stands in the journal already.
     pub(crate) const fn reads_journal(&self) -> bool {
-        matches!(self, Self::State(_) | Self::Channels(_))
+        matches!(self, Self::State(_) | Self::Channels(_) | Self::Assembly(_))
     }
 
     pub(crate) const fn is_layered(&self) -> bool {
@@ -123,6 +126,7 @@ impl Handler {
             Self::State(state) => state,
             Self::Channels(channels) => channels,
             Self::Registrar(registrar) => registrar,
+            Self::Assembly(assembly) => assembly.as_ref(),
             Self::Log(log) => log.as_ref(),
         }
     }

@@ -27,6 +27,16 @@ pub(crate) trait Command: Send + Sync {
     /// What comes of it. It rests on `view` and `now` alone, so that whoever decides it again comes to the same.
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal>;
 
+    /// Whether it was worked out before on rows that have changed since: then it is not decided.
+    fn is_stale(&self, _view: &View<'_>) -> bool {
+        false
+    }
+
+    /// An entry of the node's own that stands before its answer, and makes its rows in place of that.
+    fn note(&self) -> Option<&Draft> {
+        None
+    }
+
     /// What it writes to beside its target: each is judged as if it had been that.
     fn targets(&self) -> &[Fqmn] {
         &[]
@@ -51,9 +61,20 @@ pub(crate) struct Decided {
     pub(crate) place: Place,
 }
 
+/// Why a write was not decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Undecided {
+    /// By [`Command::is_stale`]; what changed is durable by now.
+    Stale,
+    /// The journal is closed.
+    Ended,
+}
+
 /// A place in the commit that a batch becomes. Where it is dropped before anything is journalled under it, the batch is given up.
 pub(crate) struct Place {
     number: usize,
+    /// Bytes of the command's note.
+    pub(crate) noted: usize,
     batch: mpsc::UnboundedSender<(usize, Handed)>,
 }
 
@@ -72,7 +93,7 @@ struct Asked {
     /// Bytes of its body.
     size: usize,
     time: u64,
-    decided: oneshot::Sender<Decided>,
+    decided: oneshot::Sender<Result<Decided, Undecided>>,
 }
 
 impl Order {
@@ -82,17 +103,17 @@ impl Order {
         Self { asked, _deciding: AbortOnDropHandle::new(deciding) }
     }
 
-    /// Waits for the turn of a request with a body of `size` bytes, whose last layer has this `time`. Then `admitted` says whether it still would be.
-    pub(crate) async fn decide(
+    /// Queues a request with a body of `size` bytes, whose last layer has this `time`. In its turn `admitted` says whether it still would be.
+    pub(crate) fn decide(
         &self,
         command: Box<dyn Command>,
         admitted: Box<Admitted>,
         (size, time): (usize, u64),
-    ) -> Result<Decided, JournalError> {
+    ) -> impl Future<Output = Result<Decided, Undecided>> + use<> {
         let (decided, deciding) = oneshot::channel();
-        let asked = self.asked.send(Asked { command, admitted, size, time, decided });
-        asked.map_err(|_ended| JournalError::Failed)?;
-        deciding.await.map_err(|_ended| JournalError::Failed)
+        // Where nobody takes it, nobody answers.
+        drop(self.asked.send(Asked { command, admitted, size, time, decided }));
+        async { deciding.await.unwrap_or(Err(Undecided::Ended)) }
     }
 }
 
@@ -126,7 +147,7 @@ async fn decide(
         tokio::task::yield_now().await;
         let Some(journal) = journal.upgrade() else { return };
         let mut batch = Batch::default();
-        let (mut next, mut bytes) = (Some(first), 0);
+        let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
         while let Some(Asked { command, admitted, size, time: asked, decided }) = next {
             bytes += size;
             // [STT-4] Not before any that was decided earlier, also before the last start.
@@ -138,10 +159,12 @@ async fn decide(
                 Ok(Decision { reply, rows }) => (Ok(reply), rows),
                 Err(refusal) => (Err(refusal), Vec::new()),
             };
-            if !decided.is_closed() {
+            if command.is_stale(&view) {
+                stale.push(decided);
+            } else if !decided.is_closed() {
                 let place = batch.add(command, rows);
                 // Who went away just now gives it up.
-                let _gone = decided.send(Decided { reply, time, place });
+                let _gone = decided.send(Ok(Decided { reply, time, place }));
             }
             let has_room =
                 batch.len() < BATCH && bytes < BATCH_BYTES && batch.changes().len() < BATCH_ROWS;
@@ -149,6 +172,7 @@ async fn decide(
         }
         // [STT-1] The next are decided on what is durable.
         batch.journal(&journal).await;
+        stale.into_iter().for_each(|it| drop(it.send(Err(Undecided::Stale))));
     }
 }
 

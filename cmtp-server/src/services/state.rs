@@ -11,6 +11,7 @@ mod written;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cmtp_codec::{Field, Fqmn, Layer};
 use cmtp_spec::{BusAuth, FieldIndex, Status};
 use futures::FutureExt;
@@ -53,6 +54,16 @@ impl State {
         matches!(held, Ok(Held::Value(_)))
     }
 
+    /// The bytes of what a key was found to hold.
+    pub(crate) async fn data(&self, key: &str, held: Held) -> Result<Option<Bytes>, Refusal> {
+        let value = match held {
+            Held::Value(version) => self.values.read(version.entry, key.to_owned()).await?,
+            Held::Erased(_) => None,
+            Held::Nothing | Held::Removed(_) => return Ok(None),
+        };
+        value.map(|it| Some(it.data)).ok_or_else(|| erased(&format!("0xS:{key}")))
+    }
+
     /// Forgets a value that was erased.
     pub(crate) fn forget(&self, entry: u64, key: String) {
         self.values.forget(entry, key);
@@ -84,7 +95,7 @@ impl State {
         }
         let version = match self.rows.held(&view, &key(target), now)? {
             Held::Value(version) => version,
-            Held::Erased(_) => return Err(erased(target)),
+            Held::Erased(_) => return Err(erased(target.target())),
             Held::Nothing | Held::Removed(_) => {
                 let detail = format!("nothing is kept at {}", target.target());
                 return Err(Refusal::new(Status::NOT_FOUND, detail));
@@ -109,7 +120,7 @@ impl State {
     async fn value(&self, target: &Fqmn, version: Version) -> Result<Reply, Refusal> {
         // [ERA-6] Its keys may be destroyed just now.
         let value = self.values.read(version.entry, key(target)).await?;
-        let value = value.ok_or_else(|| erased(target))?;
+        let value = value.ok_or_else(|| erased(target.target()))?;
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, version.version)];
         fields.extend(value.content_type.map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));
         Ok(Reply { fields, body: Some(value.data), ..Reply::empty(Status::OK) })
@@ -125,8 +136,8 @@ pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
 }
 
 /// [ERA-6] A read of what an erased write made MUST be refused with 410.
-fn erased(target: &Fqmn) -> Refusal {
-    Refusal::new(Status::ERASED, format!("what was kept at {} was erased", target.target()))
+fn erased(target: &str) -> Refusal {
+    Refusal::new(Status::ERASED, format!("what was kept at {target} was erased"))
 }
 
 impl Service for State {

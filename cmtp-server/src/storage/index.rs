@@ -143,6 +143,19 @@ impl Index {
         there.take(max).collect()
     }
 
+    /// The greatest of `keys` that has a row, or had one a moment ago: a removal counts until the file has it.
+    pub(crate) fn last(&self, keys: Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let last = |all: &Changes| changes(all, &keys).next_back().map(|(key, _)| key);
+        let (recent, file) = {
+            let view = read(&self.view);
+            (last(&view.fresh).max(last(&view.frozen)), view.file.clone())
+        };
+        Ok(recent.max(file.map(|file| file.last(&keys)).transpose()?.flatten()))
+    }
+
     /// All rows whose keys begin with `kind`, ascending, a page at a time.
     pub(crate) fn all(&self, kind: u8) -> impl Iterator<Item = io::Result<(Vec<u8>, Kept)>> + '_ {
         let mut from = Some(vec![kind]);
@@ -214,7 +227,7 @@ impl Index {
 fn changes<'a>(
     changes: &'a Changes,
     keys: &Range<&[u8]>,
-) -> impl Iterator<Item = (Vec<u8>, Option<Kept>)> + use<'a> {
+) -> impl DoubleEndedIterator<Item = (Vec<u8>, Option<Kept>)> + use<'a> {
     let keys = (Bound::Included(keys.start), Bound::Excluded(keys.end));
     let changes = changes.range::<[u8], _>(keys);
     changes.map(|(key, kept)| (key.clone(), kept.clone()))

@@ -102,7 +102,12 @@ impl Follower {
         self.durable.wait_for(|&durable| durable > seen).await.ok().map(|durable| *durable)
     }
 
-    /// The piece of the entry `index`, without keeping the thread waiting for the disk.
+    /// The piece of the entry `index`.
+    pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
+        self.store.piece(index)
+    }
+
+    /// The same without keeping the thread waiting for the disk.
     pub(crate) async fn read_piece(&self, index: u64) -> io::Result<Record> {
         let store = Arc::clone(&self.store);
         let read = tokio::task::spawn_blocking(move || store.piece(index));
@@ -140,7 +145,7 @@ impl Follower {
 }
 
 /// A piece to be journalled: what its entry says, and what it hides.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Draft {
     pub(crate) mode: JournalMode,
     /// Whether it may take the room that is kept on the disk for what must not wait.

@@ -5,6 +5,7 @@ mod amounts;
 mod backup;
 mod bench;
 mod check_config;
+mod compile;
 mod data;
 mod demo;
 mod erase;
@@ -111,6 +112,10 @@ Exit codes:
   2  usage";
 
 fn main() -> ExitCode {
+    // No command for people: `serve` starts it.
+    if std::env::args_os().skip(1).eq([compile::ARGUMENT]) {
+        return compile::run().map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
+    }
     let arguments: Arguments = cmtp_client::manual::parse();
     let result = match arguments.command {
         Command::Init(init) => init.run(),

@@ -71,6 +71,9 @@ pub(crate) struct Serve {
     /// served for an hour: one of them may have been done already. What `cmtpd backup` copied of a node that ran needs no word.
     #[arg(long)]
     follow_log: bool,
+    /// Interpret contracts, and make no machine code. A build without the feature wasmtime always does.
+    #[arg(long, env = "CMTPD_INTERPRET", value_parser = clap::builder::FalseyValueParser::new())]
+    interpret: bool,
     /// How the log is written.
     #[arg(long, value_enum, default_value_t = Log::Text)]
     log: Log,
@@ -139,6 +142,7 @@ impl Serve {
         }
         config.insecure_bus = self.insecure_bus;
         config.follow_log = self.follow_log;
+        config.compiler = (!self.interpret).then_some(crate::compile::ARGUMENT);
         Ok(config)
     }
 }

@@ -49,6 +49,11 @@ impl Standing {
         self.token.covering(target).is_some() && self.asker.decide(target).is_allowed
     }
 
+    /// Whether a pattern covers the target that names `code`.
+    pub(crate) fn may_manage(&self, target: &Fqmn) -> bool {
+        self.token.scope().covering(target).any(|pattern| pattern.names_code())
+    }
+
     /// [SES-17] [POL-8] Refuses what was admitted, and would not be any more: the token lapsed, or other policies are in force.
     pub(crate) fn check(&self, now: u64) -> Result<(), Refusal> {
         holds(&self.keys, &self.sessions, &self.token, now).map_err(|_lapse| {

@@ -27,6 +27,13 @@ struct Member {
     handed: Option<Handed>,
 }
 
+impl Member {
+    /// What was refused has no rows, and no note.
+    fn note(&self) -> Option<&Draft> {
+        self.command.note().filter(|_| !self.rows.is_empty())
+    }
+}
+
 impl Default for Batch {
     fn default() -> Self {
         let (places, handed) = mpsc::unbounded_channel();
@@ -46,9 +53,11 @@ impl Batch {
 
     /// Adds a write that was decided.
     pub(crate) fn add(&mut self, command: Box<dyn Command>, rows: Vec<Row>) -> Place {
-        let place = Place { number: self.members.len(), batch: self.places.clone() };
         self.changes.extend(rows.iter().map(|row| (row.key.clone(), row.value.clone())));
-        self.members.push(Member { command, rows, handed: None });
+        let member = Member { command, rows, handed: None };
+        let noted = member.note().map_or(0, Draft::size);
+        let place = Place { number: self.members.len(), noted, batch: self.places.clone() };
+        self.members.push(member);
         place
     }
 
@@ -63,18 +72,23 @@ impl Batch {
             let (mut drafts, mut waiting) = (Vec::new(), Vec::new());
             for member in &mut self.members {
                 if let Some(Handed::Answer(draft, reply)) = member.handed.take() {
-                    drafts.push(Draft { rows: member.rows.clone(), ..*draft });
-                    waiting.push((&member.command, reply));
+                    let first = drafts.len();
+                    drafts.extend(member.note().cloned().into_iter().chain([*draft]));
+                    drafts[first].rows = member.rows.clone();
+                    waiting.push((&*member, reply));
                 }
             }
-            let recorded = match drafts.len() == members {
+            let recorded = match waiting.len() == members {
                 true => journal.record_whole(drafts).await,
                 false => Err(JournalError::GivenUp),
             };
             match recorded {
                 Ok(recorded) => {
-                    for ((command, reply), recorded) in waiting.into_iter().zip(recorded) {
-                        command.recorded(recorded.index);
+                    let mut recorded = recorded.into_iter();
+                    for (member, reply) in waiting {
+                        let notes = usize::from(member.note().is_some());
+                        let Some(recorded) = recorded.nth(notes) else { return };
+                        member.command.recorded(recorded.index);
                         // Who does not wait any more finds it in the journal.
                         let _gone = reply.send(Ok(recorded));
                     }

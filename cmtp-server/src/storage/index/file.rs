@@ -172,6 +172,14 @@ impl Snapshot {
         sound(|| Ok(self.0.get(key)?.map(|row| kept(row.value()))))
     }
 
+    /// The greatest of `keys` that has a row.
+    pub(super) fn last(&self, keys: &Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
+        sound(|| {
+            let row = self.0.range(keys.clone())?.next_back().transpose()?;
+            Ok(row.map(|(key, _)| key.value().to_vec()))
+        })
+    }
+
     /// Rows whose keys are in `keys`, ascending.
     pub(super) fn range(
         &self,

@@ -189,6 +189,8 @@ impl JournalCheck {
                 }
             } else if let Some(expiry) = Expiry::read(index, piece) {
                 seen.expired.note(expiry);
+            } else if entry.entry_type == EntryType::CHANGES && !piece.hidden.keys.has_content() {
+                seen.expired.emptied(index);
             } else if !is_readable(piece) {
                 fault(JournalFaultKind::Note);
             } else if let Some(degree) = Degree::of(entry.entry_type)

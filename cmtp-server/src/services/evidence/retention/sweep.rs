@@ -12,6 +12,7 @@ use cmtp_spec::{EntryType, Opcode, Status};
 
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
+use crate::services::assembly;
 use crate::services::events::{channels, groups};
 use crate::services::evidence::retention::RetentionError;
 use crate::services::order::View;
@@ -27,7 +28,7 @@ pub(super) struct Sweep {
     now: u64,
     /// Entries of messages whose end was not read yet, by the first.
     open: HashMap<u64, Vec<u64>>,
-    /// Rows that are not those any more which groups' writes made that stay, with the entries of these.
+    /// Rows that are not those any more which writes of groups and contracts made that stay, with the entries of these.
     outdated: HashMap<Vec<u8>, Vec<u64>>,
     pieces: Vec<u64>,
     last: BTreeMap<Digest, u64>,
@@ -100,6 +101,9 @@ impl Sweep {
     /// Takes a piece, and says whether its message expires with it.
     fn piece(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
         let entry = &piece.entry;
+        if entry.entry_type == EntryType::CHANGES {
+            return Ok(self.changes_expire(at, piece)?);
+        }
         // [RET-1] Only messages that have ended.
         if !entry.ends_message() {
             self.open.entry(piece.begin).or_default().push(at);
@@ -119,7 +123,7 @@ impl Sweep {
 
     /// Whether the message expires that ends so; what it made of the index is then taken back.
     fn expires(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
-        let is_old = self.settings.age.is_some_and(|age| piece.entry.time <= self.before(age));
+        let is_old = self.is_old(piece);
         // What has a piece before it was a stream, or dispatched to another service.
         if piece.begin != at {
             return Ok(is_old);
@@ -202,15 +206,38 @@ impl Sweep {
         Ok(true)
     }
 
+    /// [CON-15] What a call changed expires once none of its rows stands, and it removes none that an entry made which stays.
+    fn changes_expire(&mut self, at: u64, piece: &Record) -> io::Result<bool> {
+        if piece.entry.time > self.until() || !self.is_old(piece) {
+            return Ok(false);
+        }
+        let (mut is_needed, mut made) = (false, Vec::new());
+        for Row { key, value } in assembly::replay(piece) {
+            let stands = self.state.rows().index().get(&key)?.is_some_and(|it| it.entry == at);
+            is_needed |= stands || value.is_none() && self.outdated.remove(&key).is_some();
+            made.extend((value.is_some() && !stands).then_some(key));
+        }
+        match is_needed {
+            true => self.outdated.extend(made.into_iter().map(|key| (key, vec![at]))),
+            false => self.pieces.push(at),
+        }
+        Ok(!is_needed)
+    }
+
+    fn is_old(&self, piece: &Record) -> bool {
+        self.settings.age.is_some_and(|age| piece.entry.time <= self.before(age))
+    }
+
     fn before(&self, age: Duration) -> u64 {
         self.now.saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
     }
 }
 
-/// [RET-3] The node's own entries, and writes to IAM and to the Registrar that were done.
+/// [RET-3] The node's own entries but `changes`, and writes to IAM and to the Registrar that were done.
 fn stays(entry: &Entry) -> bool {
     let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
-    !entry.is_of_message() || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
+    let is_own = !entry.is_of_message() && entry.entry_type != EntryType::CHANGES;
+    is_own || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
 }
 
 /// Bytes that are copied, at most, for each that the disk gets back.

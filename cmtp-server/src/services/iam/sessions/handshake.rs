@@ -294,7 +294,12 @@ impl Made {
 /// [SES-8] The patterns of each side that the other's cover; `None` where they are too many for a token.
 fn common(own: &Scope, wanted: &Scope) -> Option<Scope> {
     let read = covered(own.read(), wanted.read());
-    Scope::new(read, covered(own.write(), wanted.write())).ok()
+    let mut write = covered(own.write(), wanted.write());
+    // [CON-1] `0xA:**` is no offer to deploy.
+    let is_offered =
+        |it: &Pattern| own.write().iter().any(|own| own.names_code() && own.includes(it));
+    write.retain(|it| !it.names_code() || is_offered(it));
+    Scope::new(read, write).ok()
 }
 
 fn covered(own: &[Pattern], wanted: &[Pattern]) -> Vec<Pattern> {

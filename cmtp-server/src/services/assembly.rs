@@ -1,0 +1,160 @@
+//! Assembly: contracts. `0xA:CONTRACT:METHOD` queries, `0xAW:…` executes. `cmtp-spec/spec/30-contracts.md`.
+//!
+//! The sequencer runs no contract. A call runs on a worker, in its contract's turn, on what the calls before it changed; in the
+//! order of all it is only checked that what it read still stands.
+
+mod programs;
+mod queues;
+mod run;
+mod snapshot;
+mod store;
+mod workers;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use cmtp_codec::PublicKey;
+use cmtp_contract::{Request, rows};
+use cmtp_spec::{BusAuth, FieldIndex, Status};
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::refusal::Refusal;
+use crate::services::assembly::programs::Programs;
+use crate::services::assembly::queues::Queues;
+use crate::services::assembly::run::{Run, refusal};
+pub(crate) use crate::services::assembly::store::replay;
+use crate::services::assembly::store::{Pending, Store};
+use crate::services::iam::standing::Standing;
+use crate::services::order::{Decided, Order, Undecided, View};
+use crate::services::service::{Call, Reply, Service};
+use crate::services::state::State;
+use crate::storage::journal::{Follower, JournalError};
+
+/// The contracts of a node.
+pub(crate) struct Assembly {
+    node: PublicKey,
+    state: State,
+    store: Store,
+    programs: Programs,
+    queues: Queues,
+    /// What calls changed that are on their way to the journal, the oldest first.
+    pending: watch::Sender<Vec<Arc<Pending>>>,
+    /// Held so that these stand in the order in which the sequencer gets them.
+    handing_in: Mutex<()>,
+}
+
+/// A request that was admitted.
+pub(crate) struct Asked {
+    request: Request,
+    caller: PublicKey,
+    message_id: [u8; 16],
+    standing: Standing,
+    /// Of its last layer, microseconds since 1970.
+    time: u64,
+}
+
+impl Asked {
+    pub(crate) fn read(call: &Call<'_>, standing: Standing, time: u64) -> Result<Self, Refusal> {
+        let request =
+            Request::read(call.target, call.args(), call.origin.data()).map_err(refusal)?;
+        // [CON-1] Code MUST be managed only under a pattern that names `code`.
+        if request.manages_code() && !standing.may_manage(call.target) {
+            let detail = "who may call may not deploy: that takes the scope --write '0xA:code:**'";
+            return Err(Refusal::new(Status::FORBIDDEN, detail));
+        }
+        let message_id = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
+        Ok(Self { request, caller: call.caller, message_id, standing, time })
+    }
+}
+
+impl Assembly {
+    /// `compiler` is as [`crate::Config`] has it.
+    pub(crate) fn new(
+        node: PublicKey,
+        (state, journal): (State, Follower),
+        compiler: Option<&'static str>,
+    ) -> Self {
+        let store = Store::new(Arc::clone(state.rows().index()), journal);
+        let (queues, pending, handing_in) = Default::default();
+        Self { node, state, store, programs: Programs::new(compiler), queues, pending, handing_in }
+    }
+
+    /// [CON-12] Answers by what was durable at one moment.
+    pub(crate) async fn query(self: &Arc<Self>, asked: Arc<Asked>) -> Result<Reply, Refusal> {
+        let mut held = BTreeSet::new();
+        let address = self.store.address(&asked.request.contract)?;
+        for _ in 0..RUNS {
+            let turns = (self.queues.read(&address).await, self.queues.write(&held).await);
+            let changes = |it: &Arc<Pending>| held.iter().any(|of| it.has(&rows::record(of)));
+            let mut pending = self.pending.subscribe();
+            // The sender is ours, and does not end.
+            drop(pending.wait_for(|all| !all.iter().any(changes)).await);
+            let (run, _turns) = self.run(&asked, Vec::new(), turns).await?;
+            if run.stands(&[], &View::durable(self.state.rows().index())) {
+                return run.reply();
+            }
+            // Writes came in between: the next time they wait.
+            held.extend(run.contracts());
+        }
+        Err(conflict())
+    }
+
+    /// [CON-12] Runs a write, and has it decided in the order of all. A refusal on the outside has no place there.
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        asked: Arc<Asked>,
+        order: &Order,
+    ) -> Result<Result<Decided, JournalError>, Refusal> {
+        let mut held = BTreeSet::from([self.store.address(&asked.request.contract)?]);
+        for _ in 0..RUNS {
+            let turns = self.queues.write(&held).await;
+            let pending = self.pending.borrow().clone();
+            let (run, turns) = self.run(&asked, pending, turns).await?;
+            held.extend(run.contracts());
+            let Some(deciding) = run.hand_in(&asked, order) else { continue };
+            drop(turns);
+            match deciding.await {
+                Ok(decided) => return Ok(Ok(decided)),
+                Err(Undecided::Ended) => return Ok(Err(JournalError::Failed)),
+                Err(Undecided::Stale) => {}
+            }
+        }
+        Err(conflict())
+    }
+
+    /// The worker holds the turns: they last as long as it works, also where the caller gave up.
+    async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        asked: &Arc<Asked>,
+        pending: Vec<Arc<Pending>>,
+        turns: T,
+    ) -> Result<(Run, T), Refusal> {
+        let (assembly, asked, node) = (Arc::clone(self), Arc::clone(asked), Handle::current());
+        workers::work(move || (Run::new(assembly, &asked, pending, node), turns)).await
+    }
+}
+
+impl Service for Assembly {
+    /// The pipeline asks [`Assembly::query`] and [`Assembly::write`], which have to know what the caller may.
+    fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
+        let refusal = Refusal::new(Status::INTERNAL_ERROR, "a contract was called by nobody");
+        Box::pin(std::future::ready(Err(refusal)))
+    }
+
+    fn bus_auth(&self) -> BusAuth {
+        BusAuth::LOCAL
+    }
+
+    fn about(&self) -> &str {
+        "runs contracts; 0xA:code:list names them"
+    }
+}
+
+fn conflict() -> Refusal {
+    Refusal::new(Status::RUNNING, "what the contract reads changed each time that it ran").after(1)
+}
+
+/// Once, and three times again.
+const RUNS: usize = 4;

@@ -1,0 +1,172 @@
+//! A request that has run, on its way into the order of all.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cmtp_client::entropy;
+use cmtp_codec::Field;
+use cmtp_contract::{Allowance, Context, Outcome, Stop, rows};
+use cmtp_spec::{EntryType, FieldIndex, Status, binding};
+use serde::de::IgnoredAny;
+use tokio::runtime::Handle;
+
+use crate::clock;
+use crate::refusal::Refusal;
+use crate::services::assembly::snapshot::{Seen, Snapshot};
+use crate::services::assembly::store::{Pending, stamp};
+use crate::services::assembly::{Asked, Assembly};
+use crate::services::order::{Command, Decided, Decision, Order, Undecided, View};
+use crate::services::service::Reply;
+use crate::storage::journal::Draft;
+
+/// What a request came to, if what it saw still stands.
+pub(super) struct Run {
+    assembly: Arc<Assembly>,
+    time: u64,
+    seen: Seen,
+    answer: Result<(Vec<Field>, Bytes), Refusal>,
+    changed: Changed,
+}
+
+impl Run {
+    /// Runs it on this thread.
+    pub(super) fn new(
+        assembly: Arc<Assembly>,
+        asked: &Arc<Asked>,
+        pending: Vec<Arc<Pending>>,
+        node: Handle,
+    ) -> Self {
+        let (time, Asked { caller, message_id, .. }) = (clock::now().max(asked.time), &**asked);
+        let context =
+            Context { node: assembly.node, caller: *caller, message_id: *message_id, time };
+        let world = Rc::new(Snapshot {
+            assembly: Arc::clone(&assembly),
+            asked: Arc::clone(asked),
+            pending,
+            node,
+            time,
+            seen: Default::default(),
+        });
+        let outcome = cmtp_contract::run(world.clone(), &asked.request, context, Allowance::NODE);
+        let (answer, changed) = match outcome.map_err(refusal).and_then(with_entry) {
+            Ok((outcome, changed)) => {
+                let fields = fields(&outcome, time, changed.as_ref().map(|(_, entry)| entry));
+                (Ok((fields, outcome.body)), changed)
+            }
+            Err(refusal) => (Err(refusal), None),
+        };
+        Self { assembly, time, seen: world.seen.take(), answer, changed }
+    }
+
+    /// The addresses of the contracts that it saw.
+    pub(super) fn contracts(&self) -> impl Iterator<Item = String> {
+        self.seen.rows.keys().filter_map(|key| rows::of_record(key)).map(str::to_owned)
+    }
+
+    /// Whether all that it saw is the same in `view`, with `pending` over that.
+    pub(super) fn stands(&self, pending: &[Arc<Pending>], view: &View<'_>) -> bool {
+        let (Seen { rows, state, .. }, kept) = (&self.seen, self.assembly.state.rows());
+        rows.iter().all(|(key, seen)| stamp(pending, view, key) == Ok(*seen))
+            && state.iter().all(|(key, seen)| kept.held(view, key, self.time) == Ok(*seen))
+    }
+
+    pub(super) fn reply(&self) -> Result<Reply, Refusal> {
+        let (fields, body) = self.answer.clone()?;
+        Ok(Reply { fields, body: (!body.is_empty()).then_some(body), ..Reply::empty(Status::OK) })
+    }
+
+    /// Queues it for the sequencer, and from then on later calls see what it changed. `None` where it is stale already: those
+    /// behind it would be, too, and so on without end.
+    pub(super) fn hand_in(
+        self,
+        asked: &Asked,
+        order: &Order,
+    ) -> Option<impl Future<Output = Result<Decided, Undecided>> + use<>> {
+        let assembly = Arc::clone(&self.assembly);
+        let _in_order = assembly.handing_in.lock();
+        let view = View::durable(assembly.state.rows().index());
+        let stands = self.stands(&assembly.pending.borrow(), &view);
+        if !stands {
+            return None;
+        }
+        if let Some((pending, _)) = &self.changed {
+            assembly.pending.send_modify(|all| all.push(Arc::clone(pending)));
+        }
+        let standing = asked.standing.clone().with(&self.seen.targets);
+        let answer = self.answer.as_ref().map_or(0, |(_, body)| body.len());
+        let size = asked.request.body.len() + answer + self.note().map_or(0, Draft::size);
+        let about = (size, self.time);
+        Some(order.decide(Box::new(self), Box::new(move |now| standing.check(now)), about))
+    }
+}
+
+impl Command for Run {
+    fn is_stale(&self, view: &View<'_>) -> bool {
+        !self.stands(&[], view)
+    }
+
+    fn decide(&self, _view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
+        let rows = self.changed.as_ref().map(|(pending, _)| pending.rows()).unwrap_or_default();
+        Ok(Decision { reply: self.reply()?, rows })
+    }
+
+    fn note(&self) -> Option<&Draft> {
+        self.changed.as_ref().map(|(_, entry)| entry)
+    }
+
+    fn recorded(&self, _entry: u64) {
+        self.changed.iter().for_each(|(pending, _)| self.assembly.store.keep(pending, |_| true));
+    }
+}
+
+impl Drop for Run {
+    /// The index has it now, or it did not happen.
+    fn drop(&mut self) {
+        if let Some((pending, _)) = &self.changed {
+            self.assembly.pending.send_modify(|all| all.retain(|it| !Arc::ptr_eq(it, pending)));
+        }
+    }
+}
+
+/// What a request changed, and its entry.
+type Changed = Option<(Arc<Pending>, Draft)>;
+
+/// [CON-13] What a request changed is an entry of its own, salted.
+fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
+    let mut changes = std::mem::take(&mut outcome.changes);
+    if changes.written.is_empty() {
+        return Ok((outcome, None));
+    }
+    let salted = entropy::fill(&mut changes.salt).ok();
+    let entry = salted.and_then(|()| Draft::note(EntryType::CHANGES, &changes.encode()).ok());
+    let entry = entry.ok_or_else(|| Refusal::new(Status::INTERNAL_ERROR, "no random numbers"))?;
+    let pending = Arc::new(Pending::new(&entry.seal, changes));
+    Ok((outcome, Some((pending, Draft { is_urgent: false, ..entry }))))
+}
+
+/// Of the assemble layer.
+fn fields(outcome: &Outcome, time: u64, entry: Option<&Draft>) -> Vec<Field> {
+    let mut fields = vec![Field::number(FieldIndex::FUEL, outcome.fuel)];
+    fields.extend(outcome.code.map(|it| Field::digest(FieldIndex::CODE_DIGEST, it)));
+    fields.extend(content_type(&outcome.body).map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));
+    let literals = [
+        (binding::CONTRACT_TIME, Some(time.to_string())),
+        (binding::CONTRACT_CHANGES, entry.map(|it| it.seal.to_string())),
+        (binding::CONTRACT_EVENTS, outcome.events.clone()),
+        (binding::CONTRACT_STATE, outcome.state.clone()),
+    ];
+    // The host has kept each within `field-value-max`.
+    fields.extend(literals.into_iter().filter_map(|(name, value)| Field::new(name, value?).ok()));
+    fields
+}
+
+fn content_type(body: &[u8]) -> Option<&'static str> {
+    let text = str::from_utf8(body).ok().filter(|it| !it.is_empty())?;
+    let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
+    Some(if is_json { "application/json" } else { "text/plain; charset=utf-8" })
+}
+
+pub(super) fn refusal(Stop { status, detail }: Stop) -> Refusal {
+    Refusal::new(status, detail)
+}

@@ -1,0 +1,87 @@
+//! The node as one call sees it, and what the call saw.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cmtp_codec::{Digest, Fqmn};
+use cmtp_contract::{Direction, Program, Stop, World, rows};
+use cmtp_spec::Status;
+use tokio::runtime::Handle;
+
+use crate::refusal::Refusal;
+use crate::services::assembly::store::{Pending, Stamp};
+use crate::services::assembly::{Asked, Assembly};
+use crate::services::order::View;
+use crate::services::state::Held;
+
+/// What is durable, and over it what was pending when the call began.
+pub(super) struct Snapshot {
+    pub(super) assembly: Arc<Assembly>,
+    pub(super) asked: Arc<Asked>,
+    pub(super) pending: Vec<Arc<Pending>>,
+    /// The node's runtime, which reads State.
+    pub(super) node: Handle,
+    pub(super) time: u64,
+    pub(super) seen: RefCell<Seen>,
+}
+
+/// What an outcome rests on.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// But for storage, for which a contract's record stands.
+    pub(super) rows: BTreeMap<Vec<u8>, Option<Stamp>>,
+    pub(super) state: Vec<(String, Held)>,
+    pub(super) targets: Vec<Fqmn>,
+}
+
+impl World for Snapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
+        let pending = self.pending.iter().rev().find_map(|it| it.get(key));
+        let found = pending.map_or_else(|| self.assembly.store.get(key), Ok).map_err(stop)?;
+        let (stamp, value) = found.unzip();
+        if rows::of_storage(key).is_none() {
+            self.seen.borrow_mut().rows.entry(key.to_vec()).or_insert(stamp);
+        }
+        Ok(value)
+    }
+
+    fn first(&self, keys: Range<&[u8]>, direction: Direction) -> Result<Option<Vec<u8>>, Stop> {
+        let keys = keys.start.to_vec()..keys.end.to_vec();
+        let pending = self.pending.iter().map(|it| it.written.range(keys.clone()));
+        let pending = pending.filter_map(|it| direction.first(it)).map(|(key, _)| key.clone());
+        let durable = self.assembly.store.first(&keys, direction).map_err(stop)?;
+        Ok(direction.earliest(pending.chain(durable)))
+    }
+
+    fn state(&self, key: &str) -> Result<Option<Bytes>, Stop> {
+        let state = &self.assembly.state;
+        let held = state.rows().held(&View::durable(state.rows().index()), key, self.time);
+        let held = held.map_err(stop)?;
+        self.seen.borrow_mut().state.push((key.to_owned(), held));
+        self.node.block_on(state.data(key, held)).map_err(stop)
+    }
+
+    fn admit(&self, target: &Fqmn) -> Result<(), Stop> {
+        if !self.asked.standing.may(target) {
+            let detail = format!("the caller has to be allowed {}, too", target.target());
+            return Err(Stop::new(Status::FORBIDDEN, detail));
+        }
+        self.seen.borrow_mut().targets.push(target.clone());
+        Ok(())
+    }
+
+    fn program(
+        &self,
+        digest: Digest,
+        code: &dyn Fn() -> Result<Bytes, Stop>,
+    ) -> Result<Program, Stop> {
+        self.assembly.programs.get(digest, code, self.asked.request.deploys())
+    }
+}
+
+fn stop(refusal: Refusal) -> Stop {
+    Stop::new(refusal.status, refusal.detail)
+}
