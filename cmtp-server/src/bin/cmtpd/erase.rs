@@ -1,5 +1,6 @@
 //! `cmtpd erase`.
 
+mod contracts;
 mod subject;
 
 use std::io::{self, IsTerminal, Write};
@@ -36,7 +37,7 @@ use crate::terminal::{Stream, say};
 ///
 /// --of erases all messages that tell of a person, or of a key, a name or a channel and what is below it: what was
 /// written, read and listed, by whomever. A batch (cmtp batch) is one message: with one of its keys the values
-/// of all go that it wrote.
+/// of all go that it wrote. Contracts are asked to remove a person's rows, and may refuse.
 ///
 ///   cmtpd erase --forget --of did:key:z6Mk…
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
@@ -81,10 +82,17 @@ impl Erase {
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // A data directory without a journal has nothing to erase, and none is made.
         let (journal, keys) = self.data.journal()?;
-        let (named, messages) = match (&self.of, self.message) {
+        let find = |subject: &Subject| subject.messages((&journal, &keys.public()), degree);
+        let mut to_forget = None;
+        let (named, mut messages) = match (&self.of, self.message) {
             (Some(subject), _) => {
-                let messages = subject.messages((&journal, &keys.public()), degree)?;
-                ensure!(!messages.is_empty(), "no message tells of {}", subject.text);
+                let (messages, has_contracts) = find(subject)?;
+                to_forget = subject.persona.filter(|_| has_contracts).map(|it| (subject, it));
+                ensure!(
+                    !messages.is_empty() || to_forget.is_some(),
+                    "no message tells of {}",
+                    subject.text
+                );
                 (format!("{} messages that tell of {}", messages.len(), subject.text), messages)
             }
             (None, message) => (message.clone().unwrap_or_default(), Vec::from_iter(message)),
@@ -94,13 +102,19 @@ impl Erase {
         }
         let folder = self.data.folder()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut refused = Vec::new();
+        if let Some((subject, persona)) = to_forget {
+            let asked = runtime.block_on(contracts::forget(&folder, &self.root, persona));
+            refused.extend(asked.err().map(|error| format!("the rows of contracts: {error:#}")));
+            // Those requests name the person, too.
+            (messages, _) = find(subject)?;
+        }
         let results = runtime.block_on(async {
             match erase_closed(&folder, word, &messages).await {
                 Err(error) if error.is_in_use() => ask(&folder, &self.root, word, &messages).await,
                 erased => Ok(erased?.into_iter().map(|it| it.map_err(Into::into)).collect()),
             }
         })?;
-        let mut refused = Vec::new();
         for (message, result) in messages.iter().zip(results) {
             match result {
                 Ok(erased) if self.json => say(serde_json::to_string(&erased)?)?,

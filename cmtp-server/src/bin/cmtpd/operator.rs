@@ -40,6 +40,18 @@ impl Operator {
         })
     }
 
+    /// Connects by the node's root key, for so many calls.
+    pub(crate) async fn root(data: &Path, root: &Root, calls: usize) -> anyhow::Result<Self> {
+        // Where no node listens nobody is asked for a passphrase.
+        address_file::read(data)?;
+        let keys = NodeKeys::load_or_create(data)?;
+        let [iam, contracts, forget] =
+            ["0xI:**", "0xA:**", "0xA:code:forget:*"].map(Pattern::parse);
+        let scope = Scope::new(vec![contracts?], vec![iam?, forget?])?;
+        let lifetime = TOKEN.saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX)).min(LONGEST);
+        Self::connect(data, &keys, root.key(data)?.identity()?, (scope, lifetime)).await
+    }
+
     async fn connect(
         data: &Path,
         keys: &NodeKeys,
@@ -204,13 +216,7 @@ pub(crate) async fn ask_all(
     targets: Vec<Fqmn>,
     patience: Duration,
 ) -> anyhow::Result<Vec<anyhow::Result<Bytes>>> {
-    // Where no node listens nobody is asked for a passphrase.
-    address_file::read(data)?;
-    let keys = NodeKeys::load_or_create(data)?;
-    let scope = Scope::new(Vec::new(), vec![Pattern::parse("0xI:**")?])?;
-    let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
-    let access = (scope, TOKEN.saturating_mul(count).min(LONGEST));
-    let operator = Operator::connect(data, &keys, root.key(data)?.identity()?, access).await?;
+    let operator = Operator::root(data, root, targets.len()).await?;
     let mut answers = Vec::new();
     for target in targets {
         answers.push(operator.call(target, patience).await);

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use cmtp_codec::{Body, Fqmn, Link, Message, PublicKey};
 use cmtp_server::{Degree, check_journal};
+use cmtp_spec::EntryType;
 use data_encoding::HEXLOWER;
 use memchr::memmem;
 
@@ -17,7 +18,7 @@ pub(super) struct Subject {
     word: String,
     /// The same within a text in JSON.
     quoted: String,
-    persona: Option<PublicKey>,
+    pub(super) persona: Option<PublicKey>,
 }
 
 impl FromStr for Subject {
@@ -42,20 +43,21 @@ impl Subject {
         Self { text: text.to_owned(), word: word.to_owned(), quoted, persona }
     }
 
-    /// The seals of the messages that tell of it, and are not erased to this degree yet.
+    /// The seals of the messages that tell of it, and are not erased to this degree yet; and whether the node has contracts.
     pub(super) fn messages(
         &self,
         (journal, node): (&Path, &PublicKey),
         degree: Degree,
-    ) -> anyhow::Result<Vec<String>> {
-        let mut seals = Vec::new();
+    ) -> anyhow::Result<(Vec<String>, bool)> {
+        let (mut seals, mut has_contracts) = (Vec::new(), false);
         check_journal(journal, node, |entry| {
+            has_contracts |= entry.entry.entry_type == EntryType::CHANGES;
             let is_left = entry.erased.is_none_or(|erased| erased < degree);
             if is_left && entry.message.as_ref().is_some_and(|message| self.is_in(message)) {
                 seals.push(HEXLOWER.encode(&entry.entry.seal.0));
             }
         })?;
-        Ok(seals)
+        Ok((seals, has_contracts))
     }
 
     fn is_in(&self, message: &Message) -> bool {
