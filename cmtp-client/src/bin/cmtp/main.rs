@@ -13,6 +13,7 @@ mod bench;
 mod call;
 mod caller;
 mod connect;
+mod contract;
 mod disclose;
 mod door;
 mod duration;
@@ -89,6 +90,8 @@ enum Command {
     Group(group::Group),
     #[command(subcommand)]
     Jetstream(jetstream::Jetstream),
+    #[command(subcommand)]
+    Contract(contract::Contract),
     Door(Box<door::Door>),
     Sessions(login::List),
     Logout(login::Logout),
@@ -159,6 +162,7 @@ fn main() -> ExitCode {
         Command::Watch(watch) => watch.run(),
         Command::Jetstream(jetstream) => jetstream.run(),
         Command::Group(group) => group.run(),
+        Command::Contract(contract) => contract.run(),
         Command::Disclose(disclose) => disclose.run(),
         Command::Door(door) => door.run(),
         Command::Id(id) => id.run(),

@@ -178,6 +178,10 @@ impl Refusal {
             let advice = if caller.has_token() { BY_POLICIES } else { BY_POLICIES_IN_A_SESSION };
             return Some(advice.to_owned());
         }
+        // Of a contract the node itself says what is missing.
+        if self.step == Step::ASSEMBLE && self.status < Status::INTERNAL_ERROR {
+            return None;
+        }
         let is_of_node = matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH);
         if !is_of_node && OF_NODES.iter().any(|word| word.0 == remedy) {
             return Some(OF_SERVICE.to_owned());
@@ -245,7 +249,10 @@ fn is_about_grant(remedy: &str) -> bool {
 /// What makes a token that lets `caller` call `target`, and no more.
 fn grant_command(caller: &Caller, target: &Fqmn) -> String {
     let option = if target.is_write() { "--write" } else { "--scope" };
-    format!("cmtpd grant --to {} {option} '{}'", caller.identity.did(), quoted(target))
+    // Code is of no use without a contract that is made of it.
+    let deploys = target.target() == "0xAW:code:deploy";
+    let pattern = if deploys { "0xA:code:**".to_owned() } else { quoted(target) };
+    format!("cmtpd grant --to {} {option} '{pattern}'", caller.identity.did())
 }
 
 /// A target between quotes of a shell, which one in it would end.

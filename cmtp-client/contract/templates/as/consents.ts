@@ -1,0 +1,43 @@
+// A register of what people consented to. Each gives and withdraws their own.
+import { Region, address, answer, fail, keys, load, now, quote, read, remove, reply, save, sender } from "./sdk";
+export { allocate, deallocate, interface_version_8 } from "./sdk";
+
+export function instantiate(env: Region, info: Region, message: Region): Region {
+  return reply("");
+}
+
+/** `{"give":["newsletter"]}` or `{"withdraw":["newsletter"]}` */
+export function execute(env: Region, info: Region, message: Region): Region {
+  const asked = read(message);
+  const own = sender(info) + " ";
+  if (asked.has("withdraw")) {
+    const purpose = asked.get("withdraw").at(0).text;
+    if (load(own + purpose) == "") fail(`you did not consent to ${purpose}`);
+    remove(own + purpose);
+    return reply("withdrawn");
+  }
+  const purpose = asked.get("give").at(0).text;
+  if (purpose.length == 0 || purpose.length > 100) fail("a purpose has 1 to 100 letters");
+  if (keys(own).length >= 100) fail("you have given 100 consents");
+  save(own + purpose, load(own + purpose, now(env).toString()));
+  return reply("given");
+}
+
+/** `{"of":["did:key:…"]}` gives each purpose, and since when in seconds. */
+export function query(env: Region, message: Region): Region {
+  const own = address(read(message).get("of").at(0).text) + " ";
+  const purposes = keys(own);
+  const members: string[] = [];
+  for (let i = 0; i < purposes.length; i++) {
+    members.push(`${quote(purposes[i])}:${load(own + purposes[i])}`);
+  }
+  return answer(`{${members.join()}}`);
+}
+
+/** The node's operator erases a person. */
+export function sudo(env: Region, message: Region): Region {
+  const own = read(message).get("forget").get("address").text + " ";
+  const purposes = keys(own);
+  for (let i = 0; i < purposes.length; i++) remove(own + purposes[i]);
+  return reply("");
+}

@@ -1,0 +1,102 @@
+//! `cmtp contract`: from a new folder to a contract that answers. `cmtp-spec/spec/30-contracts.md`.
+
+mod build;
+mod call;
+mod culprit;
+mod manage;
+mod new;
+mod test;
+
+use std::thread;
+
+use anyhow::{Context, anyhow};
+use clap::Subcommand;
+
+use crate::exit::Outcome;
+
+/// Write, try, deploy and call contracts: WebAssembly that a node runs for its callers.
+///
+///   cmtp contract new greeter && cd greeter
+///   cmtp contract test
+///   cmtp contract deploy cmtp://127.0.0.1/greeter
+///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada
+///
+/// Exit codes: 0; 1 where a contract or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Subcommand)]
+#[command(verbatim_doc_comment)]
+pub(crate) enum Contract {
+    New(new::New),
+    Build(build::Build),
+    Test(test::Test),
+    Deploy(manage::Deploy),
+    /// Have a contract execute a message, which may change what it keeps.
+    ///
+    ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada --save greeted.cmtp
+    ///   cmtp contract call cmtp://127.0.0.1/coin '{"burn":{"amount":"40"}}'
+    ///
+    /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Call(call::Call),
+    /// Ask a contract something, which changes nothing.
+    ///
+    ///   cmtp contract query cmtp://127.0.0.1/greeter count
+    ///
+    /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Query(call::Call),
+    /// Show a contract's address, owner, code, version and storage, and an upgrade that is announced.
+    ///
+    ///   cmtp contract info cmtp://127.0.0.1/greeter
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Info(manage::Named),
+    List(manage::List),
+    Upgrade(manage::Upgrade),
+    /// Have a contract of yours execute nothing. It still answers queries.
+    ///
+    ///   cmtp contract pause cmtp://127.0.0.1/greeter
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Pause(manage::Named),
+    /// End the pause of a contract.
+    ///
+    ///   cmtp contract resume cmtp://127.0.0.1/greeter
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Resume(manage::Named),
+}
+
+impl Contract {
+    pub(crate) fn run(self) -> Outcome {
+        match self {
+            Self::New(new) => new.run(),
+            Self::Build(build) => build.run(),
+            Self::Test(test) => with_stack(|| test.run()),
+            Self::Deploy(deploy) => deploy.run(),
+            Self::Call(call) => call.run("0xAW"),
+            Self::Query(call) => call.run("0xA"),
+            Self::Info(named) => named.ask("0xA:code:info", None),
+            Self::List(list) => list.run(),
+            Self::Upgrade(upgrade) => upgrade.run(),
+            Self::Pause(named) => named.ask("0xAW:code:pause", None),
+            Self::Resume(named) => named.ask("0xAW:code:resume", None),
+        }
+    }
+}
+
+/// Does it on a thread whose stack is enough for contracts.
+pub(crate) fn with_stack(work: impl FnOnce() -> Outcome + Send) -> Outcome {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().stack_size(cmtp_contract::STACK);
+        let thread = thread.spawn_scoped(scope, work).context("no thread")?;
+        thread.join().map_err(|_said_so| anyhow!("the interpreter failed"))?
+    })
+}
+
+/// What `build` makes in a contract's folder.
+const MODULE: &str = "contract.wasm";
+/// What `test` runs there.
+const CALLS: &str = "calls.txt";

@@ -1,0 +1,82 @@
+//! `cmtp contract call` and `query`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use clap::Args;
+use cmtp_client::{Existing, NodeUrl, Request, text, write_whole};
+use cmtp_codec::Fqmn;
+use cmtp_contract::method_of;
+use cmtp_spec::limits;
+
+use crate::ask::{ask, target};
+use crate::caller::CallerArgs;
+use crate::exit::Outcome;
+use crate::terminal::{self, BodyOut};
+
+#[derive(Args)]
+pub(crate) struct Call {
+    /// The contract at its node: cmtp://host:port/NAME, or …/~1.2:NAME for none but such a version
+    url: NodeUrl,
+    /// A method; or a whole message, as JSON or @FILE
+    message: String,
+    /// Of a method: `greet Ada` is the message {"greet":["Ada"]}. A single JSON object stands in place of the list
+    #[arg(allow_negative_numbers = true)]
+    arguments: Vec<String>,
+    /// Keep the exchange in this file, for `cmtp verify` and `cmtp audit replay`.
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+    #[command(flatten)]
+    caller: CallerArgs,
+}
+
+impl Call {
+    pub(super) fn run(self, opcode: &str) -> Outcome {
+        self.save.iter().try_for_each(|path| terminal::check_folder("--save", path))?;
+        let (target, request) = self.request(opcode)?;
+        ask((&self.caller, &self.url), &target, request, |answer| {
+            let mut out = BodyOut::new();
+            out.write(&answer.body().unwrap_or_default())?;
+            out.end()?;
+            if let Some(path) = &self.save {
+                write_whole(path, &answer.to_saved().to_stored(), Existing::Replace)
+                    .with_context(|| format!("it was done, and not saved to {}", path.display()))?;
+            }
+            Ok(None)
+        })
+    }
+
+    fn request(&self, opcode: &str) -> anyhow::Result<(Fqmn, Request)> {
+        let contract = target(&self.url, opcode).context("expected cmtp://host:port/NAME")?;
+        let of = |method: &str| {
+            Fqmn::parse_target(&format!(
+                "{}:{}",
+                contract.target(),
+                cmtp_codec::encode_segment(method)
+            ))
+        };
+        if self.message.trim_start().starts_with(['{', '[', '"', '@']) {
+            ensure!(self.arguments.is_empty(), "a message in JSON is one argument: put it in ' '");
+            let message = message(&self.message)?;
+            let target = of(&method_of(message.as_bytes())?)?;
+            return Ok((target.clone(), Request::new(target).body(message)));
+        }
+        let target = of(&self.message)?;
+        let target = match &self.arguments[..] {
+            [] => target,
+            [object] if object.starts_with('{') => target.with_args(&format!("[{object}]"))?,
+            words => target.with_words(words.iter().map(String::as_str))?,
+        };
+        Ok((target.clone(), Request::new(target)))
+    }
+}
+
+/// JSON as it was typed, or that of `@FILE`.
+pub(super) fn message(typed: &str) -> anyhow::Result<String> {
+    let message = match typed.strip_prefix('@') {
+        Some(path) => text::read(&text::path(Path::new(path))?, limits::CONTRACT_MESSAGE_MAX)?,
+        None => typed.to_owned(),
+    };
+    method_of(message.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
+    Ok(message.trim().to_owned())
+}

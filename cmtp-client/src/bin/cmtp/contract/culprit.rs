@@ -1,0 +1,90 @@
+//! Which line of a contract's own source brought in an instruction that is refused.
+//!
+//! Mostly the instruction stands in a library: then it is the line that calls that.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::process::Command;
+
+use addr2line::gimli::{Dwarf, EndianSlice, LittleEndian};
+use wasmparser::{Operator, Parser, Payload, TypeRef};
+
+/// `FILE:LINE` by the source map of a module. Node.js is there, and reads those.
+pub(super) fn by_source_map(module: &[u8], map: &Path) -> Option<String> {
+    const SCRIPT: &str = r#"
+        const [path, ...offsets] = process.argv.slice(1);
+        const map = new (require("node:module").SourceMap)(JSON.parse(require("node:fs").readFileSync(path)));
+        const own = offsets.map((it) => map.findEntry(0, +it)).find((it) => /^[^~]/.test(it.originalSource ?? ""));
+        process.stdout.write(own ? `${own.originalSource}:${own.originalLine + 1}` : "");"#;
+    let offsets = suspects(module).into_iter().take(10_000).map(|it| it.to_string());
+    let output = Command::new("node").args(["-e", SCRIPT]).arg(map).args(offsets).output().ok()?;
+    String::from_utf8(output.stdout).ok().filter(|it| !it.is_empty())
+}
+
+/// `FILE:LINE` within `folder`, by the DWARF sections of a module.
+pub(super) fn by_dwarf(module: &[u8], folder: &Path) -> Option<String> {
+    let (folder, mut sections, mut code) = (folder.canonicalize().ok()?, HashMap::new(), 0);
+    for payload in Parser::new(0).parse_all(module) {
+        match payload.ok()? {
+            Payload::CustomSection(section) => {
+                sections.insert(section.name(), section.data());
+            }
+            Payload::CodeSectionStart { range, .. } => code = range.start,
+            _ => {}
+        }
+    }
+    let section = |name| EndianSlice::new(sections.get(name).unwrap_or(&&[][..]), LittleEndian);
+    let dwarf = Dwarf::load(|id| Ok::<_, ()>(section(id.name()))).ok()?;
+    let lines = addr2line::Context::from_dwarf(dwarf).ok()?;
+    suspects(module).into_iter().find_map(|offset| {
+        let mut frames =
+            lines.find_frames(offset.checked_sub(code)? as u64).skip_all_loads().ok()?;
+        std::iter::from_fn(|| frames.next().ok()?).find_map(|frame| {
+            let place = frame.location?;
+            let file = Path::new(place.file?).strip_prefix(&folder).ok()?;
+            Some(format!("{}:{}", file.display(), place.line?))
+        })
+    })
+}
+
+/// Offsets of refused instructions, then of calls of the functions that have them, and so on.
+fn suspects(module: &[u8]) -> Vec<usize> {
+    let refused = cmtp_contract::check(module).err().and_then(|it| it.offset);
+    // Each is an offset, and the function that it is in.
+    let (mut found, mut calls) = (Vec::new(), HashMap::<u32, Vec<_>>::new());
+    let mut function = 0;
+    for payload in Parser::new(0).parse_all(module).flatten() {
+        if let Payload::ImportSection(imports) = &payload {
+            let imports = imports.clone().into_iter().flatten();
+            function = imports.filter(|it| matches!(it.ty, TypeRef::Func(_))).count() as u32;
+        }
+        let Payload::CodeSectionEntry(body) = payload else { continue };
+        let Ok(mut operators) = body.get_operators_reader() else { break };
+        while !operators.eof() {
+            let place = (operators.original_position(), function);
+            match operators.read() {
+                Ok(Operator::Call { function_index }) => {
+                    calls.entry(function_index).or_default().push(place)
+                }
+                Ok(other) if has_floats(&other) || refused == Some(place.0) => found.push(place),
+                Ok(_) => {}
+                Err(_simd) => {
+                    found.push(place);
+                    break;
+                }
+            }
+        }
+        function += 1;
+    }
+    let mut at = 0;
+    while let Some(&(_, function)) = found.get(at) {
+        found.extend(calls.remove(&function).unwrap_or_default());
+        at += 1;
+    }
+    found.into_iter().map(|(offset, _)| offset).collect()
+}
+
+fn has_floats(operator: &Operator<'_>) -> bool {
+    let name = format!("{operator:?}");
+    name.contains("F32") || name.contains("F64")
+}
