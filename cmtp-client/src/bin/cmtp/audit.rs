@@ -2,6 +2,7 @@
 
 mod accept;
 mod entries;
+mod execute;
 mod export;
 mod replay;
 mod verify;

@@ -4,10 +4,13 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ColorChoice};
+use cmtp_client::audit::open_journal;
 use cmtp_client::{Existing, SavedFile, page, walk, write_whole};
-use cmtp_codec::{Digest, PublicKey};
+use cmtp_codec::{Digest, PublicKey, Verdict};
 use cmtp_spec::limits;
 
+use crate::audit::execute::execute;
+use crate::contract::with_stack;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::{terminal, verify};
 
@@ -22,7 +25,12 @@ use crate::{terminal, verify};
 ///   cmtp audit replay answer.cmtp --html answer.html
 ///   cmtpd journal export 17 > message.cmtp && cmtp audit replay message.cmtp
 ///
-/// Exit codes: 0, 2 where there is no such file, 4 where something does not hold.
+/// With --execute a contract's write is run again, on the code and rows that the node's archive has, and the first difference
+/// is named. That the archive is the node's, `cmtp audit verify` shows.
+///
+///   cmtp audit replay transfer.cmtp --execute --archive audit --keys audit.keys
+///
+/// Exit codes: 0, 2 where there is no such file, 4 where something does not hold; with --execute 5 for an unknown node.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Replay {
@@ -37,6 +45,15 @@ pub(crate) struct Replay {
     /// Write a page of HTML to this file instead; one that is there is replaced.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    /// Run the contract again, and compare answer and changes.
+    #[arg(long, requires = "archive", conflicts_with_all = ["all", "html"])]
+    execute: bool,
+    /// For --execute: what `cmtp audit export` wrote, or a node's data folder.
+    #[arg(long, value_name = "FOLDER", requires = "execute")]
+    archive: Option<PathBuf>,
+    /// The keys of the archive's records.
+    #[arg(long, value_name = "FILE", requires = "archive")]
+    keys: Option<PathBuf>,
 }
 
 impl Replay {
@@ -44,6 +61,18 @@ impl Replay {
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         let replay = verify::replay(&bytes, self.pin, None);
         let replay = replay.map_err(|fault| Failure::invalid(fault.context(self.file.clone())))?;
+        if let Some(archive) = &self.archive {
+            verify::check_process(&replay).map_err(Failure::invalid)?;
+            if replay.verdict != Verdict::Authentic {
+                let error = anyhow::anyhow!(
+                    "{} is of no node that you know; name it with --pin",
+                    self.file
+                );
+                return Err(Failure::new(Exit::NotAuthentic, error));
+            }
+            let journal = open_journal(archive, self.keys).map_err(Failure::usage)?;
+            return with_stack(|| execute(&replay.message, journal));
+        }
         if let Some(path) = &self.html {
             terminal::check_folder("--html", path)?;
             let name = Path::new(&self.file).file_name().unwrap_or_default();
