@@ -60,7 +60,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
 
     let identity = Arc::new(Identity::ephemeral()?);
     let token = grant(data.path(), identity.did())?;
-    say("2  An identity was made, and the node grants it values, names and events:")?;
+    say("2  An identity was made, and the node grants it values, names, events, contracts:")?;
     say(format_args!(
         "   {}\n   token of {} bytes, useless without the identity's key\n",
         identity.did(),
@@ -152,6 +152,10 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
         text(&read)?
     ))?;
 
+    say(format_args!("12 cmtp contract deploy cmtp://{address}/greeter greeter.wasm"))?;
+    say(format_args!("   cmtp contract call cmtp://{address}/greeter greet Ada"))?;
+    say(format_args!("   {}\n", greet(&connection).await?))?;
+
     drop(connection);
     client.close().await;
     nobody.close().await;
@@ -159,7 +163,7 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let check = check_journal(&settings.data.join(JOURNAL), &did, |_entry| {})?;
     ensure!(check.faults.is_empty() && check.open == 0, "{check:?}");
     say(format_args!(
-        "12 The journal, replayed: {} entries, {} messages read back;",
+        "13 The journal, replayed: {} entries, {} messages read back;",
         check.report.entries, check.messages
     ))?;
     say("   every layer, seal and receipt agrees (cmtpd journal check)\n")?;
@@ -219,7 +223,8 @@ fn config(data: &std::path::Path, nats: Option<&BusUrl>) -> anyhow::Result<Confi
 }
 
 fn grant(data: &std::path::Path, to: PublicKey) -> anyhow::Result<String> {
-    let all = ["0xS:**", "0xR:**", "0xE:**"].map(Pattern::parse).into_iter();
+    let all =
+        ["0xS:**", "0xR:**", "0xE:**", "0xA:**", "0xA:code:**"].map(Pattern::parse).into_iter();
     let all = all.collect::<Result<Vec<_>, _>>()?;
     let lifetime = Duration::from_secs(300);
     let grant = Grant { to, scope: Scope::new(all.clone(), all)?, lifetime };
@@ -233,6 +238,15 @@ async fn call_named(connection: &Connection, url: &str) -> anyhow::Result<Answer
     let answer = connection.call(Request::new(target)).await?;
     ensure!(text(&answer)? == "Hello, Dexter!", "unexpected answer {:?}", text(&answer)?);
     Ok(answer)
+}
+
+/// What the greeter of `cmtp contract new` says, once it is deployed.
+async fn greet(connection: &Connection) -> anyhow::Result<String> {
+    let to = |target| Fqmn::parse(target).map(Request::new);
+    let module: &[u8] = include_bytes!("greeter.wasm");
+    let code = text(&connection.call(to("0xAW:code:deploy")?.body(module)).await?)?;
+    text(&connection.call(to("0xAW:code:instantiate:greeter")?.body(code)).await?)?;
+    text(&connection.call(to(r#"0xAW:greeter:greet:["Ada"]"#)?).await?)
 }
 
 /// What the first event of a channel says.
