@@ -10,6 +10,7 @@ pub mod issuer;
 pub mod jetstream;
 pub mod load;
 pub mod log;
+pub mod modules;
 pub mod notes;
 pub mod session;
 mod typing;

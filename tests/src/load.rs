@@ -54,6 +54,11 @@ impl Caller {
         Self::allowed(node, &["--scope", "0xS:**", "--write", "0xS:**"])
     }
 
+    /// Who it is.
+    pub fn did(&self) -> PublicKey {
+        self.identity.did()
+    }
+
     /// The same with a token that `cmtpd grant` makes with these arguments.
     ///
     /// # Panics

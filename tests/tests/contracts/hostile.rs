@@ -1,0 +1,90 @@
+//! Modules that are made to harm the node, beside somebody who writes to State.
+
+use std::time::{Duration, Instant};
+
+use cmtp_codec::Digest;
+use cmtp_tests::Node;
+use cmtp_tests::modules::{Hostile, compile_bombs, hostile};
+use futures::future::join_all;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::scene::{ALL, Person, said};
+
+#[test]
+fn each_is_stopped_with_its_status_while_state_is_written() {
+    // [CON-5] [CON-6]
+    assert!(hostile().len() >= 200);
+    let (node, modules) = (Node::start(""), [hostile(), compile_bombs()].concat());
+    let writes = beside(&node, (1, Duration::from_millis(100)), send(&node, &modules));
+    println!("{} modules beside {} writes", modules.len(), writes.len());
+    assert_eq!(node.wakes("contract-clock").len(), 1, "they ran as machine code");
+}
+
+#[test]
+#[ignore = "it measures: tests/run engines"]
+fn what_they_cost_those_who_write_to_state() {
+    // A compile bomb takes ten times as long as all others together, and would hide them.
+    for (modules, rounds) in [(hostile(), 7), (compile_bombs(), 1)] {
+        for writers in [1, 8, 64] {
+            let round = |_| {
+                let (node, load) = (Node::start(""), (writers, Duration::from_millis(1)));
+                let alone = beside(&node, load, async { sleep(Duration::from_secs(3)).await });
+                let both = [alone, beside(&node, load, send(&node, &modules))];
+                let [quiet, busy] = both.map(|it| it[it.len() * 99 / 100]);
+                (busy.div_duration_f64(quiet), busy, quiet)
+            };
+            let mut rounds: Vec<_> = (0..rounds).map(round).collect();
+            rounds.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let ((ratio, busy, quiet), modules) = (rounds[rounds.len() / 2], modules.len());
+            println!(
+                "{modules} modules, {writers} writers: p99 {busy:.1?}, alone {quiet:.1?}: {ratio:.2}"
+            );
+        }
+    }
+}
+
+/// How long each write to State takes while something is done, ascending; so many writers pause so long between theirs.
+fn beside(
+    node: &Node,
+    (writers, pause): (usize, Duration),
+    work: impl Future<Output = ()> + Send,
+) -> Vec<Duration> {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let own = runtime();
+    let ada = own.block_on(Person::new(node, ALL));
+    std::thread::scope(|scope| {
+        let working = scope.spawn(|| runtime().block_on(work));
+        let write = async |key| {
+            let mut took = Vec::new();
+            while !working.is_finished() {
+                let begun = Instant::now();
+                assert_eq!(ada.says(&format!("0xSW:0x001:{key}"), "blue").await, "");
+                took.push(begun.elapsed());
+                sleep(pause).await;
+            }
+            took
+        };
+        let mut took = own.block_on(join_all((0..writers).map(write))).concat();
+        took.sort();
+        took
+    })
+}
+
+async fn send(node: &Node, modules: &[Hostile]) {
+    let eve = Person::new(node, ALL).await;
+    for (number, (what, module, status)) in modules.iter().enumerate() {
+        let (name, settings) =
+            (format!("h{number}"), json!({ "code": Digest::of(module).to_string() }));
+        let mut answer = eve.deploy(module).await;
+        if answer.is_success() {
+            answer = eve.send(&format!("0xAW:code:instantiate:{name}"), settings.to_string()).await;
+        }
+        if answer.is_success() {
+            let made = said(&answer);
+            answer = eve.send(&format!("0xAW:{name}"), "{}").await;
+            assert_eq!(eve.says(&format!("0xA:code:info:{name}"), "").await, made, "{what}");
+        }
+        assert_eq!(answer.status(), *status, "{what}: {}", said(&answer));
+    }
+}

@@ -1,0 +1,180 @@
+//! People who call contracts: by the library, and from a shell.
+
+use std::fs;
+use std::process::Command;
+
+use cmtp_client::{Answer, Connection, Request};
+use cmtp_codec::{Digest, Fqmn};
+use cmtp_tests::clock::Clock;
+use cmtp_tests::load::Caller;
+use cmtp_tests::modules::built;
+use cmtp_tests::{Home, Node, binary};
+use serde_json::{Value, json};
+
+pub const ALL: &str = "--scope 0xA:** --write 0xA:** --write 0xA:code:** --scope 0xS:** --write 0xS:** --scope 0xR:** --write 0xR:**";
+
+pub struct Person {
+    pub caller: Caller,
+    pub connection: Connection,
+    pub did: String,
+}
+
+impl Person {
+    pub async fn new(node: &Node, grant: &str) -> Self {
+        let caller = Caller::allowed(node, &Vec::from_iter(grant.split(' ')));
+        Self { connection: caller.connect().await, did: caller.did().to_string(), caller }
+    }
+
+    pub async fn reconnect(&mut self) {
+        self.connection = self.caller.connect().await;
+    }
+
+    pub async fn send(&self, target: &str, body: impl Into<Vec<u8>>) -> Answer {
+        let (request, body) = (Request::new(Fqmn::parse(target).unwrap()), body.into());
+        self.connection
+            .call(if body.is_empty() { request } else { request.body(body) })
+            .await
+            .unwrap()
+    }
+
+    /// The answer, or status and reason.
+    pub async fn says(&self, target: &str, message: impl ToString) -> String {
+        said(&self.send(target, message.to_string()).await)
+    }
+
+    pub async fn json(&self, target: &str, message: Value) -> Value {
+        let answer = self.send(target, message.to_string()).await;
+        assert!(answer.is_success(), "{target} {message}: {}", said(&answer));
+        serde_json::from_str(&said(&answer)).unwrap_or_default()
+    }
+
+    /// What the probe says to steps.
+    pub async fn does(&self, target: &str, steps: Value) -> String {
+        self.says(target, json!({ "do": steps })).await
+    }
+
+    /// Gives the contract's address.
+    pub async fn install(&self, name: &str, module: &str, mut settings: Value) -> String {
+        settings["code"] = code(module).into();
+        assert_eq!(
+            said(&self.deploy(&built(module)).await),
+            json!({ "code": code(module) }).to_string()
+        );
+        let made = self.json(&format!("0xAW:code:instantiate:{name}"), settings).await;
+        made["address"].as_str().unwrap().to_owned()
+    }
+
+    /// On a busy machine a compiler, which gives way, takes longer than a request may.
+    pub async fn deploy(&self, module: &[u8]) -> Answer {
+        for _ in 0..9 {
+            let answer = self.send("0xAW:code:deploy", module).await;
+            if answer.status().0 != 504 {
+                return answer;
+            }
+        }
+        panic!("it is never compiled");
+    }
+}
+
+pub fn code(module: &str) -> String {
+    Digest::of(&built(module)).to_string()
+}
+
+pub fn said(answer: &Answer) -> String {
+    match answer.is_success() {
+        true => String::from_utf8_lossy(&answer.body().unwrap_or_default()).into_owned(),
+        false => format!("{} {}", answer.status().0, answer.detail().unwrap_or_default()),
+    }
+}
+
+#[track_caller]
+pub fn has(said: &str, part: &str) {
+    assert!(said.contains(part), "no {part:?} in {said:?}");
+}
+
+/// What the auditor says who runs an answer again.
+pub fn executed_again(node: &Node, answer: &Answer) -> String {
+    let home = Home::empty();
+    fs::write(home.file("saved"), answer.to_saved().to_stored()).unwrap();
+    let mut command = home.command();
+    command.args(["audit", "replay", "--execute", "--pin", &node.did]).arg(home.file("saved"));
+    printed(command.arg("--archive").arg(node.data()))
+}
+
+/// The exit code, and all that was printed.
+pub fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    format!("{}: {}", output.status.code().unwrap(), String::from_utf8_lossy(&text).trim())
+}
+
+/// A person at a terminal, and a node, under a clock that the test sets.
+pub struct Shell {
+    pub node: Node,
+    pub home: Home,
+    clock: Clock,
+    token: String,
+    _data: tempfile::TempDir,
+}
+
+impl Shell {
+    pub fn new(config: &str) -> Self {
+        let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
+        let config =
+            format!("[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n{config}");
+        let node = clock.start(data.path(), &config).unwrap();
+        let mut shell = Self { node, home: Home::new(), clock, token: String::new(), _data: data };
+        shell.at(0);
+        shell
+    }
+
+    /// It is so many hours after the start.
+    pub fn at(&mut self, hours: u64) {
+        self.clock.set(&format!("+{hours}h"));
+        self.token = self.ok(&format!("cmtpd grant --to $ME {ALL} 2>/dev/null"));
+    }
+
+    /// `$NODE` is the node's URL, `$ME` the person, `$BUILT` the folder of modules.
+    pub fn run(&self, line: &str) -> String {
+        let path = format!(
+            "{}:{}",
+            binary("cmtp").parent().unwrap().display(),
+            std::env::var("PATH").unwrap()
+        );
+        let mut command = Command::new("env");
+        command
+            .args(self.clock.variables())
+            .args(["bash", "-ec", line])
+            .current_dir(self.home.file(""));
+        command.envs(self.home.command().get_envs().filter_map(|(name, it)| Some((name, it?))));
+        command
+            .env("CMTPD_DATA", self.node.data())
+            .env("BUILT", std::env::var("CMTP_CONTRACTS").unwrap());
+        let node = format!("cmtp://{}", self.node.address);
+        printed(command.envs([
+            ("PATH", &path),
+            ("NODE", &node),
+            ("ME", &self.home.did),
+            ("CMTP_TOKEN", &self.token),
+        ]))
+    }
+
+    #[track_caller]
+    pub fn ok(&self, line: &str) -> String {
+        let said = self.run(line);
+        assert!(said.starts_with("0: "), "{line}: {said}");
+        said[3..].to_owned()
+    }
+}
+
+pub fn stop(node: &mut Node) {
+    node.signal("TERM");
+    assert!(node.wait().success());
+}
+
+/// Starts it again with an index that is made anew.
+pub fn rebuild(node: &mut Node) {
+    node.kill();
+    fs::remove_file(node.data().join("index")).unwrap();
+    node.restart();
+}

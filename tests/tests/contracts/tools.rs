@@ -1,0 +1,106 @@
+//! `cmtp contract`, from a new folder to an audit.
+
+use std::fs;
+
+use cmtp_tests::modules::built;
+use cmtp_tests::{Home, root};
+
+use crate::scene::{Shell, has, printed, stop};
+
+#[test]
+fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
+    // [CON-17]
+    let mut shell = Shell::new("");
+    let me = shell.home.did.clone();
+    let first = format!(
+        "\u{feff}{{\"initial_balances\":\r\n[{{\"address\":\"{me}\",\"amount\":\"9\"}}]}}\r\n"
+    );
+    fs::write(shell.home.file("first.json"), first).unwrap();
+    let transfer = format!(r#"transfer '{{"recipient":"{}","amount":"2"}}'"#, shell.node.did);
+    let balance = format!(r#"'{{"balance":{{"address":"{me}"}}}}'"#);
+    let examples = [
+        ("greeter", "greet Ada", "Hello, Ada!", "count", "2"),
+        ("token", &transfer, "", &balance, r#"{"balance":"5"}"#),
+        ("consents", "give research", "given", "of $ME", r#"{"research":1"#),
+    ];
+    for (name, call, reply, query, answer) in examples {
+        shell.ok(&format!(
+            "cmtp contract new {name} --example {name}; ln -s $NODE_PATH {name}/node_modules"
+        ));
+        assert!(shell.ok(&format!("cat {name}/contract.ts")).lines().count() < 100);
+        has(&shell.ok(&format!("cmtp contract test {name}")), "passed, 0 failed");
+        shell.ok(&format!(
+            "cmtp contract deploy $NODE/{name} {name}/contract.wasm --message @first.json"
+        ));
+        assert_eq!(
+            shell.ok(&format!("cmtp contract call $NODE/{name} {call} --save {name}.1")),
+            reply
+        );
+        let migrate = r#"export function migrate(env: Region, message: Region): Region { return reply(""); }"#;
+        shell.ok(&format!("cd {name}; echo '{migrate}' >>contract.ts; cmtp contract upgrade $NODE/{name} --version 1.1.0"));
+        assert_eq!(
+            shell.ok(&format!("cmtp contract call $NODE/~1.1:{name} {call} --save {name}.2")),
+            reply
+        );
+        has(&shell.ok(&format!("cmtp contract query $NODE/{name} {query} --save asked")), answer);
+    }
+    assert_eq!(shell.ok("cmtp contract list $NODE"), "consents\ngreeter\ntoken");
+    stop(&mut shell.node);
+    shell.node.read_by_peer();
+    shell.ok("cmtp audit export $CMTPD_DATA archive --with-keys keys; cmtp audit verify archive --keys keys --decide");
+    let again = |file: &str| {
+        shell.run(&format!("cmtp audit replay {file} --execute --archive archive --keys keys"))
+    };
+    for file in examples.iter().flat_map(|it| [1, 2].map(|version| format!("{}.{version}", it.0))) {
+        has(&again(&file), "0: executed again: the same answer and the same changes");
+    }
+    has(&again("asked"), "it changed nothing");
+}
+
+#[test]
+fn a_test_that_fails_and_a_float_are_named_by_their_lines() {
+    let home = Home::empty();
+    let contract = |line: &str| {
+        let mut command = home.command();
+        // Where cosmwasm-std is built already.
+        command.env(
+            "CARGO_TARGET_DIR",
+            format!("{}/published", std::env::var("CARGO_TARGET_DIR").unwrap()),
+        );
+        printed(command.arg("contract").args(line.split(' ')).current_dir(home.file("")))
+    };
+    let edit = |file: &str, from: &str, to: &str| {
+        let text = fs::read_to_string(home.file(file)).unwrap();
+        fs::write(home.file(file), text.replacen(from, to, 1)).unwrap();
+        format!("{file}:{}", text.lines().position(|it| it.contains(from)).unwrap() + 1)
+    };
+    for language in ["as", "rust"] {
+        has(&contract(&format!("new {language} --lang {language}")), "0: made");
+    }
+    has(&contract("new as"), "has files already");
+    std::os::unix::fs::symlink(std::env::var("NODE_PATH").unwrap(), home.file("as/node_modules"))
+        .unwrap();
+    fs::copy(root().join("tests/published/Cargo.lock"), home.file("rust/Cargo.lock")).unwrap();
+    has(&contract("test rust"), "0: 6 passed, 0 failed");
+    let line = edit("as/calls.txt", "=> 2", "=> 3");
+    has(&contract("test as"), &format!("1: {line}\n  expected  3\n  came      2"));
+    for (file, from, to) in [
+        ("as/contract.ts", "${name}", "${parseInt(name)}"),
+        ("rust/src/lib.rs", "+ 1", "+ (name.len() as f64).sqrt() as u64"),
+    ] {
+        let line = edit(file, from, to);
+        has(
+            &contract(&format!("build {}", file.split('/').next().unwrap())),
+            &format!("{line}: a node refuses this: floating"),
+        );
+    }
+}
+
+#[test]
+fn the_demo_has_the_greeter_as_it_is_built_today() {
+    let path = "cmtp-server/src/bin/cmtpd/greeter.wasm";
+    assert!(
+        fs::read(root().join(path)).unwrap() == built("greeter"),
+        "copy target/contracts/greeter.wasm to {path}"
+    );
+}
