@@ -72,6 +72,11 @@ fn an_operator_sets_how_long_messages_are_kept() {
     run_all("docs/retention.md");
 }
 
+#[test]
+fn a_contract_is_written_deployed_and_run_again() {
+    run_all("docs/contracts.md");
+}
+
 fn run_all(page: &str) {
     let text = fs::read_to_string(root().join(page)).unwrap();
     let steps = steps(&text);
