@@ -76,14 +76,18 @@ impl Known {
         groups::take_over(kept)?;
         let mut erased = ErasedProgress { found, notes: None };
         let mut forgotten = writes::forgotten(index)?;
-        let mut taken = Ok(());
+        let (mut taken, mut was_far) = (Ok(()), false);
         found.read(index.next(), |commit| {
             if taken.is_ok() {
-                index.lacks(found.report().entries.saturating_sub(commit.first));
+                was_far |= index.lacks(found.report().entries.saturating_sub(commit.first));
                 taken = take(kept, commit, (&mut forgotten, &mut erased), now);
             }
         })?;
         taken?;
+        if was_far {
+            // Else a crash now would leave the next start more to read than callers ever do.
+            index.keep();
+        }
         // [SES-17] What was revoked is refused after each start.
         let grants = Grants::load(index, |at| found.piece(at), now)?;
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;

@@ -185,11 +185,12 @@ impl Index {
         self.take(rows.into_iter().map(|row| (0, row)), None);
     }
 
-    /// So many entries are still to come at a start. While they are many nobody is served, and the file is written in larger parts.
-    pub(crate) fn lacks(&self, entries: u64) {
+    /// So many entries are still to come at a start. Says whether that is many: then the file is written in larger parts.
+    pub(crate) fn lacks(&self, entries: u64) -> bool {
         if let Some(flusher) = &self.flusher {
             flusher.in_bulk(entries > MANY);
         }
+        entries > MANY
     }
 
     /// Has the file written anew before long, so that nothing is left in it of the rows that were removed.
