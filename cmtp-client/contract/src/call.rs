@@ -125,7 +125,7 @@ pub(crate) struct Call {
 impl Call {
     fn ask(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
         let contract = self.find(&request.contract)?;
-        self.admit(request.opcode, &contract, &request.body)?;
+        self.admit(request.opcode, &contract, &method_of(&request.body)?)?;
         // [CON-4] A contract whose version is not among those asked for MUST NOT run.
         if let Some(asked) = request.version.as_ref().filter(|it| !it.matches(&contract.version)) {
             let detail = format!("{} is at {}, not at {asked}", contract.name, contract.version);
@@ -165,9 +165,8 @@ impl Call {
     }
 
     /// [CON-3] Each message is judged as if the caller had sent it to the contract's name and its method.
-    pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, message: &[u8]) -> Result<(), Stop> {
-        let method = method_of(message)?;
-        self.admit_target(&format!("{opcode}:{}:{}", to.name, encode_segment(&method)))
+    pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, method: &str) -> Result<(), Stop> {
+        self.admit_target(&format!("{opcode}:{}:{}", to.name, encode_segment(method)))
     }
 
     pub(crate) fn admit_target(&self, target: &str) -> Result<(), Stop> {

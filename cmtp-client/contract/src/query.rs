@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::call::{self, Call};
 use crate::contract::Contract;
 use crate::host::{Access, Frame};
-use crate::response::{Addressed, Binary, kind};
+use crate::response::{Addressed, Binary, kind, method};
 use crate::rows;
 use crate::stop::Stop;
 
@@ -41,7 +41,7 @@ impl Frame {
         if let Some(smart) = request.pointer("/wasm/smart") {
             let Addressed { contract_addr, msg: Binary(message), .. } = Addressed::read(smart)?;
             let contract = self.call.find(&contract_addr)?;
-            self.call.admit(Opcode::A, &contract, &message)?;
+            self.call.admit(Opcode::A, &contract, &method(&message)?)?;
             return self.call.query(contract, &message, self.depth + 1);
         }
         if let Some(raw) = request.pointer("/wasm/raw") {

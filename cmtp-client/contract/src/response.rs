@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::call::{Call, json};
 use crate::contract::Contract;
 use crate::host::{Access, Frame};
+use crate::message::method_of;
 use crate::stop::Stop;
 
 #[derive(Default, Deserialize)]
@@ -160,7 +161,7 @@ impl Call {
             return Err(Stop::not_offered("funds"));
         }
         let contract = self.find(&contract_addr)?;
-        self.admit(Opcode::AW, &contract, &message)?;
+        self.admit(Opcode::AW, &contract, &method(&message)?)?;
         self.execute(contract, from, &message, depth)
     }
 }
@@ -185,6 +186,11 @@ impl From<Binary> for String {
     fn from(Binary(bytes): Binary) -> Self {
         BASE64.encode(&bytes)
     }
+}
+
+/// Of a message that a contract made. It may keep the error, and a library's words may change.
+pub(crate) fn method(message: &[u8]) -> Result<String, Stop> {
+    method_of(message).map_err(|_words| Stop::failed("the message is no valid JSON"))
 }
 
 /// What a contract is told of who calls it.
