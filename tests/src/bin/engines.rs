@@ -128,12 +128,27 @@ fn compare() {
     }
     println!("equal on both engines, by status: {statuses:?}");
     assert_eq!(Vec::from_iter(statuses.into_keys()), [200, 400, 461, 462, 463]);
+    worlds.iter().for_each(clocks);
     for (number, (name, module, status)) in hostile().into_iter().enumerate() {
         let [deploy, make] = install(&format!("h{number}"), module, &json!({}));
         let calls = [deploy, make, call(0, &format!("0xAW:h{number}"), "{}")];
         let stopped = calls.iter().map(|it| both(it, &name)).find(|it| *it != Status::OK);
         assert_eq!(stopped, Some(status), "{name}");
     }
+}
+
+/// [CON-6] [CON-8] The deadline ends what has fuel left, and a contract's time does not go back with the node's.
+fn clocks(world: &Rc<Offline>) {
+    let steps = [json!(["spin", 10_000_000]), json!(["get", "a"])].into_iter().cycle().take(4000);
+    let (request, context) =
+        call(0, "0xA:probe", json!({ "do": Value::from_iter(steps) }).to_string());
+    let allowance = Allowance { fuel: 1 << 60, time: Duration::from_millis(300) };
+    let stop = cmtp_contract::run(world.clone(), &request, context, allowance).expect_err("late");
+    assert_eq!(stop.status, Status::OUT_OF_TIME);
+    let (request, context) = call(0, "0xA:probe", r#"{"do":[["env"]]}"#);
+    let env = run(world, &(request, Context { time: 1, ..context })).expect("an answer").body;
+    let env: Value = serde_json::from_slice(&env).expect("JSON");
+    assert_eq!(env["block"]["time"], format!("{}000", context.time));
 }
 
 /// A line for each call, to be compared with those of another release of wasmtime.
