@@ -98,7 +98,7 @@ fn a_test_that_fails_and_a_float_are_named_by_their_lines() {
 
 #[test]
 fn the_demo_has_the_greeter_as_it_is_built_today() {
-    let path = "cmtp-server/src/bin/cmtpd/greeter.wasm";
+    let path = "cmtp-server/demo/greeter.wasm";
     assert!(
         fs::read(root().join(path)).unwrap() == built("greeter"),
         "copy target/contracts/greeter.wasm to {path}"

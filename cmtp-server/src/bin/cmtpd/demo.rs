@@ -243,7 +243,7 @@ async fn call_named(connection: &Connection, url: &str) -> anyhow::Result<Answer
 /// What the greeter of `cmtp contract new` says, once it is deployed.
 async fn greet(connection: &Connection) -> anyhow::Result<String> {
     let to = |target| Fqmn::parse(target).map(Request::new);
-    let module: &[u8] = include_bytes!("greeter.wasm");
+    let module: &[u8] = include_bytes!("../../../demo/greeter.wasm");
     let code = text(&connection.call(to("0xAW:code:deploy")?.body(module)).await?)?;
     text(&connection.call(to("0xAW:code:instantiate:greeter")?.body(code)).await?)?;
     text(&connection.call(to(r#"0xAW:greeter:greet:["Ada"]"#)?).await?)
