@@ -200,6 +200,9 @@ async fn a_channel_is_drained_for_longer_than_a_token_lives() {
             entries(&scene.node).into_iter().filter(is_written).count() == before + 1
         })
         .await;
+        // Else the next leap of the clock ends a key that the node still seals with.
+        let lists = || entries(&scene.node).iter().filter(|it| it["type"] == "keys").count();
+        until("the node has the new keys", async || lists() == before + 2).await;
     }
     miner.kill().unwrap();
     miner.wait().unwrap();
