@@ -96,7 +96,10 @@ fn assembly_script(folder: &Path, purpose: Purpose, out: PathBuf) -> Outcome<Pat
     const COMPILER: &str = "node_modules/assemblyscript/bin/asc.js";
     if !folder.join(COMPILER).exists() {
         let quietly = ["--include=dev", "--ignore-scripts", "--no-audit", "--loglevel=error"];
-        output(Command::new("npm").arg("install").args(quietly), folder)?;
+        output(
+            Command::new("npm").args(["install", "--no-update-notifier"]).args(quietly),
+            folder,
+        )?;
     }
     let target = if purpose == Purpose::Debug { "debug" } else { "release" };
     let arguments = [COMPILER, "contract.ts", "--target", target, "--outFile"];
