@@ -178,7 +178,8 @@ python3() {
     if [ "$1 $2" = '-m venv' ]; then ln -s "$CMTP_VENV" "$3"; else command python3 "$@"; fi
 }
 ready() {
-    timeout 30 grep -qm1 -E 'listens on|is ready' <(exec tail -n +1 -F "$1" 2>/dev/null)
+    # Cargo may have to build it first.
+    timeout 600 grep -qm1 -E 'listens on|is ready' <(exec tail -n +1 -F "$1" 2>/dev/null)
     local found=$?
     kill $!
     return $found
