@@ -94,6 +94,8 @@ fn exhausting() -> Vec<Hostile> {
     let mut loops = vec![
         String::new(),
         "(drop (i64.div_u (i64.const -1) (i64.const 7)))".to_owned(),
+        "(i64.store16 (i32.and (local.get $i) (i32.const 7)) (i64.const 1))".to_owned(),
+        "(drop (i32.load8_u (i32.and (local.get $i) (i32.const 7))))".to_owned(),
         "(block (block (br_table 0 1 (local.get $i))))".to_owned(),
         "(table.fill (i32.const 0) (ref.null func) (i32.const 20000))".to_owned(),
     ];
