@@ -380,19 +380,19 @@ fn older_spelling(element: &str) -> Option<Opcode> {
 
 /// Whether an opcode is a write form.
 pub(crate) fn is_write(opcode: Opcode) -> bool {
-    opcode.name().is_some_and(|name| name.ends_with(WRITE_SUFFIX))
+    opcode.0 & WRITE_BIT != 0 && opcode.name().is_some()
 }
 
 /// The read form of an opcode.
 pub(crate) fn read_form(opcode: Opcode) -> Opcode {
-    let name = opcode.name().and_then(|name| name.strip_suffix(WRITE_SUFFIX));
-    name.and_then(Opcode::from_name).unwrap_or(opcode)
+    if is_write(opcode) { Opcode(opcode.0 ^ WRITE_BIT) } else { opcode }
 }
 
 /// What opcodes and addresses begin with.
 pub(crate) const OPCODE_PREFIX: &str = "0x";
 
-const WRITE_SUFFIX: char = 'W';
+/// All that the registry's numbers of an opcode's two forms differ in.
+const WRITE_BIT: u16 = 1;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test that panics has failed")]
@@ -742,6 +742,7 @@ pub(crate) mod tests {
         for &opcode in Opcode::ALL {
             assert_eq!(is_write(opcode), opcode.to_string().len() == 4);
             assert!(!is_write(read_form(opcode)));
+            assert_eq!(read_form(opcode).to_string(), opcode.to_string()[..3]);
             assert_eq!(older_spelling(&opcode.to_string()), None);
         }
         assert_eq!(read_form(Opcode::SW), Opcode::S);
