@@ -85,13 +85,6 @@ impl Link {
             }
         }
     }
-
-    const fn signature(&self) -> Option<&Signature> {
-        match self {
-            Self::Layer(layer) => layer.signature.as_ref(),
-            Self::Core(redacted) => redacted.signature.as_ref(),
-        }
-    }
 }
 
 impl From<Layer> for Link {
@@ -154,14 +147,29 @@ impl Chain {
     /// # Errors
     /// [`LinkError`]; the chain is as before.
     pub fn push(&mut self, link: &Link) -> Result<Digest, LinkError> {
-        let core = match link {
-            Link::Layer(layer) => layer.core(self.length, self.head),
-            Link::Core(redacted) => self.check_core(&redacted.core)?,
-        };
+        match link {
+            Link::Layer(layer) => self.push_layer(layer),
+            Link::Core(it) => self.push_core(self.check_core(&it.core)?, it.signature.as_ref()),
+        }
+    }
+
+    /// As [`Chain::push`], for a layer that is not withheld as a whole.
+    ///
+    /// # Errors
+    /// [`LinkError`]; the chain is as before.
+    pub fn push_layer(&mut self, layer: &Layer) -> Result<Digest, LinkError> {
+        self.push_core(layer.core(self.length, self.head), layer.signature.as_ref())
+    }
+
+    fn push_core(
+        &mut self,
+        core: Core,
+        signature: Option<&Signature>,
+    ) -> Result<Digest, LinkError> {
         let hash = core.hash();
         // [LAY-9] A layer with flag `signed` and no valid signature MUST be treated as invalid.
-        if link.is_signed() {
-            let signature = link.signature().ok_or(LinkError::Unsigned)?;
+        if core.flags.0 & LayerFlags::SIGNED.0 != 0 {
+            let signature = signature.ok_or(LinkError::Unsigned)?;
             core.actor.verify(uses::LAYER, &hash.0, signature)?;
         }
         Ok(self.advance(core, hash))

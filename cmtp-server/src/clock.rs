@@ -33,6 +33,6 @@ pub(crate) async fn in_time<F: Future>(
     let mut future = pin!(future);
     match poll!(&mut future) {
         Poll::Ready(output) => Ok(output),
-        Poll::Pending => timeout_at(ends(), future).await,
+        Poll::Pending => Box::pin(timeout_at(ends(), future)).await,
     }
 }

@@ -76,6 +76,15 @@ pub(crate) enum Judged {
     },
 }
 
+/// A request that is whole, or of which no more is wanted.
+pub(crate) struct Arrived<'a> {
+    pub(crate) origin: &'a Layer,
+    /// A refusal that came up since its head was judged.
+    pub(crate) late: Option<Refusal>,
+    /// Whether any of it was waited for since.
+    pub(crate) has_waited: bool,
+}
+
 impl Judged {
     /// Whether it is refused already: its body is not wanted.
     pub(crate) const fn is_refused(&self) -> bool {
@@ -135,46 +144,52 @@ impl Pipeline {
             return Judged::Handshake { target, checked };
         }
         let who = (&self.iam, &self.strangers);
-        let admission = Admission::judge(who, credentials, (auth, head), clock::now());
-        let over_quota = self.over_quota(live, credentials, &admission);
+        let now = clock::now();
+        let admission = Admission::judge(who, credentials, (auth, head), now);
+        let over_quota = self.over_quota(live, credentials, &admission, now);
         Judged::Request { admission, over_quota }
     }
 
-    /// Answers a request that was judged, once it is whole or refused; `late` is a refusal that came up meanwhile.
+    /// Answers a request that was judged, once it is whole or refused.
     pub(crate) async fn answer<'a, 'n>(
         &'a self,
         live: &'a Live,
         (credentials, share): (&'a Credentials, &'a mut Share<'n>),
         judged: Judged,
-        (origin, late): (Layer, Option<Refusal>),
+        Arrived { origin, late, has_waited }: Arrived<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let to = (outlet, &credentials.payer);
+        let mut exchange = Exchange {
+            pipeline: self,
+            live,
+            credentials,
+            share,
+            begun: Instant::now(),
+            answer: Answering::new(&self.ledger, live, to, origin),
+        };
         match judged {
             Judged::Handshake { target, checked } => {
                 // [SES-6] A message that is longer is refused with 400.
                 let too_long = late.map(|_too_large| SessionFault::Malformed.into());
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
                 let is_unseen = checked.as_ref().is_err_and(Denied::is_unseen);
-                let begun = Instant::now();
-                let answer = Answering::begin(&self.ledger, live, to, (origin, !is_unseen))?;
-                let exchange = Exchange { pipeline: self, live, credentials, share, answer, begun };
+                exchange.answer.begin(!is_unseen)?;
                 // What is rare has a place of its own, so that the others have less to carry.
-                Box::pin(handshake::answer(exchange, target, checked)).await
+                Box::pin(handshake::answer(&mut exchange, target, checked)).await
             }
             Judged::Request { mut admission, over_quota } => {
                 if let Some(refusal) = late {
                     admission.refuse(refusal);
                 }
-                let who = (&self.iam, &self.strangers);
-                // The body took its time: what held when the head came has to hold now.
-                admission.judge_again(who, credentials, &origin, clock::now());
-                admission.look_around(live, &self.iam, &origin);
-                admission.take_place(&self.traffic, share);
-                let begun = Instant::now();
-                let answer = Answering::begin(&self.ledger, live, to, (origin, true))?;
-                let mut exchange =
-                    Exchange { pipeline: self, live, credentials, share, answer, begun };
+                if has_waited {
+                    // The body took its time: what held when the head came has to hold now.
+                    let who = (&self.iam, &self.strangers);
+                    admission.judge_again(who, credentials, origin, clock::now());
+                }
+                admission.look_around(live, &self.iam, origin);
+                admission.take_place(&self.traffic, exchange.share);
+                exchange.answer.begin(true)?;
                 exchange.answer(&mut admission, over_quota).await
             }
         }
@@ -187,8 +202,9 @@ impl Pipeline {
         live: &Live,
         credentials: &Credentials,
         admission: &Admission,
+        now: u64,
     ) -> Option<Refusal> {
-        let refusal = self.ledger.over_quota(&credentials.payer)?;
+        let refusal = self.ledger.over_quota(&credentials.payer, now)?;
         let is_exempt = admission.outcome.as_ref().is_ok_and(|admitted| {
             let Some(route) = live.routes.find(&admitted.target) else { return false };
             if admitted.target.is_write() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cmtp_client::entropy;
 use cmtp_codec::journal::RecordError;
-use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Link, Name, PublicKey, Receipt, Seal};
+use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
 use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode,
     Status, Step,
@@ -30,7 +30,7 @@ use crate::storage::quota::Payer;
 pub(crate) struct Answering<'a> {
     ledger: &'a Ledger,
     pub(crate) outlet: Outlet<'a>,
-    pub(crate) origin: Layer,
+    pub(crate) origin: &'a Layer,
     origin_hash: Digest,
     opcode: Opcode,
     message_id: [u8; 16],
@@ -53,33 +53,24 @@ pub(crate) struct Answering<'a> {
 }
 
 impl<'a> Answering<'a> {
-    /// Begins to answer an origin; one that is refused for its rate is not verified.
-    pub(crate) fn begin(
+    /// An answer that has no layer before [`Answering::begin`].
+    #[inline]
+    pub(crate) fn new(
         ledger: &'a Ledger,
         live: &Live,
         (outlet, payer): (Outlet<'a>, &'a Payer),
-        (origin, is_verified): (Layer, bool),
-    ) -> Result<Self, Fault> {
-        let mut chain = Chain::EMPTY;
-        let link = Link::Layer(origin);
-        let origin_hash = match &link {
-            // [LAY-9] A broken signature is no refusal: the layer is invalid and the stream ends with `bad-chain`.
-            _ if is_verified => chain.push(&link).map_err(Fault::BadChain)?,
-            // What is refused for its rate is not worth a look: [SES-4].
-            Link::Layer(origin) => chain.append(origin)?,
-            Link::Core(_) => return Err(Fault::Internal),
-        };
-        let Link::Layer(origin) = link else { return Err(Fault::Internal) };
-        Ok(Self {
+        origin: &'a Layer,
+    ) -> Self {
+        Self {
             ledger,
             outlet,
-            origin_hash,
+            origin_hash: Digest::ZERO,
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
-            message: Growing::new(chain, &origin),
+            message: Growing::new(origin),
             has_sent: false,
             payer,
-            mode: live.journal_mode.max(asked_mode(&origin)),
+            mode: live.journal_mode.max(asked_mode(origin)),
             is_urgent: false,
             actor: live.keys.layer_key().public(),
             pieces: Vec::new(),
@@ -87,7 +78,20 @@ impl<'a> Answering<'a> {
             work: Step::SERVE,
             time: 0,
             origin,
-        })
+        }
+    }
+
+    /// Takes the origin as layer 0; one that is refused for its rate is not verified.
+    pub(crate) fn begin(&mut self, is_verified: bool) -> Result<(), Fault> {
+        let chain = &mut self.message.chain;
+        self.origin_hash = match is_verified {
+            // [LAY-9] A broken signature is no refusal: the layer is invalid and the stream ends with `bad-chain`.
+            true => chain.push_layer(self.origin).map_err(Fault::BadChain)?,
+            // What is refused for its rate is not worth a look: [SES-4].
+            false => chain.append(self.origin)?,
+        };
+        self.message.begin(self.origin);
+        Ok(())
     }
 
     /// L_0.
@@ -110,12 +114,12 @@ impl<'a> Answering<'a> {
 
     /// [JRN-21] The refusal of what its caller's network would add to the journal, where it added as much as it may.
     pub(crate) fn over_quota(&self) -> Option<Refusal> {
-        self.ledger.over_quota(self.payer)
+        self.ledger.over_quota(self.payer, clock::now())
     }
 
     /// [JRN-3] Journals in a route's mode; the caller may have asked for more, never for less.
     pub(crate) fn journal_as(&mut self, route: JournalMode) {
-        self.mode = route.max(asked_mode(&self.origin));
+        self.mode = route.max(asked_mode(self.origin));
     }
 
     /// [STT-9] The bodies of this answer are journalled as their hashes.
@@ -219,7 +223,7 @@ impl<'a> Answering<'a> {
 
     /// Forgets all that the node appended.
     pub(crate) fn back_to_origin(&mut self) {
-        self.message.back_to_origin();
+        self.message.back_to_origin(self.origin);
     }
 
     /// Journals that the request is about to be dispatched; the entry's index is given back.

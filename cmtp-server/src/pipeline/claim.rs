@@ -71,7 +71,7 @@ impl Exchange<'_, '_> {
     pub(super) async fn claim(&self, caller: PublicKey, is_repeatable: bool) -> IdClaim {
         let (id, from) = (self.answer.message_id(), (caller, self.credentials.address));
         // One that is late is refused at its dispatch, or has its answer already.
-        let time_left = admit::time_left(&self.answer.origin, clock::now()).unwrap_or_default();
+        let time_left = admit::time_left(self.answer.origin, clock::now()).unwrap_or_default();
         let patience = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
         loop {
             let origin = self.answer.origin_hash();

@@ -33,14 +33,14 @@ impl Exchange<'_, '_> {
         mut claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
         let target = targets.last().unwrap_or(&admitted.target);
-        let subject = match route.subject(target, &self.answer.origin) {
+        let subject = match route.subject(target, self.answer.origin) {
             Ok(subject) => subject.unwrap_or_default(),
             Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
         };
         let service = route.service.service();
         let now = self.answer.now();
         // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
-        let time_left = match admit::time_left(&self.answer.origin, now) {
+        let time_left = match admit::time_left(self.answer.origin, now) {
             Ok(left) => route.timeout.min(left),
             Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
         };
@@ -58,7 +58,7 @@ impl Exchange<'_, '_> {
             caller: admitted.caller,
             token_id: admitted.token.id(),
             target,
-            origin: &self.answer.origin,
+            origin: self.answer.origin,
             origin_hash: self.answer.origin_hash(),
             subject: &subject,
             time_left,

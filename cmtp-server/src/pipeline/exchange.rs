@@ -102,7 +102,7 @@ impl Exchange<'_, '_> {
         if target.target() == binding::SESSION_TARGETS {
             return Box::pin(self.list_callables(admitted)).await;
         }
-        let Some(route) = self.live.routes.find_for(target, &self.answer.origin) else {
+        let Some(route) = self.live.routes.find_for(target, self.answer.origin) else {
             let by = (self.live, &self.pipeline.iam);
             let refusal = with_nearest(no_route(target), by, &admitted.token, target);
             return self.refuse_dispatch(admitted, refusal).await;
@@ -110,7 +110,7 @@ impl Exchange<'_, '_> {
         let iam = &self.pipeline.iam;
         let may = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
         if target.is_write()
-            && !route.service.is_asked_below(target, &self.answer.origin)
+            && !route.service.is_asked_below(target, self.answer.origin)
             && let Some(refusal) = stray(&self.live.routes, route, target, may)
         {
             return self.refuse_dispatch(admitted, refusal).await;

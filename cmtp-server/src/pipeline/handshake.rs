@@ -80,7 +80,7 @@ pub(crate) fn check(
         SessionTarget::Consent => addresses.take_consent(address, now),
         SessionTarget::Revoke => addresses.take_statement(address, now),
         // [JRN-21] A renewal then counts as a consent does.
-        SessionTarget::Renew if pipeline.ledger.over_quota(&credentials.payer).is_some() => {
+        SessionTarget::Renew if pipeline.ledger.over_quota(&credentials.payer, now).is_some() => {
             addresses.take_consent(address, now)
         }
         _ => true,
@@ -90,22 +90,22 @@ pub(crate) fn check(
 
 /// Answers a message of the handshake, whose origin was checked.
 pub(crate) async fn answer(
-    mut exchange: Exchange<'_, '_>,
+    exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
     checked: Result<(), Denied>,
 ) -> Result<(), Fault> {
     let (issuers, looks) = (&exchange.live.issuers, exchange.live.issuers.looks());
-    let mut made = checked.and_then(|()| take(&exchange, target));
+    let mut made = checked.and_then(|()| take(exchange, target));
     // [ISS-16] The first token under an issuer's new key is as good as the next.
     let is_outside = |denied: &Denied| matches!(denied.fault, SessionFault::Outside(_));
     if made.as_ref().is_err_and(is_outside) && issuers.looked_since(looks).await {
-        made = take(&exchange, target);
+        made = take(exchange, target);
     }
     match made {
-        Err(denied) => refuse(&mut exchange, &denied).await,
+        Err(denied) => refuse(exchange, &denied).await,
         Ok(made) if target.has_effect() => commit(exchange, target, made).await,
         Ok(made) => {
-            admit(&mut exchange, Ok(binding::SESSION_PATTERN))?;
+            admit(exchange, Ok(binding::SESSION_PATTERN))?;
             exchange.answer.append_reply(made.reply)?;
             // [SES-3] And costs the node no entry.
             exchange.answer.finish_refused(false).await
@@ -116,12 +116,12 @@ pub(crate) async fn answer(
 fn take(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, Denied> {
     let Exchange { pipeline, live, credentials, answer, .. } = exchange;
     let now = clock::now();
-    check_times(&answer.origin, now)?;
+    check_times(answer.origin, now)?;
     let exporter = credentials.session_exporter.ok_or(SessionFault::Cookie)?;
     let said = HandshakeMessage {
         body: answer.origin.data().map_or(&[], |body| body.as_ref()),
-        signature: signature_of(&answer.origin),
-        cookie: cookie_of(&answer.origin),
+        signature: signature_of(answer.origin),
+        cookie: cookie_of(answer.origin),
         actor: answer.origin.actor,
     };
     let (sessions, settings, issuers) = (&pipeline.iam.sessions, &live.session, &live.issuers);
@@ -132,7 +132,7 @@ fn take(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, Deni
 
 /// Journals what has an effect, then answers it, as a write is.
 async fn commit(
-    mut exchange: Exchange<'_, '_>,
+    exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
     made: Made,
 ) -> Result<(), Fault> {
@@ -146,9 +146,9 @@ async fn commit(
         IdClaim::Claimed(claimed) => Some(claimed),
         IdClaim::NoWrite => None,
         IdClaim::Recorded(pieces) if exchange.answer.send_recorded(&pieces).await? => return Ok(()),
-        IdClaim::Refused(refusal) => return refuse(&mut exchange, &refusal.into()).await,
+        IdClaim::Refused(refusal) => return refuse(exchange, &refusal.into()).await,
         IdClaim::Recorded(_) | IdClaim::Erased => {
-            return refuse(&mut exchange, &erased().into()).await;
+            return refuse(exchange, &erased().into()).await;
         }
     };
     if target == SessionTarget::Revoke {
@@ -158,12 +158,12 @@ async fn commit(
         // [SES-17] Durable before it is answered.
         match exchange.pipeline.iam.sessions.revoke(revoked).await {
             Err(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
-                return refuse(&mut exchange, &unrecorded(error).into()).await;
+                return refuse(exchange, &unrecorded(error).into()).await;
             }
             revoked => revoked?,
         }
     }
-    admit(&mut exchange, Ok(binding::SESSION_PATTERN))?;
+    admit(exchange, Ok(binding::SESSION_PATTERN))?;
     exchange.answer.append_reply(made.reply)?;
     exchange.answer.append_step(Step::COMMIT)?;
     // [SES-3] Journalled in mode `wal` before it is answered, whatever mode was asked for.
@@ -171,7 +171,7 @@ async fn commit(
     let recorded = match exchange.answer.finish(EntryType::OUTCOME, EntryFlags(0)).await {
         Err(Fault::Journal(error @ (JournalError::Full | JournalError::NoDescriptor))) => {
             exchange.answer.back_to_origin();
-            return refuse(&mut exchange, &unrecorded(error).into()).await;
+            return refuse(exchange, &unrecorded(error).into()).await;
         }
         recorded => recorded?,
     };

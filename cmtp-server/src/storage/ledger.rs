@@ -98,11 +98,11 @@ impl Ledger {
     }
 
     /// [JRN-21] The refusal of what comes from this payer, where one of its networks added as much to the journal as it may.
-    pub(crate) fn over_quota(&self, payer: &Payer) -> Option<Refusal> {
-        self.quota.refusal(payer, clock::now())?;
+    pub(crate) fn over_quota(&self, payer: &Payer, now: u64) -> Option<Refusal> {
+        self.quota.refusal(payer, now)?;
         // There may be room again since the last log, and no other is begun while all are refused.
         self.journal.reserve().look();
-        self.quota.refusal(payer, clock::now())
+        self.quota.refusal(payer, now)
     }
 
     /// Who was refused of late for adding too much, for who runs the node.

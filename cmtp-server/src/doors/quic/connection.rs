@@ -112,9 +112,10 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
             if streams.take(u64::from(VarInt::from(send.id()))) {
                 conduct.stream_began();
                 let of = (send, recv, pipeline.traffic.exchanges.token());
-                // Boxed, so that it is moved once.
-                let exchange = Box::pin(exchange(&pipeline, &conduct, &connection, of));
-                exchanges.push(AssertUnwindSafe(exchange).catch_unwind());
+                // Its room comes first, so that it is made there and not moved.
+                let exchange =
+                    Box::write(Box::new_uninit(), exchange(&pipeline, &conduct, &connection, of));
+                exchanges.push(AssertUnwindSafe(Box::into_pin(exchange)).catch_unwind());
             } else {
                 refuse_stream(send, recv);
             }

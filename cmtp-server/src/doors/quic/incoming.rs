@@ -24,18 +24,11 @@ pub(crate) struct Incoming<'a, 'n> {
     reader: FrameReader,
     assembler: Assembler,
     auth: Option<Auth>,
-    origin: Option<Layer>,
+    origin: Option<Box<Link>>,
     body_max: u64,
     body_length: u64,
     pace: Pace,
-}
-
-/// How much of a request was read.
-pub(crate) enum Rest {
-    /// All of it.
-    Whole(Layer),
-    /// Not its body: a refusal stands already, or this one came up.
-    Unread(Layer, Option<Refusal>),
+    has_waited: bool,
 }
 
 impl<'a, 'n> Incoming<'a, 'n> {
@@ -60,28 +53,35 @@ impl<'a, 'n> Incoming<'a, 'n> {
             body_max,
             body_length: 0,
             pace: Pace::new(Instant::now(), limits),
+            has_waited: false,
         }
     }
 
     /// Reads up to the origin's LAYER frame.
     pub(crate) async fn read_head(&mut self) -> Result<(), Fault> {
         while self.origin.is_none() && self.assembler.open_layer().is_none() {
-            match self.next_frame().await? {
-                Some(frame) => self.take(frame)?,
+            if !self.take_frame()? && !self.read().await? {
                 // [QUI-18] A stream that ends before an origin is malformed.
-                None => return Err(Fault::Malformed(DecodeErrorKind::EndsEarly)),
+                return Err(Fault::Malformed(DecodeErrorKind::EndsEarly));
             }
         }
         let length = self.head_memory.bytes();
         self.head_memory.clear();
         self.conduct.take_turn(length).await;
         self.pace.head_ended(Instant::now(), self.limits);
+        self.has_waited = false;
         Ok(())
+    }
+
+    /// Whether bytes or room were waited for since the head was read.
+    pub(crate) const fn has_waited(&self) -> bool {
+        self.has_waited
     }
 
     /// AUTH, if it came, and the origin, perhaps without its body yet.
     pub(crate) fn head(&self) -> Result<(Option<&Auth>, &Layer), Fault> {
-        let origin = self.origin.as_ref().or_else(|| self.assembler.open_layer());
+        let origin =
+            self.origin.as_deref().and_then(Link::layer).or_else(|| self.assembler.open_layer());
         Ok((self.auth.as_ref(), origin.ok_or(Fault::Internal)?))
     }
 
@@ -90,73 +90,73 @@ impl<'a, 'n> Incoming<'a, 'n> {
         self.body_max = self.body_max.min(body_max);
     }
 
-    /// Reads the rest of the request, unless it is refused and its body is still to come.
-    pub(crate) async fn read_rest(&mut self, is_refused: bool) -> Result<Rest, Fault> {
+    /// Reads the rest of the request, unless it is refused and its body is still to come: the origin, and a refusal that came up.
+    pub(crate) async fn read_rest(
+        &mut self,
+        is_refused: bool,
+    ) -> Result<(Box<Link>, Option<Refusal>), Fault> {
         loop {
             if let Some(open) = self.assembler.open_layer() {
                 let too_large = self.body_length > self.body_max;
+                // [QUI-17] A node MAY refuse an origin with a body before END came.
                 if is_refused || too_large {
                     let mut origin = open.clone();
                     origin.close_unread();
                     // [LIM-2] A body above the node's limit MAY be refused with status 413 instead.
                     let refusal = too_large.then(|| body_too_large(self.body_max));
-                    return Ok(Rest::Unread(origin, refusal));
+                    return Ok((Box::new(origin.into()), refusal));
                 }
             }
-            match self.next_frame().await? {
-                Some(Frame::Body(data))
-                    if self.assembler.open_layer().is_some()
-                        && self.body_length + data.len() as u64 > self.body_max =>
-                {
-                    self.body_length += data.len() as u64;
-                }
-                Some(frame) => self.take(frame)?,
-                None => break,
+            if !self.take_frame()? && !self.read().await? {
+                break;
             }
         }
         // [QUI-16] A node MUST NOT act on an origin before all of its layer arrived, and FIN.
         self.assembler.finish()?;
-        self.origin.take().map(Rest::Whole).ok_or(Fault::Internal)
+        Ok((self.origin.take().ok_or(Fault::Internal)?, None))
     }
 
-    fn take(&mut self, frame: Frame) -> Result<(), Fault> {
+    /// Takes the next frame; `false` where it is not whole yet.
+    fn take_frame(&mut self) -> Result<bool, Fault> {
+        let frame = match self.reader.next_frame() {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return Ok(false),
+            Err(error) => return Err(Fault::Malformed(error.kind)),
+        };
         if let Frame::Body(data) = &frame {
             self.body_length += data.len() as u64;
+            if self.body_length > self.body_max && self.assembler.open_layer().is_some() {
+                // It gets a refusal, where the assembler would end its stream.
+                return Ok(true);
+            }
         }
         match self.assembler.take(frame)? {
             Some(Part::Auth(auth)) => self.auth = Some(auth),
-            Some(Part::Link(link)) => match *link {
-                Link::Layer(origin) => self.origin = Some(origin),
-                Link::Core(_) => return Err(Fault::Malformed(DecodeErrorKind::Unexpected)),
-            },
+            Some(Part::Link(origin)) => self.origin = Some(origin),
             _ => {}
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// The next frame, or `None` at the end of the stream.
-    async fn next_frame(&mut self) -> Result<Option<Frame>, Fault> {
-        loop {
-            let frame = self.reader.next_frame().map_err(|error| Fault::Malformed(error.kind))?;
-            if frame.is_some() {
-                return Ok(frame);
+    /// Waits for more bytes; `false` at the end of the stream.
+    async fn read(&mut self) -> Result<bool, Fault> {
+        self.make_room().await?;
+        let ends = || {
+            self.has_waited = true;
+            self.pace.ends(self.assembler.open_layer().is_some())
+        };
+        match in_time(ends, self.recv.read_chunk(READ_MAX, true)).await {
+            Ok(Ok(Some(chunk))) => {
+                self.pace.received(chunk.bytes.len(), self.limits);
+                self.reader.push_bytes(chunk.bytes);
+                Ok(true)
             }
-            self.make_room().await?;
-            let ends = || self.pace.ends(self.assembler.open_layer().is_some());
-            let chunk = in_time(ends, self.recv.read_chunk(READ_MAX, true))
-                .await
-                .map_err(|_elapsed| Fault::Timeout)?;
-            match chunk {
-                Ok(Some(chunk)) => {
-                    self.pace.received(chunk.bytes.len(), self.limits);
-                    self.reader.push_bytes(chunk.bytes);
-                }
-                Ok(None) if self.reader.is_within_frame() => {
-                    return Err(Fault::Malformed(DecodeErrorKind::EndsEarly));
-                }
-                Ok(None) => return Ok(None),
-                Err(_reset_or_lost) => return Err(Fault::Gone),
+            Ok(Ok(None)) if self.reader.is_within_frame() => {
+                Err(Fault::Malformed(DecodeErrorKind::EndsEarly))
             }
+            Ok(Ok(None)) => Ok(false),
+            Ok(Err(_reset_or_lost)) => Err(Fault::Gone),
+            Err(_elapsed) => Err(Fault::Timeout),
         }
     }
 
@@ -182,6 +182,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             in_time(ends, self.head_memory.reserve(frame)).await
         };
         if let Some(begun) = begun {
+            self.has_waited = true;
             self.pace.paused(begun.elapsed());
         }
         room.map_err(|_elapsed| Fault::Timeout)

@@ -5,11 +5,11 @@ use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::doors::quic::conduct::Conduct;
-use crate::doors::quic::incoming::{Incoming, Rest};
+use crate::doors::quic::incoming::Incoming;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::room::Share;
-use crate::pipeline::{Judged, Pipeline};
+use crate::pipeline::{Arrived, Judged, Pipeline};
 
 /// Serves one request stream. Whatever is wrong with it ends here, with an answer or with a code on the stream.
 pub(crate) async fn serve(
@@ -50,7 +50,7 @@ async fn answer<'n>(
     let live = pipeline.live();
     let (limits, credentials) = (&pipeline.limits, &conduct.credentials);
     // A block of its own: what it takes to read is not kept while the request is answered.
-    let (judged, whole) = {
+    let (judged, (origin, late), has_waited) = {
         let mut request = Incoming::new(recv, limits, live.body_max, conduct, share);
         request.read_head().await?;
         let judged = pipeline.judge(&live, credentials, request.head()?);
@@ -60,15 +60,12 @@ async fn answer<'n>(
         if matches!(judged, Judged::Handshake { .. }) {
             request.limit_body(limits::SESSION_MESSAGE_MAX);
         }
-        let whole = match request.read_rest(judged.is_refused()).await? {
-            Rest::Whole(origin) => (origin, None),
-            // [QUI-17] A node MAY refuse an origin with a body before END came.
-            Rest::Unread(origin, refusal) => (origin, refusal),
-        };
-        (judged, whole)
+        let rest = request.read_rest(judged.is_refused()).await?;
+        (judged, rest, request.has_waited())
     };
     let only_waits = || conduct.begin_wait(limits);
     let outlet =
         Outlet { stream: send, answer_timeout: limits.answer_timeout, only_waits: &only_waits };
-    pipeline.answer(&live, (credentials, share), judged, whole, outlet).await
+    let arrived = Arrived { origin: origin.layer().ok_or(Fault::Internal)?, late, has_waited };
+    pipeline.answer(&live, (credentials, share), judged, arrived, outlet).await
 }

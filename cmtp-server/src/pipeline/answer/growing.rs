@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
-use cmtp_codec::{Body, Chain, Frame, Layer, Link, RedactedLayer};
+use cmtp_codec::{Body, Chain, Digest, Frame, Layer, Link, RedactedLayer};
 use cmtp_spec::Status;
 
 use crate::pipeline::fault::Fault;
@@ -25,7 +25,6 @@ pub(super) struct Growing {
     pub(super) cores: BytesMut,
     /// What the journal gets in place of those frames, where bodies are withheld from it.
     withheld: Option<BytesMut>,
-    after_origin: Mark,
     after_dispatch: Option<Box<Mark>>,
 }
 
@@ -39,24 +38,27 @@ struct Mark {
 }
 
 impl Growing {
-    /// Begins with an origin, which the chain has.
-    pub(super) fn new(chain: Chain, origin: &Layer) -> Self {
-        let status = Status::NONE;
-        let mut message = Self {
-            chain,
-            status,
-            frames: BytesMut::with_capacity(FRAMES + origin.data().map_or(0, Bytes::len)),
+    /// No layer yet, and room for an answer to this origin.
+    #[inline]
+    pub(super) fn new(origin: &Layer) -> Self {
+        Self {
+            chain: Chain::EMPTY,
+            status: Status::NONE,
+            frames: BytesMut::with_capacity(
+                FRAMES.max(2 * AROUND + origin.data().map_or(0, Bytes::len)),
+            ),
             unrecorded: 0,
             cores: BytesMut::with_capacity(CORES),
             unsent: 0,
-            after_origin: Mark { chain, status, frames: 0, cores: 0 },
             after_dispatch: None,
             withheld: None,
-        };
-        message.keep(origin);
-        message.unsent = message.frames.len();
-        message.after_origin = message.mark();
-        message
+        }
+    }
+
+    /// Begins with an origin, which the chain has.
+    pub(super) fn begin(&mut self, origin: &Layer) {
+        self.keep(origin);
+        self.unsent = self.frames.len();
     }
 
     /// Appends a layer of the node's own.
@@ -133,8 +135,10 @@ impl Growing {
     }
 
     /// Forgets all that the node appended.
-    pub(super) fn back_to_origin(&mut self) {
-        self.back_to(self.after_origin);
+    pub(super) fn back_to_origin(&mut self, origin: &Layer) {
+        let chain = Chain::ending_with(origin.core(0, Digest::ZERO));
+        self.back_to(Mark { chain, status: Status::NONE, frames: 0, cores: 0 });
+        self.begin(origin);
     }
 
     /// Nothing after the mark was sent, or the mode of the journal would not matter any more.
@@ -187,7 +191,7 @@ impl Growing {
 }
 
 /// Bytes of the frames of an answer that is short: what most need is set aside once.
-const FRAMES: usize = 1536;
+const FRAMES: usize = 2048;
 /// Bytes of the cores of four layers, two of them signed.
 const CORES: usize = 768;
 /// Bytes of a short layer without its body, and of a seal.
