@@ -6,12 +6,13 @@ use async_nats::Subject;
 use async_nats::header::HeaderMap;
 use bytes::Bytes;
 use cmtp_codec::{
-    BusAnswer, Chain, DecodeError, DecodeErrorKind, Digest, Envelope, EnvelopeError, Layer, MacKey,
-    Proof,
+    BusAnswer, Chain, DecodeError, DecodeErrorKind, Digest, Envelope, EnvelopeError, KeyId, Layer,
+    MacKey, Proof, PublicKey,
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Status, limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quick_cache::sync::Cache;
 
 use crate::clock;
 use crate::config::RouteConfig;
@@ -28,13 +29,22 @@ pub(crate) struct Layered {
     scheme: BusAuth,
     cancel_subject: Subject,
     body_max: u64,
+    /// By actor and instance: to make one costs as much as to check an answer.
+    answer_keys: Cache<(PublicKey, KeyId), Arc<MacKey>>,
 }
 
 impl Layered {
     pub(crate) fn new(bus: Bus, route: &RouteConfig, body_max: u64, node: &Arc<NodeKeys>) -> Self {
         let keys = bus.keys.of_route(route, node);
         let cancel_subject = bus.keys.cancel_subject().into();
-        Self { bus, keys, scheme: route.bus_auth, cancel_subject, body_max }
+        Self {
+            bus,
+            keys,
+            scheme: route.bus_auth,
+            cancel_subject,
+            body_max,
+            answer_keys: Cache::new(INSTANCES),
+        }
     }
 
     async fn request(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
@@ -88,10 +98,10 @@ impl Layered {
             return Err(Bad::Sender);
         }
         let answer = BusAnswer::decode(envelope, self.body_max)?;
-        let key: MacKey;
+        let key;
         let proof = match self.scheme {
             BusAuth::MAC => {
-                key = self.bus.keys.answer_key(&sender, instance);
+                key = self.answer_key(sender, instance);
                 Proof::Mac(&key)
             }
             BusAuth::SIGNATURE => Proof::Signature,
@@ -104,6 +114,14 @@ impl Layered {
         }
         check_outcome(layer, is_write)?;
         Ok(Reply::served(answer, chain))
+    }
+
+    fn answer_key(&self, actor: PublicKey, instance: KeyId) -> Arc<MacKey> {
+        self.answer_keys.get(&(actor, instance)).unwrap_or_else(|| {
+            let key = Arc::new(self.bus.keys.answer_key(&actor, instance));
+            self.answer_keys.insert((actor, instance), Arc::clone(&key));
+            key
+        })
     }
 
     fn bad(&self, bad: &Bad) -> Refusal {
@@ -189,3 +207,6 @@ impl Drop for Waiting<'_> {
         let _published = tokio::task::unconstrained(publishing).now_or_never();
     }
 }
+
+/// Instances of a service whose keys are kept at hand.
+const INSTANCES: usize = 64;

@@ -1,6 +1,6 @@
 //! The signature by which a plain service knows that the node says who calls.
 
-use async_nats::header::HeaderMap;
+use async_nats::header::{HeaderMap, HeaderName};
 use cmtp_codec::Digest;
 use cmtp_spec::{headers, uses};
 use data_encoding::{BASE64, HEXLOWER};
@@ -21,11 +21,15 @@ impl CallerHeaders<'_> {
         if let Some(keys) = keys {
             let text = signed_text(subject, &told, payload);
             let signature = keys.layer_key().sign(uses::CALLER, text.as_bytes());
-            headers.insert(headers::KEYS, BASE64.encode(&keys.list().to_bytes()));
-            headers.insert(headers::SIGNATURE, BASE64.encode(&signature.0));
+            headers.insert(
+                HeaderName::from_static(headers::KEYS),
+                BASE64.encode(&keys.list().to_bytes()),
+            );
+            headers
+                .insert(HeaderName::from_static(headers::SIGNATURE), BASE64.encode(&signature.0));
         }
         for (name, value) in told {
-            headers.insert(name, value);
+            headers.insert(HeaderName::from_static(name), value);
         }
     }
 }
