@@ -143,7 +143,7 @@ impl Channel {
         let known = self.shared.line.lock().await.node;
         let node = match known {
             Some(node) => node,
-            None => self.connect_by(deadline(&request)).await?.node(),
+            None => Box::pin(self.connect_by(deadline(&request))).await?.node(),
         };
         let (client, now) = (&self.shared.client, clock::now());
         let node_now = client.sessions().node_time(&node, now);

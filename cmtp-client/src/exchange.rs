@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Layer, Part, Seal, Source};
 use cmtp_spec::CloseCode;
+use futures::FutureExt;
 use quinn::{ReadError, RecvStream, SendStream};
 
 use crate::call::CallError;
@@ -47,6 +48,12 @@ impl Exchange {
     /// May be dropped and called again at any time.
     pub(crate) async fn next(&mut self) -> Result<Part, CallError> {
         let part = loop {
+            // No answer comes before the request's first bytes, which most often are all.
+            if !self.outgoing.has_begun()
+                && let Some(Err(error)) = self.outgoing.advance().now_or_never()
+            {
+                break Err(error);
+            }
             if self.outgoing.is_done() {
                 break self.incoming.next().await;
             }

@@ -20,6 +20,7 @@ pub(crate) struct Outgoing {
     rest: Bytes,
     /// What follows the body.
     end: Option<End>,
+    begun: bool,
     done: bool,
 }
 
@@ -39,7 +40,8 @@ impl Outgoing {
             }
             _ => (Bytes::new(), None),
         };
-        let mut outgoing = Self { stream, ready: Bytes::new(), rest, end, done: false };
+        let mut outgoing =
+            Self { stream, ready: Bytes::new(), rest, end, begun: false, done: false };
         outgoing.encode(ready);
         outgoing
     }
@@ -49,6 +51,11 @@ impl Outgoing {
         quinn::VarInt::from(self.stream.id()).into_inner()
     }
 
+    /// Whether QUIC was offered anything yet.
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.begun
+    }
+
     /// Whether all was sent, or the node wants no more.
     pub(crate) const fn is_done(&self) -> bool {
         self.done
@@ -56,6 +63,7 @@ impl Outgoing {
 
     /// Sends what QUIC takes now. May be dropped at any time: what was sent is accounted for.
     pub(crate) async fn advance(&mut self) -> Result<(), CallError> {
+        self.begun = true;
         match self.stream.write_chunks(std::slice::from_mut(&mut self.ready)).await {
             Ok(_) => {}
             // [QUI-17] The node asks the client to stop; what that means its answer says.

@@ -70,7 +70,7 @@ impl Channel {
         match seen {
             Ok(Some(seen)) if is_success(seen.status) => Ok(seen),
             // [IDM-6] The same origin bytes.
-            _ => Err(self.send(&request).await),
+            _ => Err(Box::pin(self.send(&request)).await),
         }
     }
 }
