@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER};
+use cmtp_spec::JournalMode;
 use tokio::sync::oneshot;
 
 use crate::storage::journal::reserve::{Reserve, is_full};
@@ -21,8 +22,8 @@ use crate::storage::lock;
 pub(crate) enum Chore {
     /// A log that is not written to any more, named by its first index, is moved.
     Move(u64),
-    /// The next log's file is made.
-    MakeSpare,
+    /// The next log's file is made, for commits of this mode.
+    MakeSpare(JournalMode),
     /// Somebody waits until all logs that were to be moved are.
     Tell(oneshot::Sender<()>),
 }
@@ -52,7 +53,7 @@ impl Mover {
                 let ends = matches!(chore, Err(RecvTimeoutError::Disconnected));
                 match chore {
                     Ok(Chore::Move(first)) => waiting.push(first),
-                    Ok(Chore::MakeSpare) => self.make_spare(None),
+                    Ok(Chore::MakeSpare(mode)) => self.make_spare(None, mode),
                     Ok(Chore::Tell(moved)) => told.push(moved),
                     Err(_) => {}
                 }
@@ -76,11 +77,11 @@ impl Mover {
     }
 
     /// Keeps a file ready for the next log, made of `old` where there is one.
-    fn make_spare(&self, old: Option<&Path>) {
+    fn make_spare(&self, old: Option<&Path>, mode: JournalMode) {
         if lock(&self.spare).is_some() {
             return;
         }
-        match Spare::create(&self.folder, self.segment_bytes, old) {
+        match Spare::create(&self.folder, self.segment_bytes, old, mode) {
             Ok(spare) => *lock(&self.spare) = spare,
             // The next log is then made when it is needed, or refused with the disk's own words.
             Err(error) => tracing::debug!(%error, "no spare log file"),
@@ -88,23 +89,26 @@ impl Mover {
     }
 
     fn try_move(&self, first: u64, is_awaited: bool) -> Result<(), ()> {
-        let moved = self.move_log(first).or_else(|error| {
+        let moved = self.move_log(first, is_awaited).or_else(|error| {
             // [JRN-20] Somebody waits to destroy what it holds.
             let has_room = is_awaited && is_full(&error) && self.reserve.give_room();
-            if has_room { self.move_log(first) } else { Err(error) }
+            if has_room { self.move_log(first, is_awaited) } else { Err(error) }
         });
         moved.map_err(|error| {
             tracing::warn!(%error, first, "a log of the journal can't be moved yet; tried again");
         })
     }
 
-    fn move_log(&self, first: u64) -> io::Result<()> {
+    fn move_log(&self, first: u64, is_awaited: bool) -> io::Result<()> {
         let path = wal::path(&self.folder, first, wal::WAL);
+        // [ERA-3] Keys that somebody waits to destroy are written over, as those are of all that was journalled in mode `wal`.
+        let mut mode = if is_awaited { JournalMode::WAL } else { JournalMode::ASYNC };
         let commits = self.store.commits_of(first, first)?;
+        let commits = commits.map(|commit| commit.inspect(|commit| mode = mode.max(commit.mode)));
         let places = segment::write(&self.folder, &self.node, first, commits)?;
         let segment = Segment::open(&self.folder, &self.node, first)?;
         self.store.add_segment(first, segment, places.outline());
-        self.make_spare(Some(&path));
+        self.make_spare(Some(&path), mode);
         match std::fs::remove_file(&path) {
             // It is the spare.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -137,8 +141,25 @@ const MOVE_AGAIN: Duration = Duration::from_secs(1);
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::MetadataExt;
 
     use super::*;
+
+    #[test]
+    fn a_spare_has_its_room_and_nothing_of_the_log_that_it_was() {
+        // [ERA-3] [JRN-4]
+        let (folder, size) = (tempfile::tempdir().unwrap(), 64 << 10);
+        let path = folder.path().join("log");
+        for mode in [JournalMode::ASYNC, JournalMode::WAL] {
+            for before in [100, size, 2 * size] {
+                fs::write(&path, vec![7; before]).unwrap();
+                let spare = Spare::create(folder.path(), size as u64, Some(&path), mode);
+                let log = spare.unwrap().unwrap().begin(&path, &PublicKey([1; 32]), 7).unwrap();
+                assert!(fs::read(&path).unwrap()[HEADER..] == vec![0; size - HEADER]);
+                assert!(log.metadata().unwrap().blocks() * 512 >= size as u64);
+            }
+        }
+    }
 
     #[test]
     fn a_new_spare_leaves_alone_what_becomes_the_log() {
@@ -155,10 +176,10 @@ mod tests {
         let old = folder.path().join("old");
         for made_of in [None, Some(old.as_path())] {
             fs::write(&old, "what was moved").unwrap();
-            mover.make_spare(None);
+            mover.make_spare(None, JournalMode::WAL);
             // The writer has it, and is about to begin a log; a chore of before makes the next one meanwhile.
             let taken = lock(&mover.spare).take().unwrap();
-            mover.make_spare(made_of);
+            mover.make_spare(made_of, JournalMode::WAL);
             let path = wal::path(&mover.folder, 7, wal::WAL);
             let log = taken.begin(&path, &mover.node, 7).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&log, b"acknowledged", 100).unwrap();

@@ -50,6 +50,8 @@ pub(crate) struct Records {
     /// Bytes so far, and how many of them are durable.
     size: u64,
     synced: u64,
+    /// Whether the others hold a write, whose value may be read soon.
+    has_write: bool,
     record: Vec<u8>,
 }
 
@@ -58,7 +60,15 @@ impl Records {
         let mut part = Part::create(folder, first, RECORDS)?;
         part.out.write_all(&header(node, first))?;
         let (segment, places) = (Segment { folder: folder.to_owned(), first }, Places::default());
-        Ok(Self { segment, part, places, size: HEADER as u64, synced: 0, record: Vec::new() })
+        Ok(Self {
+            segment,
+            part,
+            places,
+            size: HEADER as u64,
+            synced: 0,
+            has_write: false,
+            record: Vec::new(),
+        })
     }
 
     fn push(&mut self, commit: &Commit) -> io::Result<()> {
@@ -66,9 +76,15 @@ impl Records {
         self.places.push(commit, self.size);
         self.size += self.record.len() as u64;
         self.part.out.write_all(&self.record)?;
+        self.has_write |= commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::OUTCOME);
         if self.size - self.synced >= wal::TRICKLE {
             // A little at a time: the log's own syncs wait for whatever the disk has to do.
+            self.part.out.flush()?;
             self.part.out.get_ref().sync_data()?;
+            if !std::mem::take(&mut self.has_write) {
+                // What only auditors read would push the index and the values out of memory.
+                wal::uncache(self.part.out.get_ref(), self.synced..self.size);
+            }
             self.synced = self.size;
         }
         Ok(())
@@ -304,4 +320,5 @@ pub(crate) const ENTRIES: &str = "entries";
 const RECORDS: &str = "records";
 const KEYS: &str = "keys";
 const PLACES: &str = "places";
-const BUFFER: usize = 1 << 20;
+/// Less than a commit of a busy node, which is then written as it is.
+const BUFFER: usize = 32 << 10;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
+use cmtp_spec::JournalMode;
 
 /// What a log is written to; a simulated disk in tests, a file else.
 pub(crate) trait LogFile: Send {
@@ -31,10 +32,7 @@ impl LogFile for File {
     }
 
     fn begin_write_back(&self, bytes: Range<u64>) {
-        use rustix::fs::{Advice, fadvise};
-        // Linux writes dirty pages out that are not needed any more. It is a hint, and the sync finds what became of it.
-        let length = NonZeroU64::new(bytes.end - bytes.start);
-        let _hint = fadvise(self, bytes.start, length, Advice::DontNeed);
+        uncache(self, bytes);
     }
 }
 
@@ -153,8 +151,9 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
 
 /// A file for the next log, made ahead: to make one takes longer than a caller should wait.
 ///
-/// It is full of zeros, where a log that is made in haste has room set aside that was never written: a sync of what is
-/// written over does not have to change what the file system knows of the file, and takes about half as long.
+/// For mode `wal` zeros are written to it, where a log that is made in haste has room set aside that was never written: a sync of
+/// what is written over does not have to change what the file system knows of the file, and takes about half as long. In mode `async`
+/// nobody waits for a sync, and they would be a third of all that the disk writes.
 #[derive(Debug)]
 pub(crate) struct Spare {
     file: File,
@@ -164,7 +163,12 @@ pub(crate) struct Spare {
 
 impl Spare {
     /// Makes one of `size` bytes, where the disk has much more than that: of `old`, a log that is not needed any more, or anew.
-    pub(crate) fn create(folder: &Path, size: u64, old: Option<&Path>) -> io::Result<Option<Self>> {
+    pub(crate) fn create(
+        folder: &Path,
+        size: u64,
+        old: Option<&Path>,
+        mode: JournalMode,
+    ) -> io::Result<Option<Self>> {
         let disk = rustix::fs::statvfs(folder)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < size.saturating_mul(SPARE_SHARE) {
             return Ok(None);
@@ -180,9 +184,9 @@ impl Spare {
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true);
         let file = private(&mut options).open(&path)?;
-        let made = write_zeros(&file, 0..size)
-            .and_then(|()| file.set_len(size))
-            .and_then(|()| file.sync_all());
+        let is_blank = mode == JournalMode::ASYNC && blank(&file, size);
+        let made = if is_blank { Ok(()) } else { write_zeros(&file, 0..size) };
+        let made = made.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
         if made.is_err() {
             let _gone = fs::remove_file(&path);
         }
@@ -229,6 +233,14 @@ pub(crate) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
     options.mode(0o600)
 }
 
+/// Says that these bytes are not read soon: Linux drops what the disk has of them from memory, and begins to write the rest.
+pub(crate) fn uncache(file: &File, bytes: Range<u64>) {
+    use rustix::fs::{Advice, fadvise};
+    // It is a hint, and a sync finds what became of it.
+    let _hint =
+        fadvise(file, bytes.start, NonZeroU64::new(bytes.end - bytes.start), Advice::DontNeed);
+}
+
 /// Sets room aside for these bytes of a file, behind what it holds.
 pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
@@ -237,6 +249,11 @@ pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
         Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(file, bytes),
         allocated => Ok(allocated?),
     }
+}
+
+/// Has a file keep or get room for so many bytes, which read as zeros; whether its file system does that.
+fn blank(file: &File, size: u64) -> bool {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, size).is_ok()
 }
 
 fn write_zeros(file: &File, bytes: Range<u64>) -> io::Result<()> {

@@ -387,7 +387,7 @@ impl Writer {
                 if !self.asked_spare && self.committer.wal.is_half_full() {
                     self.asked_spare = true;
                     // The mover ends after the writer only.
-                    let _running = self.mover.send(Chore::MakeSpare);
+                    let _running = self.mover.send(Chore::MakeSpare(commit.mode));
                 }
                 Ok(())
             }
