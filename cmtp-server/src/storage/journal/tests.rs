@@ -267,6 +267,25 @@ async fn logs_are_moved_and_found_again() {
 }
 
 #[tokio::test]
+async fn a_log_that_was_made_in_haste_gives_way_once_to_one_with_zeros() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = JournalConfig { segment_bytes: 4 << 20, ..config(folder.path()) };
+    let (journal, _) = Journal::open(&config, key(), |_| {}).unwrap();
+    let note = || journal.record(Draft::note(EntryType::CONFIG, b"short").unwrap());
+    while journal.store.files_from(0).len() == 1 {
+        // A log has room for 13,000.
+        assert!(note().await.unwrap().index < 12_000);
+    }
+    for _ in 0..1_500 {
+        note().await.unwrap();
+    }
+    let (files, written) = (journal.store.files_from(0), journal.store.written());
+    assert!(matches!(files[..], [0, (512..)]), "{files:?}");
+    drop(journal);
+    assert_eq!(open(folder.path()).2.len() as u64, written);
+}
+
+#[tokio::test]
 async fn what_stands_before_an_entry_is_not_read() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, ..) = open(folder.path());

@@ -47,6 +47,10 @@ pub(crate) struct Wal<F> {
     size: u64,
     /// Up to here the disk was told to begin.
     hinted: u64,
+    /// Commits of mode `wal` to room that may only have been set aside; `None` where zeros were written to it.
+    slow_commits: Option<u64>,
+    /// Whether it takes no more, whatever room it has.
+    is_ended: bool,
     /// The commit that is written; kept, because fresh memory costs more than what is put there.
     buffer: Vec<u8>,
 }
@@ -54,7 +58,31 @@ pub(crate) struct Wal<F> {
 impl<F: LogFile> Wal<F> {
     /// Goes on at `end`, up to which the file is durable.
     pub(crate) const fn new(file: F, end: u64, size: u64) -> Self {
-        Self { file, end, durable: end, size, hinted: end, buffer: Vec::new() }
+        Self {
+            file,
+            end,
+            durable: end,
+            size,
+            hinted: end,
+            slow_commits: Some(0),
+            is_ended: false,
+            buffer: Vec::new(),
+        }
+    }
+
+    /// Zeros were written to all of its room.
+    pub(crate) const fn set_zeroed(&mut self) {
+        self.slow_commits = None;
+    }
+
+    /// Whether so many waited for its syncs that a [`Spare`] with zeros pays.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.slow_commits >= Some(SLOW_COMMITS)
+    }
+
+    /// It is full from now on.
+    pub(crate) const fn end_early(&mut self) {
+        self.is_ended = true;
     }
 
     /// Bytes that it has room for.
@@ -69,7 +97,7 @@ impl<F: LogFile> Wal<F> {
 
     /// Whether a commit of `size` bytes would not fit any more. One that fits no file gets one of its own.
     pub(crate) const fn is_full_for(&self, size: usize) -> bool {
-        self.end + size as u64 > self.size && self.end > HEADER as u64
+        (self.is_ended || self.end + size as u64 > self.size) && self.end > HEADER as u64
     }
 
     /// Writes a commit behind the last one; where it begins and ends is given back. Nothing is durable yet.
@@ -82,6 +110,9 @@ impl<F: LogFile> Wal<F> {
         self.file.write(&self.buffer, self.end)?;
         let start = self.end;
         self.end += self.buffer.len() as u64;
+        if let Some(commits) = &mut self.slow_commits {
+            *commits += u64::from(commit.mode == JournalMode::WAL);
+        }
         if self.end - self.hinted >= WRITE_BACK {
             // So that little is left to do for a sync, which all wait for.
             self.file.begin_write_back(self.hinted..self.end);
@@ -152,13 +183,16 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
 /// A file for the next log, made ahead: to make one takes longer than a caller should wait.
 ///
 /// For mode `wal` zeros are written to it, where a log that is made in haste has room set aside that was never written: a sync of
-/// what is written over does not have to change what the file system knows of the file, and takes about half as long. In mode `async`
-/// nobody waits for a sync, and they would be a third of all that the disk writes.
+/// what is written over does not have to change what the file system knows of the file. It takes about half as long, and does not
+/// wait for a worker of the kernel, which may stand behind a busy thread for a whole tick. In mode `async` nobody waits for a sync,
+/// and the zeros would be a third of all that the disk writes.
 #[derive(Debug)]
 pub(crate) struct Spare {
     file: File,
     path: PathBuf,
     pub(crate) size: u64,
+    /// Whether zeros were written to it.
+    pub(crate) is_zeroed: bool,
 }
 
 impl Spare {
@@ -190,14 +224,14 @@ impl Spare {
         if made.is_err() {
             let _gone = fs::remove_file(&path);
         }
-        made.map(|()| Some(Self { file, path, size }))
+        made.map(|()| Some(Self { file, path, size, is_zeroed: !is_blank }))
     }
 
     /// One that was made before.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
         let size = file.metadata()?.len();
-        Ok(Self { file, path, size })
+        Ok(Self { file, path, size, is_zeroed: false })
     }
 
     /// Makes it the log that begins with the entry `first`.
@@ -279,6 +313,8 @@ pub(crate) const UNFINISHED: &str = "unfinished";
 const BUFFER: usize = 1 << 20;
 /// Bytes that may wait for a sync, about: some milliseconds of a disk's time.
 const WRITE_BACK: u64 = 4 << 20;
+/// By then slow syncs have cost about the time that zeros for a log take.
+const SLOW_COMMITS: u64 = 512;
 /// A spare file takes at most this share of what is free.
 const SPARE_SHARE: u64 = 16;
 /// Bytes that are synced at a time by who is in no hurry: the log's own syncs wait for whatever the disk has to do.

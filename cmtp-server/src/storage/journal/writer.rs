@@ -384,15 +384,24 @@ impl Writer {
                 if !self.committer.wal.is_dirty() {
                     self.synced();
                 }
-                if !self.asked_spare && self.committer.wal.is_half_full() {
-                    self.asked_spare = true;
-                    // The mover ends after the writer only.
-                    let _running = self.mover.send(Chore::MakeSpare(commit.mode));
-                }
+                self.prepare_next_log(commit.mode);
                 Ok(())
             }
             Err(CommitError::Write(error)) => Err(self.refuse(error)),
             Err(CommitError::Sync(error)) => Err(self.fail(&error)),
+        }
+    }
+
+    /// Asks for a spare in time, and has a log whose syncs are slow give way to it.
+    fn prepare_next_log(&mut self, mode: JournalMode) {
+        let wal = &mut self.committer.wal;
+        if !self.asked_spare && (wal.is_half_full() || wal.is_slow()) {
+            self.asked_spare = true;
+            // The mover ends after the writer only.
+            let _running = self.mover.send(Chore::MakeSpare(mode));
+        }
+        if wal.is_slow() && lock(&self.spare).as_ref().is_some_and(|spare| spare.is_zeroed) {
+            wal.end_early();
         }
     }
 
@@ -462,6 +471,7 @@ impl Writer {
         self.synced();
         let node = self.committer.signer.keys.public();
         let spare = lock(&self.spare).take().filter(|spare| spare.size >= room);
+        let is_zeroed = spare.as_ref().is_some_and(|spare| spare.is_zeroed);
         let (file, room) = match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {
             Some((size, Ok(file))) => (file, size),
             // One of its own then, or the error that says why there is none.
@@ -476,6 +486,9 @@ impl Writer {
         };
         self.store.add_log(first, file.try_clone()?, Vec::new());
         self.committer.wal = Wal::new(file, HEADER as u64, room);
+        if is_zeroed {
+            self.committer.wal.set_zeroed();
+        }
         // The mover ends after the writer only.
         let _running = self.mover.send(Chore::Move(self.log_first));
         self.asked_spare = false;
