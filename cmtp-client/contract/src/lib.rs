@@ -19,6 +19,8 @@ mod request;
 mod response;
 pub mod rows;
 mod rules;
+#[cfg(target_os = "linux")]
+pub mod scheduling;
 mod stop;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,5 +1,6 @@
 //! Modules that are made to harm the node, beside somebody who writes to State.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use cmtp_codec::Digest;
@@ -16,21 +17,28 @@ fn each_is_stopped_with_its_status_while_state_is_written() {
     // [CON-5] [CON-6]
     assert!(hostile().len() >= 200);
     let (node, modules) = (Node::start(""), [hostile(), compile_bombs()].concat());
-    let writes = beside(&node, (1, Duration::from_millis(100)), send(&node, &modules));
+    let writes =
+        beside(&node, (1, Duration::from_millis(100)), async |eve| send(eve, &modules).await);
     println!("{} modules beside {} writes", modules.len(), writes.len());
     assert_eq!(node.wakes("contract-clock").len(), 1, "they ran as machine code");
+    let threads = fs::read_dir(format!("/proc/{}/task", node.id())).unwrap();
+    let mut stats = threads.filter_map(|it| fs::read_to_string(it.ok()?.path().join("stat")).ok());
+    let worker = stats.find(|it| it.contains("(contract)")).unwrap();
+    assert_eq!(worker.split(' ').nth(40), Some("3"), "a worker's policy is SCHED_BATCH");
 }
 
 #[test]
 #[ignore = "it measures: tests/run engines"]
 fn what_they_cost_those_who_write_to_state() {
-    // A compile bomb takes ten times as long as all others together, and would hide them.
-    for (modules, rounds) in [(hostile(), 7), (compile_bombs(), 1)] {
+    // A compile bomb takes ten times as long as all others together, so these are measured without it, too.
+    for (modules, rounds) in [([hostile(), compile_bombs()].concat(), 3), (hostile(), 7)] {
         for writers in [1, 8, 64] {
             let round = |_| {
                 let (node, load) = (Node::start(""), (writers, Duration::from_millis(1)));
-                let alone = beside(&node, load, async { sleep(Duration::from_secs(3)).await });
-                let both = [alone, beside(&node, load, send(&node, &modules))];
+                // What a young node does once would make the time alone look worse than it is.
+                beside(&node, (1, Duration::ZERO), async |_| sleep(Duration::from_secs(2)).await);
+                let alone = beside(&node, load, async |_| sleep(Duration::from_secs(3)).await);
+                let both = [alone, beside(&node, load, async |eve| send(eve, &modules).await)];
                 let [quiet, busy] = both.map(|it| it[it.len() * 99 / 100]);
                 (busy.div_duration_f64(quiet), busy, quiet)
             };
@@ -44,17 +52,18 @@ fn what_they_cost_those_who_write_to_state() {
     }
 }
 
-/// How long each write to State takes while something is done, ascending; so many writers pause so long between theirs.
+/// How long each write to State takes while another caller does something, ascending; so many writers pause so long between theirs.
 fn beside(
     node: &Node,
     (writers, pause): (usize, Duration),
-    work: impl Future<Output = ()> + Send,
+    work: impl AsyncFnOnce(&Person) + Send,
 ) -> Vec<Duration> {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let own = runtime();
+    let (own, other) = (runtime(), runtime());
     let ada = own.block_on(Person::new(node, ALL));
+    let eve = other.block_on(Person::new(node, ALL));
     std::thread::scope(|scope| {
-        let working = scope.spawn(|| runtime().block_on(work));
+        let working = scope.spawn(|| other.block_on(work(&eve)));
         let write = async |key| {
             let mut took = Vec::new();
             while !working.is_finished() {
@@ -71,8 +80,7 @@ fn beside(
     })
 }
 
-async fn send(node: &Node, modules: &[Hostile]) {
-    let eve = Person::new(node, ALL).await;
+async fn send(eve: &Person, modules: &[Hostile]) {
     for (number, (what, module, status)) in modules.iter().enumerate() {
         let (name, settings) =
             (format!("h{number}"), json!({ "code": Digest::of(module).to_string() }));

@@ -33,7 +33,10 @@ static WORKERS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 /// Callers and journal come first. Compilers inherit it; only Linux has it for a single thread.
 fn give_way() {
     #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::nice(10) {
-        tracing::debug!(%error, "contracts run at the node's priority");
+    if let Err(error) = rustix::process::nice(10)
+        .map_err(io::Error::from)
+        .and_then(cmtp_contract::scheduling::be_preemptible)
+    {
+        tracing::debug!(%error, "others may have to wait for contracts");
     }
 }
