@@ -95,16 +95,19 @@ class Files:
             self.place = stem
             require(not self.torn, "files", "a log follows one with a torn end")
             require(int(stem) == following, "files", f"entry {following} should begin this file")
+            log = b""
+            with suppress(FileNotFoundError):                           # read first: a node that runs may move it meanwhile
+                log = (self.folder / f"{stem}.wal").read_bytes()
             moved = (self.folder / f"{stem}.entries").exists()          # then a wal is left over
-            for commit in self._moved(stem) if moved else self._log(stem):
+            for commit in self._moved(stem) if moved else self._log(stem, log):
                 self.place = commit.place
                 require(commit.first == following, "commit", f"begins with entry {commit.first}, {following} comes next")
                 following += len(commit.pieces)
                 yield commit
 
-    def _open(self, stem: str, ending: str) -> bytes:
+    def _open(self, stem: str, ending: str, data: bytes = b"") -> bytes:
         self.place = f"{stem}.{ending}"
-        data = (self.folder / self.place).read_bytes()
+        data = data or (self.folder / self.place).read_bytes()
         if ending in ("wal", "records"):
             require(data[:HEADER] == FILE_MAGIC + u(int(stem), 64) + self.node + bytes(16), "header", "not that of this name and node")
         return data
@@ -121,8 +124,8 @@ class Files:
         self.place = f"{name} offset {at}"
         self.torn = bool(data[end:].strip(b"\0"))
 
-    def _log(self, stem: str):
-        data, known = self._open(stem, "wal"), 0
+    def _log(self, stem: str, log: bytes):
+        data, known = self._open(stem, "wal", log), 0
         for at, body in self._bodies(data, self.place):
             commit = read_commit(body, self.place)
             require(known <= commit.durable <= at, "commit", "durable goes back, or ahead of the commit")

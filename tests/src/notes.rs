@@ -1,7 +1,6 @@
 //! What a node noted of its own in its journal.
 
-use bytes::Bytes;
-use cmtp_codec::journal::scan;
+use cmtp_client::audit::{Next, open_journal};
 use cmtp_spec::EntryType;
 use std::collections::BTreeMap;
 
@@ -10,14 +9,19 @@ use crate::Node;
 /// The contents of all entries of this type, in their order.
 ///
 /// # Panics
-/// If the journal, of one log file, can't be read.
+/// If the journal can't be read.
 pub fn notes(node: &Node, entry_type: EntryType) -> Vec<String> {
-    let log = node.data().join("journal").join(format!("{:020}.wal", 0));
-    let file = Bytes::from(std::fs::read(log).expect("the journal's log"));
-    let root = node.did.parse().expect("a DID");
-    let scanned = scan(&file, &root, 0).expect("a log that holds");
-    let pieces = scanned.commits.iter().flat_map(|(commit, _)| &commit.pieces);
-    let own = pieces.filter(|piece| piece.entry.entry_type == entry_type);
+    let (mut journal, mut pieces) =
+        (open_journal(node.data(), None).expect("a journal"), Vec::new());
+    loop {
+        match journal.read().expect("its files") {
+            Next::Commit(commit) => pieces.extend(commit.pieces),
+            Next::FileEnd => {}
+            Next::End => break,
+            broken => panic!("{broken:?}"),
+        }
+    }
+    let own = pieces.iter().filter(|piece| piece.entry.entry_type == entry_type);
     let text = own.map(|piece| {
         let content = piece.hidden.content(&piece.entry.seal).expect("a content");
         String::from_utf8(content.to_vec()).expect("text")

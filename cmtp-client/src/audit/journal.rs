@@ -27,6 +27,9 @@ pub struct Journal {
     next: u64,
     /// First index of the file that was begun last: one without entries is not begun again.
     begun: Option<u64>,
+    /// Whether that was a log with no file behind it. The reading ends with it: a node that runs may add to it, and then begin
+    /// another, which does not go on where this one ended when it was read.
+    is_last: bool,
     current: Option<Current>,
     /// Nothing expires while it is read.
     held: Option<Arc<File>>,
@@ -86,7 +89,7 @@ impl Clone for Journal {
     /// Goes on with the next file; for a journal of which no file is half read.
     fn clone(&self) -> Self {
         let (folder, keys) = (self.folder.clone(), self.keys.clone());
-        let Self { node, entries_only, next, begun, .. } = *self;
+        let Self { node, entries_only, next, begun, is_last, .. } = *self;
         Self {
             folder,
             node,
@@ -94,6 +97,7 @@ impl Clone for Journal {
             entries_only,
             next,
             begun,
+            is_last,
             current: None,
             held: self.held.clone(),
         }
@@ -115,7 +119,10 @@ impl Journal {
             path
         };
         let mut head = [0; HEADER];
-        let read = File::open(&path).and_then(|mut file| file.read_exact(&mut head));
+        let mut read =
+            |path: &Path| File::open(path)?.read_exact(&mut head).and_then(|()| fs::metadata(path));
+        // A node that runs may have moved its log meanwhile.
+        let read = read(&path).or_else(|error| read(&path.with_extension(RECORDS)).or(Err(error)));
         read.map_err(|source| AuditError::Io { path: path.clone(), source })?;
         let node = head[NODE].try_into().map(PublicKey).unwrap_or(PublicKey([0; 32]));
         if !head.starts_with(&binding::JOURNAL_MAGIC) {
@@ -132,6 +139,7 @@ impl Journal {
             entries_only: false,
             next: 0,
             begun: None,
+            is_last: false,
             current: None,
             held,
         })
@@ -174,7 +182,13 @@ impl Journal {
         let next = match current {
             Current::Log { bytes, at } => {
                 let log = self.folder.join(format!("{:020}.{LOG}", self.begun.unwrap_or(0)));
-                Ok(next_of_written_log((bytes, at), &log, self.next, &self.node))
+                Ok(match next_of_written_log((bytes, at), &log, self.next, &self.node) {
+                    // It was moved before the second look, which one that is damaged can't be.
+                    Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
+                        Next::FileEnd
+                    }
+                    next => next,
+                })
             }
             Current::Moved(moved) => moved.next(self.next),
             Current::Entries(file) => next_entries(file, self.next),
@@ -190,8 +204,12 @@ impl Journal {
     }
 
     fn begin_file(&mut self) -> Result<Next, AuditError> {
+        if self.is_last {
+            return Ok(Next::End);
+        }
         for _ in 0..ATTEMPTS {
             let files = files(&self.folder)?;
+            let newest = files.last().map(|(first, _)| *first);
             let is_next = |first: u64| first >= self.next && Some(first) != self.begun;
             let Some((first, path)) = files.into_iter().find(|(first, _)| is_next(*first)) else {
                 return Ok(Next::End);
@@ -213,6 +231,8 @@ impl Journal {
                 }
                 Ok(true) => {
                     self.begun = Some(first);
+                    self.is_last =
+                        newest == self.begun && matches!(self.current, Some(Current::Log { .. }));
                     return self.read();
                 }
             }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use cmtp_client::audit::{self, Next, RecordKeys};
 use cmtp_codec::journal::{Broken, Commit, HEADER, Hidden, PREFIX, header, scan};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
@@ -283,6 +284,18 @@ async fn a_log_that_was_made_in_haste_gives_way_once_to_one_with_zeros() {
     assert!(matches!(files[..], [0, (512..)]), "{files:?}");
     drop(journal);
     assert_eq!(open(folder.path()).2.len() as u64, written);
+}
+
+#[tokio::test]
+async fn an_auditor_misses_nothing_where_the_log_that_it_reads_is_ended() {
+    let folder = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(folder.path());
+    fill(&journal, 1).await;
+    let mut auditor = audit::Journal::open(folder.path(), RecordKeys::Beside).unwrap();
+    assert!(matches!(auditor.read(), Ok(Next::Commit(_))));
+    fill(&journal, 40).await;
+    assert!(matches!(auditor.read(), Ok(Next::FileEnd)));
+    assert!(matches!(auditor.clone().read(), Ok(Next::End)));
 }
 
 #[tokio::test]
