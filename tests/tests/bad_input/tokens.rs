@@ -289,14 +289,11 @@ fn stray_bits(token: &str) -> String {
     format!("{}{other}", &token[..token.len() - 1])
 }
 
-/// Names and lengths of all files of the node.
-/// All files but the log's, which grows by what good callers do meanwhile, whenever it gets to it.
+/// Names and lengths of the node's files. Log and index are left out: they take up what good callers did, whenever they get to it.
 fn files(folder: &Path) -> BTreeSet<(String, u64)> {
-    if folder.ends_with("log") {
-        return BTreeSet::new();
-    }
     let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries
+        .filter(|entry| entry.file_name() != "log" && entry.file_name() != "index")
         .flat_map(|entry| match entry.file_type().unwrap().is_dir() {
             true => files(&entry.path()),
             false => BTreeSet::from([(
