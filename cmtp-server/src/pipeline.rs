@@ -13,6 +13,7 @@ pub(crate) mod fault;
 pub(crate) mod handshake;
 pub(crate) mod live;
 pub(crate) mod metrics;
+mod offload;
 mod order;
 pub(crate) mod outlet;
 pub(crate) mod receipt;
@@ -159,7 +160,7 @@ impl Pipeline {
         Arrived { origin, late, has_waited }: Arrived<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
-        let to = (outlet, &credentials.payer);
+        let to = (outlet, credentials);
         let mut exchange = Exchange {
             pipeline: self,
             live,
@@ -174,7 +175,7 @@ impl Pipeline {
                 let too_long = late.map(|_too_large| SessionFault::Malformed.into());
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
                 let is_unseen = checked.as_ref().is_err_and(Denied::is_unseen);
-                exchange.answer.begin(!is_unseen)?;
+                exchange.answer.begin(!is_unseen).await?;
                 // What is rare has a place of its own, so that the others have less to carry.
                 Box::pin(handshake::answer(&mut exchange, target, checked)).await
             }
@@ -182,14 +183,14 @@ impl Pipeline {
                 if let Some(refusal) = late {
                     admission.refuse(refusal);
                 }
-                if has_waited {
+                let was_offloaded = exchange.answer.begin(true).await?;
+                if has_waited || was_offloaded {
                     // The body took its time: what held when the head came has to hold now.
                     let who = (&self.iam, &self.strangers);
                     admission.judge_again(who, credentials, origin, clock::now());
                 }
                 admission.look_around(live, &self.iam, origin);
                 admission.take_place(&self.traffic, exchange.share);
-                exchange.answer.begin(true)?;
                 exchange.answer(&mut admission, over_quota).await
             }
         }

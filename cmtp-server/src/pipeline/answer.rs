@@ -4,8 +4,9 @@ mod growing;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use cmtp_client::entropy;
-use cmtp_codec::journal::RecordError;
+use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
 use cmtp_spec::{
     BusAuth, EntryFlags, EntryType, FieldClass, FieldIndex, JournalMode, LayerFlags, Opcode,
@@ -15,14 +16,16 @@ use cmtp_spec::{
 use crate::clock;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::answer::growing::Growing;
+use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::Live;
+use crate::pipeline::offload::Offload;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::unrecorded_receipt;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::Place;
 use crate::services::service::{Dispatched, Reply};
-use crate::storage::journal::{Draft, JournalError, ReadError, Recorded, hide};
+use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
 use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;
 
@@ -39,6 +42,7 @@ pub(crate) struct Answering<'a> {
     pub(crate) has_sent: bool,
     /// To whom what is journalled is charged.
     payer: &'a Payer,
+    offload: &'a Offload,
     mode: JournalMode,
     is_urgent: bool,
     /// Of the node's own layers: the layer key under which the exchange, or what came after the last seal, began.
@@ -58,7 +62,7 @@ impl<'a> Answering<'a> {
     pub(crate) fn new(
         ledger: &'a Ledger,
         live: &Live,
-        (outlet, payer): (Outlet<'a>, &'a Payer),
+        (outlet, credentials): (Outlet<'a>, &'a Credentials),
         origin: &'a Layer,
     ) -> Self {
         Self {
@@ -69,7 +73,8 @@ impl<'a> Answering<'a> {
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: Growing::new(origin),
             has_sent: false,
-            payer,
+            payer: &credentials.payer,
+            offload: &credentials.account.offload,
             mode: live.journal_mode.max(asked_mode(origin)),
             is_urgent: false,
             actor: live.keys.layer_key().public(),
@@ -81,17 +86,19 @@ impl<'a> Answering<'a> {
         }
     }
 
-    /// Takes the origin as layer 0; one that is refused for its rate is not verified.
-    pub(crate) fn begin(&mut self, is_verified: bool) -> Result<(), Fault> {
-        let chain = &mut self.message.chain;
-        self.origin_hash = match is_verified {
-            // [LAY-9] A broken signature is no refusal: the layer is invalid and the stream ends with `bad-chain`.
-            true => chain.push_layer(self.origin).map_err(Fault::BadChain)?,
-            // What is refused for its rate is not worth a look: [SES-4].
-            false => chain.append(self.origin)?,
+    /// Takes the origin as layer 0, and says whether it had to wait for that; one that is refused for its rate is not verified.
+    pub(crate) async fn begin(&mut self, is_verified: bool) -> Result<bool, Fault> {
+        let bytes = self.origin.data().map_or(0, Bytes::len);
+        let is_large = Offload::is_for(bytes);
+        self.origin_hash = if is_large {
+            let origin = self.origin.clone();
+            self.message
+                .offload((self.offload, bytes), move |message| message.begin(&origin, is_verified))
+                .await?
+        } else {
+            self.message.begin(self.origin, is_verified)?
         };
-        self.message.begin(self.origin);
-        Ok(())
+        Ok(is_large)
     }
 
     /// L_0.
@@ -188,10 +195,23 @@ impl<'a> Answering<'a> {
     }
 
     /// The service's answer; one that can't be a layer leaves the chain as it was.
-    pub(crate) fn append_reply(&mut self, reply: Reply) -> Result<(), Fault> {
+    pub(crate) async fn append_reply(&mut self, reply: Reply) -> Result<(), Fault> {
         if let Some(served) = reply.served {
             return self.message.append_served(*served);
         }
+        let bytes = reply.body.as_ref().map_or(0, Bytes::len);
+        if self.offloads(bytes) {
+            let layer = self.layer_of(reply)?;
+            return self
+                .message
+                .offload((self.offload, bytes), move |message| message.append(&layer))
+                .await;
+        }
+        let layer = self.layer_of(reply)?;
+        self.append(&layer)
+    }
+
+    fn layer_of(&mut self, reply: Reply) -> Result<Layer, Fault> {
         let mut layer = self.layer(self.work)?.with_status(reply.status);
         for field in reply.fields {
             layer = match Name::default_class(&field.name) {
@@ -202,7 +222,12 @@ impl<'a> Answering<'a> {
         if let Some(body) = reply.body {
             layer = layer.with_body(entropy::salt()?, body);
         }
-        self.append(&layer)
+        Ok(layer)
+    }
+
+    /// Whether work on so many bytes is done on another thread. A write that was decided queues for none: others wait for it.
+    const fn offloads(&self, bytes: usize) -> bool {
+        Offload::is_for(bytes) && self.place.is_none()
     }
 
     pub(crate) fn refuse(&mut self, step: Step, refusal: &Refusal) -> Result<(), Fault> {
@@ -337,11 +362,12 @@ impl<'a> Answering<'a> {
         flags: EntryFlags,
         seal: Digest,
         sealed_by: Option<PublicKey>,
-    ) -> Result<Draft, Fault> {
-        let Growing { chain, status, cores, .. } = &self.message;
+        hidden: Hidden,
+    ) -> Draft {
+        let Growing { chain, status, .. } = &self.message;
         // [JRN-2] An intent that was lost could not keep a write from being executed again.
         let mode = if entry_type == EntryType::INTENT { JournalMode::WAL } else { self.mode };
-        Ok(Draft {
+        Draft {
             mode,
             is_urgent: self.is_urgent,
             entry_type,
@@ -353,9 +379,9 @@ impl<'a> Answering<'a> {
             seal,
             sealed_by,
             begin: self.pieces.first().copied(),
-            hidden: hide(cores, self.message.unrecorded(), &seal)?,
+            hidden,
             rows: Vec::new(),
-        })
+        }
     }
 
     async fn record(
@@ -365,16 +391,23 @@ impl<'a> Answering<'a> {
         seal: Digest,
         sealed_by: Option<PublicKey>,
     ) -> Result<Receipt, Fault> {
+        let bytes = self.message.unrecorded().len();
+        let hidden = if self.offloads(bytes) {
+            self.message.offload((self.offload, bytes), move |message| message.hide(&seal)).await?
+        } else {
+            self.message.hide(&seal)?
+        };
         // What came in one piece and had no effect is looked up by nobody.
         let is_all = self.pieces.is_empty()
             && matches!(entry_type, EntryType::EXCHANGE | EntryType::REFUSAL);
         let receipt = if is_all && self.place.is_none() {
-            let recording =
-                self.ledger.receipt(self.payer, self.draft(entry_type, flags, seal, sealed_by)?);
+            let recording = self
+                .ledger
+                .receipt(self.payer, self.draft(entry_type, flags, seal, sealed_by, hidden));
             recording.await?
         } else {
             let recording =
-                Box::pin(self.record_piece(self.draft(entry_type, flags, seal, sealed_by)?));
+                Box::pin(self.record_piece(self.draft(entry_type, flags, seal, sealed_by, hidden)));
             let Recorded { receipt, index } = recording.await?;
             self.pieces.push(index);
             receipt

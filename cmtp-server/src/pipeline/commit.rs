@@ -20,7 +20,7 @@ impl Exchange<'_, '_> {
         let reply = match reply {
             Ok(mut reply) => {
                 let (effect, refused) = (reply.effect.take(), reply.refused());
-                match self.answer.append_reply(reply) {
+                match self.answer.append_reply(reply).await {
                     Err(Fault::Malformed(kind)) => Err(unusable(kind)),
                     appended => Ok((appended?, effect, refused)),
                 }

@@ -39,7 +39,7 @@ impl Exchange<'_, '_> {
     pub(super) async fn list_callables(&mut self, admitted: &Admitted) -> Result<(), Fault> {
         let callables = callables(self.live, &self.pipeline.iam, &admitted.token);
         let list = json!({ "targets": callables }).to_string();
-        self.answer.append_reply(Reply::ok("application/json", list))?;
+        self.answer.append_reply(Reply::ok("application/json", list)).await?;
         self.answer.finish_read().await
     }
 }

@@ -67,7 +67,7 @@ impl Exchange<'_, '_> {
         if route.service.only_waits(&call)
             && let Err(refusal) = self.answer.outlet.only_wait(self.share)
         {
-            self.append_read(Err(refusal))?;
+            self.answer.refuse(self.answer.work, &refusal)?;
             return self.answer.finish_read().await;
         }
         if target.is_write()
@@ -119,7 +119,7 @@ impl Exchange<'_, '_> {
             && let Some(segments) = segments.take()
         {
             if let Ok(reply) = reply {
-                self.answer.append_reply(reply)?;
+                self.answer.append_reply(reply).await?;
             }
             let targets = iter::once(&admitted.target).chain(targets).cloned();
             let targets = &targets.collect::<Vec<_>>();
@@ -134,7 +134,16 @@ impl Exchange<'_, '_> {
         let Some(claimed) = claimed else {
             // [NKY-15] What it tells them MUST NOT wait for its journal; a refusal of others is journalled.
             let is_beside = route.service.is_for_operator() && reply.is_ok();
-            self.append_read(reply)?;
+            match reply {
+                Ok(reply) => match self.answer.append_reply(reply).await {
+                    // [NAT-5] An answer that can't be used is 502.
+                    Err(Fault::Malformed(kind)) => {
+                        self.answer.refuse(self.answer.work, &unusable(kind))?;
+                    }
+                    appended => appended?,
+                },
+                Err(refusal) => self.answer.refuse(self.answer.work, &refusal)?,
+            }
             return match is_beside {
                 true => {
                     let entry = (EntryType::EXCHANGE, EntryFlags(0));
@@ -165,17 +174,6 @@ impl Exchange<'_, '_> {
         }
         self.answer.refuse(Step::DISPATCH, &refusal)?;
         self.answer.finish_refused(true).await
-    }
-
-    fn append_read(&mut self, reply: Result<Reply, Refusal>) -> Result<(), Fault> {
-        match reply.map(|reply| self.answer.append_reply(reply)) {
-            // [NAT-5] An answer that can't be used is 502.
-            Ok(Err(Fault::Malformed(kind))) => {
-                self.answer.refuse(self.answer.work, &unusable(kind))
-            }
-            Ok(appended) => appended,
-            Err(refusal) => self.answer.refuse(self.answer.work, &refusal),
-        }
     }
 }
 

@@ -106,7 +106,7 @@ pub(crate) async fn answer(
         Ok(made) if target.has_effect() => commit(exchange, target, made).await,
         Ok(made) => {
             admit(exchange, Ok(binding::SESSION_PATTERN))?;
-            exchange.answer.append_reply(made.reply)?;
+            exchange.answer.append_reply(made.reply).await?;
             // [SES-3] And costs the node no entry.
             exchange.answer.finish_refused(false).await
         }
@@ -164,7 +164,7 @@ async fn commit(
         }
     }
     admit(exchange, Ok(binding::SESSION_PATTERN))?;
-    exchange.answer.append_reply(made.reply)?;
+    exchange.answer.append_reply(made.reply).await?;
     exchange.answer.append_step(Step::COMMIT)?;
     // [SES-3] Journalled in mode `wal` before it is answered, whatever mode was asked for.
     exchange.answer.journal_as(JournalMode::WAL);

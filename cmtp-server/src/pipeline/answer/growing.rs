@@ -3,11 +3,15 @@
 use std::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
+use cmtp_codec::journal::Hidden;
 use cmtp_codec::{Body, Chain, Digest, Frame, Layer, Link, RedactedLayer};
 use cmtp_spec::Status;
+use futures::future::BoxFuture;
 
 use crate::pipeline::fault::Fault;
+use crate::pipeline::offload::Offload;
 use crate::services::service::{Dispatched, Served};
+use crate::storage::journal::hide;
 
 /// The layers so far.
 ///
@@ -22,7 +26,7 @@ pub(super) struct Growing {
     /// Where those begin that were not sent yet. The origin's are not among them.
     unsent: usize,
     /// Of the layers that no entry covers yet.
-    pub(super) cores: BytesMut,
+    cores: BytesMut,
     /// What the journal gets in place of those frames, where bodies are withheld from it.
     withheld: Option<BytesMut>,
     after_dispatch: Option<Box<Mark>>,
@@ -41,24 +45,47 @@ impl Growing {
     /// No layer yet, and room for an answer to this origin.
     #[inline]
     pub(super) fn new(origin: &Layer) -> Self {
+        Self::with_room(FRAMES.max(2 * AROUND + origin.data().map_or(0, Bytes::len)), CORES)
+    }
+
+    #[inline]
+    fn with_room(frames: usize, cores: usize) -> Self {
         Self {
             chain: Chain::EMPTY,
             status: Status::NONE,
-            frames: BytesMut::with_capacity(
-                FRAMES.max(2 * AROUND + origin.data().map_or(0, Bytes::len)),
-            ),
+            frames: BytesMut::with_capacity(frames),
             unrecorded: 0,
-            cores: BytesMut::with_capacity(CORES),
+            cores: BytesMut::with_capacity(cores),
             unsent: 0,
             after_dispatch: None,
             withheld: None,
         }
     }
 
-    /// Begins with an origin, which the chain has.
-    pub(super) fn begin(&mut self, origin: &Layer) {
-        self.keep(origin);
-        self.unsent = self.frames.len();
+    /// Takes an origin as layer 0, and gives its hash.
+    pub(super) fn begin(&mut self, origin: &Layer, is_verified: bool) -> Result<Digest, Fault> {
+        let hash = match is_verified {
+            // [LAY-9] A broken signature is no refusal: the layer is invalid and the stream ends with `bad-chain`.
+            true => self.chain.push_layer(origin).map_err(Fault::BadChain)?,
+            // What is refused for its rate is not worth a look: [SES-4].
+            false => self.chain.append(origin)?,
+        };
+        self.keep_origin(origin);
+        Ok(hash)
+    }
+
+    /// Has work on so many bytes of the message done on another thread. Boxed: it is rare, and each exchange would carry its future.
+    pub(super) fn offload<'a, T: Send + 'static>(
+        &'a mut self,
+        (offload, bytes): (&'a Offload, usize),
+        work: impl FnOnce(&mut Self) -> Result<T, Fault> + Send + 'static,
+    ) -> BoxFuture<'a, Result<T, Fault>> {
+        Box::pin(async move {
+            let mut message = mem::replace(self, Self::with_room(0, 0));
+            let done;
+            (done, *self) = offload.run(bytes, move || (work(&mut message), message)).await?;
+            done
+        })
     }
 
     /// Appends a layer of the node's own.
@@ -88,6 +115,11 @@ impl Growing {
     /// The frames that no entry covers yet.
     pub(super) fn unrecorded(&self) -> &[u8] {
         self.withheld.as_deref().unwrap_or(&self.frames[self.unrecorded..])
+    }
+
+    /// Those frames and their cores as the journal keeps them, under this seal.
+    pub(super) fn hide(&self, seal: &Digest) -> Result<Hidden, Fault> {
+        Ok(hide(&self.cores, self.unrecorded(), seal)?)
     }
 
     /// The journal gets the hashes of the bodies that are appended from now on, and not their bytes.
@@ -138,7 +170,7 @@ impl Growing {
     pub(super) fn back_to_origin(&mut self, origin: &Layer) {
         let chain = Chain::ending_with(origin.core(0, Digest::ZERO));
         self.back_to(Mark { chain, status: Status::NONE, frames: 0, cores: 0 });
-        self.begin(origin);
+        self.keep_origin(origin);
     }
 
     /// Nothing after the mark was sent, or the mode of the journal would not matter any more.
@@ -147,6 +179,11 @@ impl Growing {
         self.frames.truncate(mark.frames);
         self.cores.truncate(mark.cores);
         self.withheld = None;
+    }
+
+    fn keep_origin(&mut self, origin: &Layer) {
+        self.keep(origin);
+        self.unsent = self.frames.len();
     }
 
     /// Keeps frames and core of the layer that the chain took last.

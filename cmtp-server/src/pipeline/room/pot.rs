@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
+use crate::pipeline::offload::Offload;
 use crate::share::is_fair;
 
 /// A bounded number of places or bytes.
@@ -31,6 +32,7 @@ pub(crate) struct Account {
     held: [AtomicU64; 4],
     /// How many addresses are connected.
     connected: Arc<AtomicU64>,
+    pub(crate) offload: Offload,
 }
 
 /// What one request holds of a pot, given back when it is dropped.
@@ -96,7 +98,7 @@ impl Drop for Account {
 impl Account {
     pub(crate) fn new(address: IpAddr, connected: Arc<AtomicU64>) -> Self {
         connected.fetch_add(1, Ordering::Relaxed);
-        Self { address, held: Default::default(), connected }
+        Self { address, held: Default::default(), connected, offload: Offload::default() }
     }
 
     /// Whether no other address is connected.

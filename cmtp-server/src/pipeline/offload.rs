@@ -1,0 +1,95 @@
+//! Where large bodies are hashed and encrypted: not on a thread that serves connections, all of which would wait for it.
+
+use std::io;
+use std::num::NonZeroUsize;
+use std::sync::LazyLock;
+
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+
+use crate::pipeline::fault::Fault;
+
+/// The work of one address. Only a window of it stands in the queue of all, so that addresses take turns.
+#[derive(Debug)]
+pub(crate) struct Offload {
+    /// Bytes.
+    window: Semaphore,
+}
+
+impl Offload {
+    /// Whether work on so many bytes is worth another thread.
+    pub(super) const fn is_for(bytes: usize) -> bool {
+        bytes >= LARGE
+    }
+
+    /// Has work on so many bytes done, in its turn.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        let failed = |error: &dyn std::error::Error| {
+            tracing::error!(%error, "a large body can't be hashed or encrypted");
+            Fault::Internal
+        };
+        let bytes = u32::try_from(bytes).map_or(WINDOW, |bytes| bytes.min(WINDOW));
+        let _queued = self.window.acquire_many(bytes).await.map_err(|error| failed(&error))?;
+        let workers = WORKERS.as_ref().map_err(|error| failed(error))?;
+        workers.spawn_blocking(work).await.map_err(|error| failed(&error))
+    }
+}
+
+impl Default for Offload {
+    fn default() -> Self {
+        Self { window: Semaphore::new(*THREADS * WINDOW as usize) }
+    }
+}
+
+/// One core is left to connections and journal.
+static THREADS: LazyLock<usize> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    (cores - 1).max(1)
+});
+
+/// Of the process, as its cores are. Threads come when they are needed, and go.
+static WORKERS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_current_thread().max_blocking_threads(*THREADS).thread_name("bodies").build()
+});
+
+/// Bytes that take 20 to 100 µs to hash, as the processor has instructions for it or not.
+const LARGE: usize = 32 << 10;
+/// Bytes for each thread: some milliseconds of work, so that it has more while the serving thread is busy.
+const WINDOW: u32 = 1 << 20;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::thread;
+
+    use futures::FutureExt;
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn who_has_one_large_body_does_not_wait_behind_who_has_many() {
+        let (busy, modest) = (Offload::default(), Offload::default());
+        let (done, many) = (Arc::new(Mutex::new(0)), 20 * *THREADS);
+        let count = || {
+            let done = Arc::clone(&done);
+            move || *done.lock().unwrap() += 1
+        };
+        let mut all = join_all((0..many).map(|_| busy.run(16 << 20, count())));
+        {
+            // All have asked before any is done.
+            let _held = done.lock().unwrap();
+            assert!((&mut all).now_or_never().is_none());
+        }
+        let worker = modest.run(LARGE, || thread::current().id()).await.unwrap();
+        assert_ne!(worker, thread::current().id());
+        assert!(*done.lock().unwrap() <= *THREADS);
+        assert!(all.await.iter().all(Result::is_ok));
+        assert_eq!(*done.lock().unwrap(), many);
+    }
+}
