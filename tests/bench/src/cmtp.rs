@@ -122,6 +122,8 @@ impl Cmtp {
                 measure(load.arguments(&mut command), &node.process)
             }
             Caller::Shell => {
+                // Until a new node has its first checkpoint, each call waits a fifth of a second for it.
+                output(node.command("call", stage).args(["--receipt", "proof"]))?;
                 let mut command = node.command("call", stage);
                 command.args(["--data", &load.body()]);
                 shell::measure(&mut command, load, &node.process)
