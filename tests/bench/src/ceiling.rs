@@ -1,27 +1,35 @@
 //! Raw quinn with the evidence of an exchange: what every implementation does at least, and so about the most that one can reach.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use anyhow::ensure;
 use bytes::Bytes;
 use quinn::SendStream;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 
+use crate::caller::CallerHeaders;
 use crate::evidence::{self, COMMIT_MAX, Journal, body_of};
 use crate::keys::Keys;
 use crate::load::Call;
 use crate::nats::SUBJECT;
 use crate::quic;
 
-/// Answers the streams of all connections; with the body itself, or with what the echo service on NATS makes of it.
-pub(crate) async fn serve(keys: &Keys, nats: Option<&str>) -> anyhow::Result<()> {
+/// Answers the streams of all connections; with the body itself, or with what the echo service on NATS makes of it, which
+/// `caller` tells who calls.
+pub(crate) async fn serve(
+    keys: &Keys,
+    nats: Option<&str>,
+    caller: Option<CallerHeaders>,
+) -> anyhow::Result<()> {
+    let caller = caller.map(Arc::new);
     let nats = match nats {
         Some(url) => Some(async_nats::connect(url).await?),
         None => None,
     };
     let endpoint = quic::server(keys, quic::ALPN)?;
     while let Some(incoming) = endpoint.accept().await {
-        let nats = nats.clone();
+        let (nats, caller) = (nats.clone(), caller.clone());
         let (ready, batches) = mpsc::unbounded_channel();
         tokio::spawn(commit(batches));
         tokio::spawn(async move {
@@ -35,8 +43,15 @@ pub(crate) async fn serve(keys: &Keys, nats: Option<&str>) -> anyhow::Result<()>
                     None => ready.send((send, (request, body)))?,
                     Some(nats) => {
                         let (nats, ready) = (nats.clone(), ready.clone());
+                        let headers = caller.as_ref().map(|caller| caller.of(&body));
                         tokio::spawn(async move {
-                            let reply = nats.request(SUBJECT, body).await?.payload;
+                            let reply = match headers {
+                                Some(headers) => {
+                                    nats.request_with_headers(SUBJECT, headers, body).await?
+                                }
+                                None => nats.request(SUBJECT, body).await?,
+                            };
+                            let reply = reply.payload;
                             ready.send((send, (request, reply)))?;
                             anyhow::Ok(())
                         });

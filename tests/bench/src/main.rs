@@ -4,6 +4,7 @@
 //! `cmtp-bench serve` and `cmtp-bench load`, for the peers; `cmtpd serve` and `cmtp bench` for CMTP. Nothing of CMTP is
 //! linked into it. `tests/bench/run` builds everything and calls it.
 
+mod caller;
 mod ceiling;
 mod cell;
 mod cmtp;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::caller::CallerHeaders;
 use crate::keys::Keys;
 use crate::load::{Outcome, Plan, load};
 use crate::{ceiling, gateway, grpc, h3, http, lanes, nats, quic, redb};
@@ -24,6 +25,8 @@ pub(crate) enum Peer {
     Ceiling,
     /// The same over NATS.
     CeilingNats,
+    /// That with the signed headers that a plain service gets.
+    CeilingPlain,
     /// HTTP/3.
     H3,
     /// gRPC.
@@ -66,8 +69,11 @@ impl Serve {
             match self.peer {
                 Peer::Quinn => quic::serve(&keys).await,
                 Peer::Lanes => lanes::serve(&keys).await,
-                Peer::Ceiling => ceiling::serve(&keys, None).await,
-                Peer::CeilingNats => ceiling::serve(&keys, Some(&self.nats)).await,
+                Peer::Ceiling => ceiling::serve(&keys, None, None).await,
+                Peer::CeilingNats => ceiling::serve(&keys, Some(&self.nats), None).await,
+                Peer::CeilingPlain => {
+                    ceiling::serve(&keys, Some(&self.nats), Some(CallerHeaders::make()?)).await
+                }
                 Peer::H3 => h3::serve(&keys).await,
                 Peer::Grpc => grpc::serve(&keys).await,
                 Peer::Gateway => gateway::serve(&keys, &self.nats, true).await,
@@ -124,7 +130,7 @@ impl LoadPeer {
         match self.peer {
             Peer::Quinn => load(plan, quic::Stream::connect(address()?, keys).await?).await,
             Peer::Lanes => load(plan, lanes::Lane::connect(address()?, keys).await?).await,
-            Peer::Ceiling | Peer::CeilingNats => {
+            Peer::Ceiling | Peer::CeilingNats | Peer::CeilingPlain => {
                 load(plan, ceiling::Exchange::connect(address()?, keys).await?).await
             }
             Peer::H3 => load(plan, h3::Post::connect(address()?, keys).await?).await,

@@ -58,6 +58,12 @@ impl Table {
         FLOORS.iter().filter_map(|floor| Some((floor, self.ratio(floor.of, floor.to)?)))
     }
 
+    /// What a floor comes to with the ceiling in the node's place: one above that is out of reach.
+    fn reach(&self, floor: &Floor) -> Option<f64> {
+        let (_, ceiling) = CEILINGS.iter().find(|(of, _)| *of == floor.of)?;
+        self.ratio(ceiling, floor.to)
+    }
+
     pub(crate) fn to_markdown(&self, conditions: &str) -> String {
         let mut text = format!(
             "{conditions}\n\n\
@@ -78,18 +84,19 @@ impl Table {
                 row.median(|it| it.cpu),
             );
         }
-        text += "\n| floor | least | measured | | goal |\n|---|---|---|---|---|\n";
-        for (Floor { of, to, least, goal }, measured) in self.floors() {
+        text += "\n| floor | least | measured | | goal | its ceiling has |\n|---|---|---|---|---|---|\n";
+        for (floor @ Floor { of, to, least, goal }, measured) in self.floors() {
+            let reach = self.reach(floor).map_or(String::new(), |reach| format!("{reach:.2}"));
             let verdict = if measured >= *least { "holds" } else { "**missed**" };
             let _written = writeln!(
                 text,
-                "| {of} ÷ {to} | {least:.2} | {measured:.2} | {verdict} | {goal:.2} |"
+                "| {of} ÷ {to} | {least:.2} | {measured:.2} | {verdict} | {goal:.2} | {reach} |"
             );
         }
         if let Some(times) = self.fairness() {
             let verdict = if times <= FAIR { "holds" } else { "**missed**" };
             text += &format!(
-                "| p99 of ten-beside ÷ ten | at most {FAIR:.2} | {times:.2} | {verdict} | |\n"
+                "| p99 of ten-beside ÷ ten | at most {FAIR:.2} | {times:.2} | {verdict} | | |\n"
             );
         }
         text
@@ -112,7 +119,7 @@ impl Table {
         let floors = self.floors().map(|(floor, measured)| {
             json!({
                 "of": floor.of, "to": floor.to, "least": floor.least, "goal": floor.goal,
-                "measured": measured, "holds": measured >= floor.least,
+                "measured": measured, "holds": measured >= floor.least, "ceiling": self.reach(floor),
             })
         });
         json!({
@@ -146,6 +153,9 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 const BASE: &str = "quinn";
 /// The most that a busy caller may multiply the p99 of others by.
 const FAIR: f64 = 3.0;
+/// Cells of the node, and those that do the least of what they have to.
+const CEILINGS: [(&str, &str); 3] =
+    [("async", "ceiling"), ("plain", "ceiling-plain"), ("layered", "ceiling-nats")];
 /// What the node must reach. A ceiling is what its work costs at least, so it says more than a peer on a machine whose cores are few.
 const FLOORS: [Floor; 10] = [
     Floor { of: "async", to: "ceiling", least: 0.75, goal: 0.9 },
