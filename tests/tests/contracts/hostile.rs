@@ -18,7 +18,7 @@ fn each_is_stopped_with_its_status_while_state_is_written() {
     assert!(hostile().len() >= 200);
     let (node, modules) = (Node::start(""), [hostile(), compile_bombs()].concat());
     let writes =
-        beside(&node, (1, Duration::from_millis(100)), async |eve| send(eve, &modules).await);
+        beside(&node, (1, Duration::from_millis(100)), async |eve| send(eve, 0, &modules).await);
     println!("{} modules beside {} writes", modules.len(), writes.len());
     assert_eq!(node.wakes("contract-clock").len(), 1, "they ran as machine code");
     let threads = fs::read_dir(format!("/proc/{}/task", node.id())).unwrap();
@@ -37,22 +37,35 @@ fn what_they_cost_those_who_write_to_state() {
                 let (node, load) = (Node::start(""), (writers, Duration::from_millis(1)));
                 // What a young node does once would make the time alone look worse than it is.
                 beside(&node, (1, Duration::ZERO), async |_| sleep(Duration::from_secs(2)).await);
-                let alone = beside(&node, load, async |_| sleep(Duration::from_secs(3)).await);
-                let both = [alone, beside(&node, load, async |eve| send(eve, &modules).await)];
-                let [quiet, busy] = both.map(|it| it[it.len() * 99 / 100]);
+                // In turns of the same length: a node's moves and flushes, and a disk's stalls, fall into both alike.
+                let (mut alone, mut hostile) = (Vec::new(), Vec::new());
+                for (first, some) in (0..).step_by(TURN).zip(modules.chunks(TURN)) {
+                    let mut took = Duration::ZERO;
+                    hostile.extend(beside(&node, load, async |eve| {
+                        let begun = Instant::now();
+                        send(eve, first, some).await;
+                        took = begun.elapsed();
+                    }));
+                    alone.extend(beside(&node, load, async |_| sleep(took).await));
+                }
+                let [quiet, busy] = [alone, hostile].map(|mut took| {
+                    took.sort();
+                    took[took.len() * 99 / 100]
+                });
                 (busy.div_duration_f64(quiet), busy, quiet)
             };
             let mut rounds: Vec<_> = (0..rounds).map(round).collect();
             rounds.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let (least, most) = (rounds[0].0, rounds[rounds.len() - 1].0);
             let ((ratio, busy, quiet), modules) = (rounds[rounds.len() / 2], modules.len());
             println!(
-                "{modules} modules, {writers} writers: p99 {busy:.1?}, alone {quiet:.1?}: {ratio:.2}"
+                "{modules} modules, {writers} writers: p99 {busy:.1?}, alone {quiet:.1?}: {ratio:.2} ({least:.2} to {most:.2})"
             );
         }
     }
 }
 
-/// How long each write to State takes while another caller does something, ascending; so many writers pause so long between theirs.
+/// How long each write to State takes while another caller does something; so many writers pause so long between theirs.
 fn beside(
     node: &Node,
     (writers, pause): (usize, Duration),
@@ -74,14 +87,13 @@ fn beside(
             }
             took
         };
-        let mut took = own.block_on(join_all((0..writers).map(write))).concat();
-        took.sort();
-        took
+        own.block_on(join_all((0..writers).map(write))).concat()
     })
 }
 
-async fn send(eve: &Person, modules: &[Hostile]) {
-    for (number, (what, module, status)) in modules.iter().enumerate() {
+/// Deploys and calls modules, whose contracts are numbered from `first` on.
+async fn send(eve: &Person, first: usize, modules: &[Hostile]) {
+    for (number, (what, module, status)) in (first..).zip(modules) {
         let (name, settings) =
             (format!("h{number}"), json!({ "code": Digest::of(module).to_string() }));
         let mut answer = eve.deploy(module).await;
@@ -96,3 +108,6 @@ async fn send(eve: &Person, modules: &[Hostile]) {
         assert_eq!(answer.status(), *status, "{what}: {}", said(&answer));
     }
 }
+
+/// Modules that are sent between two times alone.
+const TURN: usize = 20;
