@@ -85,7 +85,8 @@ fn beside(
                 took.push(begun.elapsed());
                 sleep(pause).await;
             }
-            took
+            // The first ones come all at once, and show the token.
+            took.split_off(took.len().min(1))
         };
         own.block_on(join_all((0..writers).map(write))).concat()
     })
