@@ -76,12 +76,7 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
         peer("gateway", "HTTP/2 gateway, JWT check, async-nats", "gateway", 2),
         peer("gateway-open", "the same gateway without the check", "gateway-unchecked", 2),
         peer("ceiling-nats", "*ceiling* over NATS", "ceiling-nats", 1),
-        peer(
-            "ceiling-plain",
-            "the same, telling the service who calls, signed",
-            "ceiling-plain",
-            1,
-        ),
+        peer("ceiling-plain", "*ceiling of a plain service*", "ceiling-plain", 1),
         cmtp("async", "**CMTP** echo, `async`", usual),
         cmtp("async-verified", "the same, each answer verified", by(bench(1, false, 1))),
         cmtp("async-signed", "the same, each request signed, too", by(bench(1, true, 1))),
