@@ -8,6 +8,7 @@ use cmtp_tests::Node;
 use cmtp_tests::modules::{Hostile, compile_bombs, hostile};
 use futures::future::join_all;
 use serde_json::json;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
 use crate::scene::{ALL, Person, said};
@@ -17,8 +18,8 @@ fn each_is_stopped_with_its_status_while_state_is_written() {
     // [CON-5] [CON-6]
     assert!(hostile().len() >= 200);
     let (node, modules) = (Node::start(""), [hostile(), compile_bombs()].concat());
-    let writes =
-        beside(&node, (1, Duration::from_millis(100)), async |eve| send(eve, 0, &modules).await);
+    let sending = async |eve: &Person| send(eve, 0, &modules).await;
+    let writes = Callers::new(&node).beside((1, Duration::from_millis(100)), sending);
     println!("{} modules beside {} writes", modules.len(), writes.len());
     assert_eq!(node.wakes("contract-clock").len(), 1, "they ran as machine code");
     let threads = fs::read_dir(format!("/proc/{}/task", node.id())).unwrap();
@@ -35,18 +36,19 @@ fn what_they_cost_those_who_write_to_state() {
         for writers in [1, 8, 64] {
             let round = |_| {
                 let (node, load) = (Node::start(""), (writers, Duration::from_millis(1)));
+                let callers = Callers::new(&node);
                 // What a young node does once would make the time alone look worse than it is.
-                beside(&node, (1, Duration::ZERO), async |_| sleep(Duration::from_secs(2)).await);
+                callers.beside((1, Duration::ZERO), async |_| sleep(Duration::from_secs(2)).await);
                 // In turns of the same length: a node's moves and flushes, and a disk's stalls, fall into both alike.
                 let (mut alone, mut hostile) = (Vec::new(), Vec::new());
                 for (first, some) in (0..).step_by(TURN).zip(modules.chunks(TURN)) {
                     let mut took = Duration::ZERO;
-                    hostile.extend(beside(&node, load, async |eve| {
+                    hostile.extend(callers.beside(load, async |eve| {
                         let begun = Instant::now();
                         send(eve, first, some).await;
                         took = begun.elapsed();
                     }));
-                    alone.extend(beside(&node, load, async |_| sleep(took).await));
+                    alone.extend(callers.beside(load, async |_| sleep(took).await));
                 }
                 let [quiet, busy] = [alone, hostile].map(|mut took| {
                     took.sort();
@@ -65,31 +67,47 @@ fn what_they_cost_those_who_write_to_state() {
     }
 }
 
-/// How long each write to State takes while another caller does something; so many writers pause so long between theirs.
-fn beside(
-    node: &Node,
-    (writers, pause): (usize, Duration),
-    work: impl AsyncFnOnce(&Person) + Send,
-) -> Vec<Duration> {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (own, other) = (runtime(), runtime());
-    let ada = own.block_on(Person::new(node, ALL));
-    let eve = other.block_on(Person::new(node, ALL));
-    std::thread::scope(|scope| {
-        let working = scope.spawn(|| other.block_on(work(&eve)));
-        let write = async |key| {
-            let mut took = Vec::new();
-            while !working.is_finished() {
-                let begun = Instant::now();
-                assert_eq!(ada.says(&format!("0xSW:0x001:{key}"), "blue").await, "");
-                took.push(begun.elapsed());
-                sleep(pause).await;
-            }
-            // The first ones come all at once, and show the token.
-            took.split_off(took.len().min(1))
+/// Ada writes to State and Eve sends modules, each on a thread of her own.
+///
+/// They keep their connections. One that is left behind counts until it times out, and the others of its address have
+/// fewer streams for that long (LIM-13).
+struct Callers {
+    ada: (Person, Runtime),
+    eve: (Person, Runtime),
+}
+
+impl Callers {
+    fn new(node: &Node) -> Self {
+        let caller = || {
+            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+            (runtime.block_on(Person::new(node, ALL)), runtime)
         };
-        own.block_on(join_all((0..writers).map(write))).concat()
-    })
+        Self { ada: caller(), eve: caller() }
+    }
+
+    /// How long each write to State takes while Eve does something; so many writers pause so long between theirs.
+    fn beside(
+        &self,
+        (writers, pause): (usize, Duration),
+        work: impl AsyncFnOnce(&Person) + Send,
+    ) -> Vec<Duration> {
+        let Self { ada: (ada, own), eve: (eve, other) } = self;
+        std::thread::scope(|scope| {
+            let working = scope.spawn(|| other.block_on(work(eve)));
+            let write = async |key| {
+                let mut took = Vec::new();
+                while !working.is_finished() {
+                    let begun = Instant::now();
+                    assert_eq!(ada.says(&format!("0xSW:0x001:{key}"), "blue").await, "");
+                    took.push(begun.elapsed());
+                    sleep(pause).await;
+                }
+                // The first ones come all at once.
+                took.split_off(took.len().min(1))
+            };
+            own.block_on(join_all((0..writers).map(write))).concat()
+        })
+    }
 }
 
 /// Deploys and calls modules, whose contracts are numbered from `first` on.
