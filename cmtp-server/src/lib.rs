@@ -18,6 +18,7 @@ mod limits;
 mod node;
 mod node_keys;
 mod pipeline;
+mod pool;
 mod refusal;
 mod services;
 mod share;

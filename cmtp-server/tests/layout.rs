@@ -14,7 +14,7 @@ const ORDER: &[&[&str]] = &[
     &["services"],
     &["storage"],
     &["config", "node_keys"],
-    &["clock", "descriptors", "limits", "refusal", "share"],
+    &["clock", "descriptors", "limits", "pool", "refusal", "share"],
 ];
 
 #[test]

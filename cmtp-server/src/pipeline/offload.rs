@@ -1,13 +1,12 @@
 //! Where large bodies are hashed and encrypted: not on a thread that serves connections, all of which would wait for it.
 
-use std::io;
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
 
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 
 use crate::pipeline::fault::Fault;
+use crate::pool::Pool;
 
 /// The work of one address. Only a window of it stands in the queue of all, so that addresses take turns.
 #[derive(Debug)]
@@ -34,8 +33,7 @@ impl Offload {
         };
         let bytes = u32::try_from(bytes).map_or(WINDOW, |bytes| bytes.min(WINDOW));
         let _queued = self.window.acquire_many(bytes).await.map_err(|error| failed(&error))?;
-        let workers = WORKERS.as_ref().map_err(|error| failed(error))?;
-        workers.spawn_blocking(work).await.map_err(|error| failed(&error))
+        WORKERS.run(work).await.map_err(|error| failed(&error))
     }
 }
 
@@ -51,10 +49,8 @@ static THREADS: LazyLock<usize> = LazyLock::new(|| {
     (cores - 1).max(1)
 });
 
-/// Of the process, as its cores are. Threads come when they are needed, and go.
-static WORKERS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
-    Builder::new_current_thread().max_blocking_threads(*THREADS).thread_name("bodies").build()
-});
+/// Of the process, as its cores are.
+static WORKERS: Pool = Pool::new(|it| it.max_blocking_threads(*THREADS).thread_name("bodies"));
 
 /// Bytes that take 20 to 100 µs to hash, as the processor has instructions for it or not.
 const LARGE: usize = 32 << 10;
