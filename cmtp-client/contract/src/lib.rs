@@ -5,6 +5,8 @@
 
 mod call;
 mod changes;
+#[cfg(feature = "wasmtime")]
+mod compiler;
 mod contract;
 mod engine;
 mod host;
@@ -19,7 +21,7 @@ mod request;
 mod response;
 pub mod rows;
 mod rules;
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), path = "scheduling_disabled.rs")]
 pub mod scheduling;
 mod stop;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The engine wasmtime, which runs machine code. Another process makes that, since a module can be built to take any time and
 //! memory of a compiler.
 
-use std::io::{self, Write};
-use std::process::{Command, Stdio};
+use std::io;
+use std::process::Command;
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use wasmtime::{
     ValType,
 };
 
+use crate::compiler;
 use crate::engine::{Guest, Host, Loaded, Program};
 use crate::host::IMPORTS;
 use crate::stop::Stop;
@@ -44,7 +45,7 @@ pub fn load(module: &[u8], argument: &str) -> Result<Program, Stop> {
         let detail = format!("it does not compile within {time} s and {memory} MiB");
         return Err(Stop::new(Status::CODE_REFUSED, detail));
     };
-    // SAFETY: the bytes are what `compile` of this same executable wrote to a pipe of ours, all of them.
+    // SAFETY: the bytes are what `compile` of this same executable wrote to a socket of ours, all of them.
     #[expect(unsafe_code, reason = "there is no other way to take code from another process")]
     let module = unsafe { Module::deserialize(linker.engine(), &compiled) };
     let ready = module.and_then(|it| linker.instantiate_pre(&it)).map_err(|it| broken(&it))?;
@@ -55,15 +56,13 @@ fn compile_apart(module: &[u8], argument: &str) -> io::Result<Option<Vec<u8>>> {
     // The file may have been replaced by a later release since the start.
     let own =
         if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
-    let mut command = Command::new(own);
-    // What that allocator sets aside at the start would count against the limit of memory.
-    command.arg(argument).env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    // It reads all before it writes. Where it ends early, its status says so.
-    let _ended = child.stdin.take().map(|mut input| input.write_all(module));
-    let output = child.wait_with_output()?;
-    Ok(output.status.success().then_some(output.stdout))
+    let command = || {
+        let mut command = Command::new(&own);
+        // What that allocator sets aside at the start would count against the limit of memory.
+        command.arg(argument).env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
+        command
+    };
+    compiler::run(command, module)
 }
 
 struct Native {
