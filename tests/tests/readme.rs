@@ -91,8 +91,6 @@ fn run_all(page: &str) {
         .env("ROOT", root().canonicalize().unwrap())
         .env("BIN", binary("cmtp").parent().unwrap())
         .envs(toolchain())
-        // What is built for people is built here to run once: not to optimize it saves a quarter of an hour.
-        .envs([("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"), ("CARGO_PROFILE_RELEASE_DEBUG", "false")])
         .env_remove("CMTP_TOKEN")
         .env_remove("CMTPD_DATA")
         .env_remove("XDG_DATA_HOME")
@@ -173,7 +171,14 @@ const SHELL: &str = r#"
 PATH=$BIN:$PATH
 trap 'trap "" TERM; kill 0; wait' EXIT
 ln -s $ROOT/* .
-cargo() { (cd $ROOT && command cargo "$@"); }
+cargo() (
+    cd $ROOT
+    # It runs once, so it is made of what the tests have compiled; and elsewhere, since other pages need the programs in $BIN.
+    if [[ " $* " = *" --release "* ]]; then
+        export CARGO_BUILD_BUILD_DIR=$(dirname $BIN) CARGO_TARGET_DIR=$(dirname $BIN)/readme
+    fi
+    command cargo "${@/#--release/--profile=dev}"
+)
 python3() {
     if [ "$1 $2" = '-m venv' ]; then ln -s "$CMTP_VENV" "$3"; else command python3 "$@"; fi
 }
