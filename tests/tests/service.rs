@@ -1,6 +1,5 @@
 //! The service library on a real nats-server, with the node's side played by hand: `cmtp-spec/spec/11-nats.md`.
 
-#[path = "service/node.rs"]
 mod node;
 
 use std::future::pending;

@@ -4,8 +4,8 @@ use cmtp_codec::session::{Parties, Transcript};
 use cmtp_spec::{Status, binding, limits, uses};
 use cmtp_tests::session::{Heard, Persona, Said};
 
-use crate::proofs::plus_order;
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::proofs::plus_order;
+use super::scene::{Attacks, Fate, Scene, key};
 
 const COOKIE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-cookie");
 const SIGNATURE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-signature");

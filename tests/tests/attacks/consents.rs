@@ -7,7 +7,7 @@ use cmtp_tests::session::{Heard, Persona, Said, issued};
 use cmtp_tests::wire::{badly_signed, signed};
 use serde_json::Value;
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const COOKIE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-cookie");
 const SIGNATURE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-signature");

@@ -5,7 +5,7 @@ use cmtp_spec::{CloseCode, FieldIndex, JournalMode, Status, binding, limits};
 use cmtp_tests::session::{Persona, Said};
 use cmtp_tests::wire::{badly_signed, now, signed};
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const MALFORMED: Fate = Fate::Counted(Status::BAD_REQUEST, "session-malformed");
 const VERSION: Fate = Fate::Counted(Status::NOT_IMPLEMENTED, "session-version");

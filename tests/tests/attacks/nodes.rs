@@ -16,7 +16,7 @@ use cmtp_tests::forged::{ForgedConnection, ForgedNode, ForgedRequest};
 use cmtp_tests::wire::{Forge, now};
 use tokio::time::timeout;
 
-use crate::scene::{Attacks, key};
+use super::scene::{Attacks, key};
 
 /// What the node says that no honest one would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use cmtp_spec::{CloseCode, Status, binding, limits, uses};
 use cmtp_tests::session::{Heard, Persona};
 use cmtp_tests::wire::{Ending, Wire, online_seed, signed};
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const PROOF: Fate = Fate::Counted(Status::TOKEN_INVALID, "proof");
 const ACTOR: Fate = Fate::Counted(Status::TOKEN_INVALID, "actor");

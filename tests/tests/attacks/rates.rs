@@ -6,7 +6,7 @@ use cmtp_tests::session::{Persona, Said, fresh_address};
 use cmtp_tests::wire::{Ending, Wire, badly_signed, signed};
 use futures::future::join_all;
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const RATE: Fate = Fate::Counted(Status::TOO_MANY_REQUESTS, "session-rate");
 const COOKIE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-cookie");

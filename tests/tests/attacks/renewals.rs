@@ -7,7 +7,7 @@ use cmtp_spec::{Status, binding, uses};
 use cmtp_tests::session::{Persona, Said, forge, issued};
 use cmtp_tests::wire::{Ending, signed};
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const SIGNATURE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-signature");
 const MALFORMED: Fate = Fate::Counted(Status::BAD_REQUEST, "session-malformed");

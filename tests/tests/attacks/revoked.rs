@@ -6,7 +6,7 @@ use cmtp_tests::session::{Persona, forge, issued};
 use cmtp_tests::wire::{Ending, Wire, signed};
 use serde_json::Value;
 
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::scene::{Attacks, Fate, Scene, key};
 
 const REVOKED: Fate = Fate::Counted(Status::TOKEN_INVALID, "revoked");
 const GRANT: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-grant");

@@ -9,8 +9,8 @@ use cmtp_tests::wire::{Forge, now, online_seed, root_seed};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
-use crate::proofs::plus_order;
-use crate::scene::{Attacks, Fate, Scene, key};
+use super::proofs::plus_order;
+use super::scene::{Attacks, Fate, Scene, key};
 
 const ENCODING: &str = "token-encoding";
 const HEADER: &str = "token-header";

@@ -5,8 +5,8 @@ use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::wire::Wire;
 use futures::FutureExt;
 
-use crate::raw::{self, GREATEST, Raw, frame, long, varint};
-use crate::scene::{Cases, End, Scene, encoded, said};
+use super::raw::{self, GREATEST, Raw, frame, long, varint};
+use super::scene::{Cases, End, Scene, encoded, said};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");

@@ -5,8 +5,8 @@ use cmtp_tests::wire::{Wire, salt};
 use futures::FutureExt;
 use quinn::TransportConfig;
 
-use crate::raw::Raw;
-use crate::scene::{Cases, End, Scene, encoded, layer, said};
+use super::raw::Raw;
+use super::scene::{Cases, End, Scene, encoded, layer, said};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");

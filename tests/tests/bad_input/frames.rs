@@ -4,8 +4,8 @@ use cmtp_codec::{Digest, Frame, Receipt, Seal};
 use cmtp_spec::{CloseCode, EntryType, Status};
 use cmtp_tests::wire::salt;
 
-use crate::raw::{self, Raw, end, frame, long};
-use crate::scene::{Cases, End, Scene, encoded, layer};
+use super::raw::{self, Raw, end, frame, long};
+use super::scene::{Cases, End, Scene, encoded, layer};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");

@@ -8,7 +8,7 @@ use quinn::TransportConfig;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use crate::scene::{Cases, End, Scene, refused, said};
+use super::scene::{Cases, End, Scene, refused, said};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");

@@ -3,8 +3,8 @@
 use cmtp_spec::{CloseCode, FieldIndex, Status};
 use cmtp_tests::wire::{badly_signed, signed};
 
-use crate::raw::{self, Raw, end, field, frame, literal, long, numbered};
-use crate::scene::{Cases, End, Scene, layer};
+use super::raw::{self, Raw, end, field, frame, literal, long, numbered};
+use super::scene::{Cases, End, Scene, layer};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");
@@ -192,10 +192,10 @@ pub async fn run(cases: &mut Cases) {
     let run = async {
         let wire = scene.wire().await;
         let (mut send, mut recv) = wire.open().await;
-        let bytes = [crate::scene::encoded(&scene.auth(&wire)), odd.frame()].concat();
+        let bytes = [super::scene::encoded(&scene.auth(&wire)), odd.frame()].concat();
         send.write_all(&bytes).await.unwrap();
         send.finish().unwrap();
-        crate::scene::said(recv.read_to_end(100_000).await.is_ok())
+        super::scene::said(recv.read_to_end(100_000).await.is_ok())
     };
     cases.case(&scene, "fields as long as they may be", End::AsSaid, run).await;
 }

@@ -2,8 +2,8 @@
 
 use cmtp_spec::{CloseCode, FieldIndex, Status, limits};
 
-use crate::raw::{self, GREATEST, Raw, field, frame, literal, varint};
-use crate::scene::{Cases, End, Scene, encoded};
+use super::raw::{self, GREATEST, Raw, field, frame, literal, varint};
+use super::scene::{Cases, End, Scene, encoded};
 
 /// Frames, and the most that each may hold.
 const FRAMES: [(&str, u64, u64); 11] = [
@@ -113,7 +113,7 @@ pub async fn run(cases: &mut Cases) {
         let (mut send, mut recv) = wire.open().await;
         send.write_all(&bytes).await.unwrap();
         send.finish().unwrap();
-        crate::scene::said(recv.read_to_end(100_000).await.is_ok_and(|answer| !answer.is_empty()))
+        super::scene::said(recv.read_to_end(100_000).await.is_ok_and(|answer| !answer.is_empty()))
     };
     cases.case(&scene, "a header bomb within the limits", End::AsSaid, run).await;
     let bomb = fields(10_000_usize.min(limits::LAYER_FRAME_MAX as usize / 12));

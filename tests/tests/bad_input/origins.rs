@@ -5,7 +5,7 @@ use cmtp_codec::{Field, Layer, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, Status, limits};
 use cmtp_tests::wire::{Ending, now, salt};
 
-use crate::scene::{Cases, End, Scene};
+use super::scene::{Cases, End, Scene};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new(CONFIG);

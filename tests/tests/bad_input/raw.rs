@@ -3,7 +3,7 @@
 use cmtp_spec::FieldIndex;
 use cmtp_tests::wire::now;
 
-use crate::scene::Scene;
+use super::scene::Scene;
 
 /// An origin in pieces, each of which a case may spoil.
 #[derive(Clone)]

@@ -6,8 +6,8 @@ use cmtp_tests::wire::{Ending, Wire, salt};
 use futures::FutureExt;
 use quinn::{RecvStream, SendStream, TransportConfig};
 
-use crate::raw::{self, Raw, frame};
-use crate::scene::{Cases, End, Scene, encoded, layer, said};
+use super::raw::{self, Raw, frame};
+use super::scene::{Cases, End, Scene, encoded, layer, said};
 
 pub async fn run(cases: &mut Cases) {
     in_flight(cases).await;

@@ -6,8 +6,8 @@ use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::wire::{Wire, salt};
 use quinn::TransportConfig;
 
-use crate::raw::{self, Raw, end, frame};
-use crate::scene::{Cases, End, Scene, encoded};
+use super::raw::{self, Raw, end, frame};
+use super::scene::{Cases, End, Scene, encoded};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new(QUICK);
@@ -105,7 +105,7 @@ async fn untaken(scene: &Scene, length: usize) -> End {
     let wire = Wire::connect_to(scene.address(), transport).await.unwrap();
     let (mut send, mut recv) = wire.open().await;
     let origin = wire.origin(&scene.key, "0xS:echo").with_body(salt(), vec![7; length]);
-    let request = [encoded(&scene.auth(&wire)), crate::scene::layer(&origin)].concat();
+    let request = [encoded(&scene.auth(&wire)), super::scene::layer(&origin)].concat();
     send.write_all(&request).await.unwrap();
     send.finish().unwrap();
     let reset = recv.received_reset().await.ok().flatten();

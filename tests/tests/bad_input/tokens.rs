@@ -11,7 +11,7 @@ use cmtp_tests::wire::{Answer, Forge, Wire, now, signed};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
-use crate::scene::{Cases, End, Scene, said};
+use super::scene::{Cases, End, Scene, said};
 
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");

@@ -10,7 +10,7 @@ use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::{Node, until};
 use serde_json::json;
 
-use crate::scene::{ALL, Person, Shell, executed_again, has, rebuild, stop};
+use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, stop};
 
 fn pieces(node: &Node) -> Vec<Record> {
     let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();

@@ -6,7 +6,7 @@ use cmtp_tests::Node;
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
-use crate::scene::{ALL, Person, executed_again, has, rebuild, said, stop};
+use super::scene::{ALL, Person, executed_again, has, rebuild, said, stop};
 
 async fn probes(node: &Node) -> (Person, String) {
     let ada = Person::new(node, ALL).await;

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-use crate::scene::{ALL, Person, said};
+use super::scene::{ALL, Person, said};
 
 #[test]
 fn each_is_stopped_with_its_status_while_state_is_written() {

@@ -5,7 +5,7 @@ use std::fs;
 use cmtp_tests::Node;
 use serde_json::json;
 
-use crate::scene::{ALL, Person, Shell, code, has};
+use super::scene::{ALL, Person, Shell, code, has};
 
 #[tokio::test]
 async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {

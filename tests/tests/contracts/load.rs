@@ -7,7 +7,7 @@ use cmtp_tests::{Node, until};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::scene::{ALL, Person, has, rebuild, said};
+use super::scene::{ALL, Person, has, rebuild, said};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {

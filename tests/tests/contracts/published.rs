@@ -4,7 +4,7 @@ use cmtp_tests::{Node, until};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use crate::scene::{ALL, Person, executed_again, has};
+use super::scene::{ALL, Person, executed_again, has};
 
 fn binary(message: &Value) -> String {
     BASE64.encode(message.to_string().as_bytes())

@@ -5,7 +5,7 @@ use std::fs;
 use cmtp_tests::modules::built;
 use cmtp_tests::{Home, root};
 
-use crate::scene::{Shell, has, printed, stop};
+use super::scene::{Shell, has, printed, stop};
 
 #[test]
 fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use cmtp_tests::Node;
 
-use crate::scene::{Answer, Door, uuid};
+use super::scene::{Answer, Door, uuid};
 
 /// A request as it is written here: lines end with `\n`, and what stands after an empty line is its body.
 struct Attack {

@@ -2,7 +2,7 @@
 
 use cmtp_tests::Node;
 
-use crate::scene::{Answer, Door, uuid};
+use super::scene::{Answer, Door, uuid};
 
 const HOST: &str = "HTTP/1.1\nhost: d";
 

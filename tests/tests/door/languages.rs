@@ -5,7 +5,7 @@ use std::process::Command;
 
 use cmtp_tests::{Node, root};
 
-use crate::scene::Door;
+use super::scene::Door;
 
 #[test]
 fn each_language_gets_its_answer() {

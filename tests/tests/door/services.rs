@@ -12,7 +12,7 @@ use cmtp_tests::http::{Service, routes};
 use cmtp_tests::{Node, root};
 use serde_json::{Value, json};
 
-use crate::scene::{Answer, Door};
+use super::scene::{Answer, Door};
 
 /// What somebody asks of a service.
 struct Asked {

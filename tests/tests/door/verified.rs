@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use cmtp_tests::{Node, binary};
 
-use crate::scene::{Door, uuid};
+use super::scene::{Door, uuid};
 
 /// `cmtp verify` in a network namespace of its own, in which there is nothing: not even a loopback that is up.
 fn verify(door: &Door, arguments: &[&str]) -> Output {

@@ -3,8 +3,8 @@
 use cmtp_spec::{EntryFlags, FieldIndex, Status};
 use futures::StreamExt;
 
-use crate::scene::{Scene, has, listen, route, settled};
-use crate::traffic::{Process, Told, Traffic};
+use super::scene::{Scene, has, listen, route, settled};
+use super::traffic::{Process, Told, Traffic};
 
 const ROUTES: &str = "
     [[route]]

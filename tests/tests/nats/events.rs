@@ -2,8 +2,8 @@
 
 use cmtp_spec::Status;
 
-use crate::fake::{Act, Fake};
-use crate::site::{Site, outcome, plain};
+use super::fake::{Act, Fake};
+use super::site::{Site, outcome, plain};
 
 /// What a server does, the status and outcome of a write that meets it, and what the log says.
 type Row = (&'static str, Act, Status, &'static str, &'static str);

@@ -18,7 +18,7 @@ use cmtp_tests::wire::{now, salt};
 use futures::{StreamExt, stream};
 use tokio::sync::Notify;
 
-use crate::scene::{Scene, actor, has, listen, route, settled};
+use super::scene::{Scene, actor, has, listen, route, settled};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_forged_request_reaches_a_handler() {

@@ -3,9 +3,9 @@
 use cmtp_spec::Status;
 use cmtp_tests::{Home, NatsServer};
 
-use crate::raw::Raw;
-use crate::scene::listen;
-use crate::site::{Site, outcome, plain};
+use super::raw::Raw;
+use super::scene::listen;
+use super::site::{Site, outcome, plain};
 
 /// Header lines that a service may send. The client library can't read them, which costs the connection, but for the last one.
 const ODD: &[&[u8]] =

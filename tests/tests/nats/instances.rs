@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cmtp_spec::Status;
 
-use crate::scene::{Scene, route};
-use crate::traffic::{Process, Told, Traffic};
+use super::scene::{Scene, route};
+use super::traffic::{Process, Told, Traffic};
 
 /// How often each status came.
 fn statuses(told: &[Told]) -> BTreeMap<u16, usize> {

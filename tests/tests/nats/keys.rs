@@ -8,7 +8,7 @@ use cmtp_codec::{Ask, Envelope, KeyId, PublicKey, SealedKeys, SigningKey};
 use cmtp_tests::wire::now;
 use futures::StreamExt;
 
-use crate::scene::{Scene, actor, route, settled};
+use super::scene::{Scene, actor, route, settled};
 
 /// Somebody on the bus who asks.
 struct Asker {

@@ -11,7 +11,7 @@ use cmtp_tests::wire::{now, salt};
 use cmtp_tests::{Home, NatsServer};
 use tokio::sync::mpsc;
 
-use crate::scene::{Scene, actor, has, listen, route};
+use super::scene::{Scene, actor, has, listen, route};
 
 /// The service of most tests: says what it was given, and refuses what is called so.
 async fn start(scene: &Scene, subject: &str, identity: Identity) -> Running {

@@ -7,8 +7,8 @@ use cmtp_spec::Status;
 use cmtp_tests::{NatsServer, until};
 use tempfile::TempDir;
 
-use crate::scene::{listen, route};
-use crate::site::{Site, outcome, plain};
+use super::scene::{listen, route};
+use super::site::{Site, outcome, plain};
 
 /// A server with a configuration, which may be changed.
 struct Server {

@@ -11,8 +11,8 @@ use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
 
-use crate::fake::{Act, Fake};
-use crate::site::{Site, outcome, plain};
+use super::fake::{Act, Fake};
+use super::site::{Site, outcome, plain};
 
 /// Writes `ca.pem`, and certificate and key of a server on loopback and of a client.
 fn certificates(folder: &Path) {

@@ -6,7 +6,7 @@ use cmtp_client::{CallError, Request};
 use cmtp_codec::{Fqmn, Link};
 use cmtp_spec::{FieldIndex, Status};
 
-use crate::scene::{Scene, has, listen, plain_route};
+use super::scene::{Scene, has, listen, plain_route};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reply_that_is_too_large_is_refused() {

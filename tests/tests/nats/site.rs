@@ -9,7 +9,7 @@ use cmtp_tests::load::Caller;
 use cmtp_tests::{Node, http, until};
 use tempfile::TempDir;
 
-use crate::scene::has;
+use super::scene::has;
 
 /// A node whose log is kept, and who calls it.
 pub(crate) struct Site {

@@ -4,8 +4,8 @@ use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
 use cmtp_tests::NatsServer;
 
-use crate::scene::listen;
-use crate::site::{Site, outcome, plain};
+use super::scene::listen;
+use super::site::{Site, outcome, plain};
 
 fn recording(subject: &str, no_ack: bool) -> Config {
     let name = subject.to_uppercase();

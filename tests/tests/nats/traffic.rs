@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::scene::Scene;
+use super::scene::Scene;
 
 /// What was answered.
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl Shared {
     }
 }
 
-/// An instance of a layered service in a process of its own, whose actor is that of [`crate::scene::actor`].
+/// An instance of a layered service in a process of its own, whose actor is that of [`super::scene::actor`].
 pub(crate) struct Process(Child);
 
 impl Process {

@@ -1,0 +1,81 @@
+//! Every integration test, in one program, so that it is linked once. `tests/run MODULE::` runs one module.
+
+mod attacks;
+mod audit;
+mod audit_stream;
+mod bad_input;
+mod batch;
+mod contracts;
+mod crash;
+mod crash_log;
+mod decide;
+mod disclose;
+mod disk;
+mod door;
+mod drain;
+mod e2e;
+mod erase;
+mod errors;
+mod examples;
+mod go_audit;
+mod groups;
+mod guards;
+mod identity;
+mod issuer;
+mod jetstream;
+mod keys;
+mod lifecycle;
+mod linearizability;
+mod log;
+mod manual;
+mod mine;
+mod nats;
+mod nats_py;
+mod operator;
+mod page;
+mod personas;
+mod policy;
+mod readme;
+mod retention;
+mod retry;
+mod revocation;
+mod rules;
+mod service;
+mod session;
+mod session_peer;
+mod state;
+mod tamper;
+mod terminal;
+mod unlock;
+mod watch;
+mod wire;
+mod witness;
+mod world;
+
+/// Cargo ignores a file that no module declares, so its tests would never run.
+#[test]
+fn every_test_file_is_a_module() {
+    let folder = cmtp_tests::root().join("tests/tests");
+    assert!(check_modules(&folder, &folder.join("all.rs")) > 100);
+}
+
+/// Checks that `parent` declares each Rust file in `folder`, and so on below. Returns the number of files.
+fn check_modules(folder: &std::path::Path, parent: &std::path::Path) -> usize {
+    let mut count = 0;
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        if path.is_dir() {
+            count += check_modules(&path, &path.with_extension("rs"));
+        } else if path.extension().is_some_and(|it| it == "rs") && !PROGRAMS.contains(&name) {
+            let line = format!("mod {name};");
+            let source = std::fs::read_to_string(parent).unwrap_or_default();
+            assert!(source.lines().any(|it| it == line), "add `{line}` to {}", parent.display());
+            count += 1;
+        }
+    }
+    count
+}
+
+/// The `[[test]]` targets in `Cargo.toml`.
+const PROGRAMS: [&str; 2] = ["all", "fuzz_replay"];
