@@ -1,17 +1,8 @@
 //! What a node serves over HTTP, fetched by hand; and services that speak it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-
-/// A port of loopback that is free now.
-///
-/// # Panics
-/// If there is none.
-pub fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("its number").port()
-}
 
 /// Head and body of the answer to a GET.
 ///

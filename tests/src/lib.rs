@@ -12,6 +12,7 @@ pub mod load;
 pub mod log;
 pub mod modules;
 pub mod notes;
+mod port;
 pub mod session;
 mod typing;
 mod volume;
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+pub use crate::port::reserve_port;
 pub use crate::volume::{Ballast, Frozen, Volume};
 
 /// A `cmtpd serve`, on a free loopback port, with a data directory of its own.
@@ -71,7 +73,8 @@ impl Node {
     pub fn try_start_in(data: &Path, config: &str, wrapper: &[&str]) -> Option<Self> {
         std::fs::write(data.join("cmtpd.toml"), config).expect("the configuration is written");
         let wrapper: Vec<String> = wrapper.iter().map(|&word| word.to_owned()).collect();
-        let (child, address, did) = spawn(data, "127.0.0.1:0", &wrapper)?;
+        let (child, address, did) =
+            spawn(data, &format!("127.0.0.1:{}", reserve_port()), &wrapper)?;
         let child = Some(child);
         Some(Self { child, address, did, data: data.to_owned(), _folder: None, wrapper })
     }
@@ -377,7 +380,7 @@ impl NatsServer {
     /// As [`NatsServer::start`].
     pub fn start_with(arguments: &[&str]) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
-        let (child, address) = spawn_nats("-1", &arguments);
+        let (child, address) = spawn_nats(&reserve_port().to_string(), &arguments);
         Self { child: Some(child), arguments, url: format!("nats://{address}") }
     }
 

@@ -13,8 +13,7 @@ use cmtp_codec::{Digest, Entry};
 use data_encoding::HEXLOWER;
 use tempfile::TempDir;
 
-use crate::http::free_port;
-use crate::{Node, binary};
+use crate::{Node, binary, reserve_port};
 
 /// A `cmtpd witness`.
 #[derive(Debug)]
@@ -33,7 +32,7 @@ impl Witness {
     pub fn start(logs: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("policy"), format!("{logs}\nquorum none\n")).unwrap();
-        let (child, listen, key) = spawn(folder.path(), "127.0.0.1:0");
+        let (child, listen, key) = spawn(folder.path(), &format!("127.0.0.1:{}", reserve_port()));
         Self { child: Some(child), folder, listen, key }
     }
 
@@ -147,7 +146,7 @@ impl Default for Site {
 impl Site {
     /// An empty one.
     pub fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap(), http: free_port() }
+        Self { folder: tempfile::tempdir().unwrap(), http: reserve_port() }
     }
 
     /// The data directory.

@@ -1,7 +1,6 @@
 //! `cmtp audit` on what a real node left behind, and on what a node that errs or lies would leave.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -9,7 +8,7 @@ use cmtp_codec::log::{NoteKind, SignedCheckpoint, VerifierKey};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 use cmtp_tests::archive::{Archive, Maker, Plan};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, reserve_port};
 use serde_json::Value;
 
 /// Small logs, so that they are moved; many checkpoints.
@@ -73,7 +72,7 @@ fn logged(node: &Node, size: u64) -> SignedCheckpoint {
 #[test]
 fn a_node_that_runs_is_sound_and_so_is_its_archive() {
     // [AUD-1] [AUD-9] [AUD-10] [AUD-12]
-    let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("it").port();
+    let port = reserve_port();
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let (home, data) = (Home::new(), node.data().to_owned());
     let saved = calls(&node, &home, 20);
@@ -145,7 +144,7 @@ fn what_a_node_erased_is_counted_and_holds() {
 #[test]
 fn a_log_that_is_served_is_enough() {
     // [AUD-3]
-    let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("it").port();
+    let port = reserve_port();
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let home = Home::new();
     let saved = calls(&node, &home, 3);

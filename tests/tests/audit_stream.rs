@@ -1,7 +1,7 @@
 //! A node's entries as they come: over JetStream, whatever is killed, and over CMTP.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use cmtp_client::{Connection, Request, Streaming};
 use cmtp_codec::{Entry, Fqmn};
 use cmtp_spec::{Status, binding, limits};
 use cmtp_tests::load::{self, Caller, Load, Receipt};
-use cmtp_tests::{NatsServer, Node, copy};
+use cmtp_tests::{NatsServer, Node, copy, reserve_port};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -137,7 +137,7 @@ fn assert_same(entries: &[[u8; 68]], node: &Node) {
 async fn a_reader_sees_every_index_once_whatever_is_killed() {
     // [AUS-1] [AUS-2] [AUS-3]
     let mut server = Server::start();
-    let metrics = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let metrics = SocketAddr::from(([127, 0, 0, 1], reserve_port()));
     let config = format!("{}[http]\nlisten = \"{metrics}\"\n", server.config());
     // Small logs, so that the stream reads what was moved, too.
     let mut node = Node::start(&format!("{config}[journal]\nsegment-bytes = 1048576\n"));

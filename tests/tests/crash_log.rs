@@ -12,14 +12,14 @@ use cmtp_spec::Status;
 use cmtp_tests::load::{Caller, Receipt, Receipts, entries};
 use cmtp_tests::log::{Watcher, faults};
 use cmtp_tests::wire::Wire;
-use cmtp_tests::{Home, NatsServer, Node, Volume, http};
+use cmtp_tests::{Home, NatsServer, Node, Volume, reserve_port};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_stands_by_what_it_said_over_kill_9() {
     // [LOG-2] [LOG-5] [LOG-6] [LOG-7]
     let rounds = count("CMTP_ROUNDS");
-    let port = http::free_port();
+    let port = reserve_port();
     let mut node = Node::start(&config(port));
     let key = Wire::connect(&node).await.log_key();
     let watcher = Watcher::start(port, key.clone());
@@ -48,7 +48,7 @@ async fn a_log_stands_by_what_it_said_over_kill_9() {
 async fn a_log_stands_by_what_it_said_over_power_cuts() {
     // [LOG-2] [LOG-5]
     let cuts = count("CMTP_POWER_CUTS");
-    let port = http::free_port();
+    let port = reserve_port();
     let mut volume = Volume::new(VOLUME);
     let mut node = Node::start_in(volume.path(), &config(port), &[]);
     let key = Wire::connect(&node).await.log_key();
@@ -68,7 +68,7 @@ async fn a_log_stands_by_what_it_said_over_power_cuts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_sync_is_found_out() {
-    let port = http::free_port();
+    let port = reserve_port();
     let volume = Volume::new(VOLUME);
     // What makes a node is on the disk, so that it's what it answers that is lost, and not its name.
     let mut node = Node::start_in(volume.path(), &config(port), &[]);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status};
-use cmtp_tests::http::{free_port, get};
+use cmtp_tests::http::get;
 use cmtp_tests::load::{Caller, Load, Receipt, check};
-use cmtp_tests::{NatsServer, Node, Volume, until};
+use cmtp_tests::{NatsServer, Node, Volume, reserve_port, until};
 use futures::StreamExt;
 use futures::future::join_all;
 
@@ -61,7 +61,7 @@ async fn what_was_answered_survives_a_power_cut() {
 async fn a_full_disk_is_refused_and_resumes_by_itself() {
     // [JRN-4]
     let volume = Volume::new(24);
-    let port = free_port();
+    let port = reserve_port();
     let config = format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let mut node = Node::start_in(volume.path(), &config, &[]);
     let caller = Caller::new(&node);
@@ -197,7 +197,7 @@ async fn an_outcome_that_had_no_room_is_recorded_as_unknown_once_there_is_some()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_takes_nothing_is_said_and_waited_for() {
     let volume = Volume::new(24);
-    let port = free_port();
+    let port = reserve_port();
     let config = format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let node = Node::start_in(volume.path(), &config, &[]);
     let caller = Caller::new(&node);

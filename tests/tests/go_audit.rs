@@ -6,13 +6,13 @@ use std::process::{Command, Output};
 use cmtp_codec::SigningKey;
 use cmtp_codec::log::{NoteKind, VerifierKey};
 use cmtp_tests::wire::Wire;
-use cmtp_tests::{Home, Node, http};
+use cmtp_tests::{Home, Node, reserve_port};
 
 #[tokio::test]
 async fn go_verifies_a_log_under_load_and_refuses_a_changed_one() {
     // [LOG-1] [LOG-3] [LOG-4] [LOG-6] Go knows the formats of C2SP, and nothing of this project's code.
     let until: u64 = std::env::var("CMTP_LOG_ENTRIES").map_or(6_000, |it| it.parse().unwrap());
-    let port = http::free_port();
+    let port = reserve_port();
     let node = Node::start(&format!(
         "[http]
 listen = \"127.0.0.1:{port}\"

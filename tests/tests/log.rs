@@ -11,7 +11,7 @@ use cmtp_codec::merkle::{Tree, leaf};
 use cmtp_codec::{Digest, Entry, Field, Fqmn, Layer, Receipt, SigningKey};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node, copy, http, load};
+use cmtp_tests::{Home, Node, copy, http, load, reserve_port};
 use data_encoding::HEXLOWER;
 
 fn key() -> SigningKey {
@@ -150,7 +150,7 @@ async fn a_log_only_grows_over_kills() {
 #[tokio::test]
 async fn tiles_and_bundles_are_those_of_the_checkpoint() {
     // [LOG-6]
-    let port = http::free_port();
+    let port = reserve_port();
     let node =
         Node::start(&format!("[http]\nlisten = \"127.0.0.1:{port}\"\n[log]\ninterval-ms = 50"));
     let caller = Caller::connect(&node).await;

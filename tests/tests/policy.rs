@@ -8,9 +8,9 @@ use cmtp_client::policy::Policies;
 use cmtp_codec::{Digest, Layer, PolicyFiles, SigningKey};
 use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 use cmtp_tests::archive::{Judged, Maker, Plan};
-use cmtp_tests::http::{free_port, get};
+use cmtp_tests::http::get;
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, reserve_port};
 use serde_json::Value;
 
 fn key() -> SigningKey {
@@ -31,7 +31,7 @@ impl Scene {
         let folder = tempfile::tempdir().expect("a folder");
         fs::create_dir(folder.path().join("policies")).expect("a folder");
         fs::write(folder.path().join("policies/a.cedar"), policies).expect("a file");
-        let port = free_port();
+        let port = reserve_port();
         let config =
             format!("[http]\nlisten = \"127.0.0.1:{port}\"\n[names]\nname = \"0xS:0x001:color\"\n");
         let node = Node::start_in(folder.path(), &config, &[]);

@@ -1,7 +1,7 @@
 //! What these tests share.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use async_nats::{Client, Message};
@@ -9,7 +9,7 @@ use cmtp_client::{Answer, Connection, Identity, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{NatsServer, Node};
+use cmtp_tests::{NatsServer, Node, reserve_port};
 use futures::StreamExt;
 use tempfile::TempDir;
 
@@ -35,8 +35,7 @@ impl Scene {
     }
 
     async fn start(server: NatsServer, head: &str, config: &str, wrapper: &[&str]) -> Self {
-        // Free when it was asked for, which the system does not give away again soon.
-        let metrics = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let metrics = SocketAddr::from(([127, 0, 0, 1], reserve_port()));
         let config = format!(
             "bus = \"nats={}\"\n{head}\n[http]\nlisten = \"{metrics}\"\n{config}",
             server.url

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cmtp_client::{Answer, Connection};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Node, http, until};
+use cmtp_tests::{Node, http, reserve_port, until};
 use tempfile::TempDir;
 
 use super::scene::has;
@@ -30,7 +30,7 @@ impl Site {
     /// The same with an environment variable.
     pub(crate) async fn in_environment(url: &str, config: &str, set: (&str, &str)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (log, http) = (folder.path().join("stderr"), http::free_port());
+        let (log, http) = (folder.path().join("stderr"), reserve_port());
         let config = format!("bus = \"{url}\"\n[http]\nlisten = \"127.0.0.1:{http}\"\n{config}");
         let keep = "exec 2>>\"$0\"; exec \"$@\"";
         let variable = format!("{}={}", set.0, set.1);

@@ -10,9 +10,9 @@ use std::time::Duration;
 use cmtp_client::{Answer, Connection, Request};
 use cmtp_codec::{Field, Fqmn, Link};
 use cmtp_spec::{BusAuth, FieldIndex, Status, Step};
-use cmtp_tests::http::{Service, free_port, get, routes};
+use cmtp_tests::http::{Service, get, routes};
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Home, Node, root, until};
+use cmtp_tests::{Home, Node, reserve_port, root, until};
 
 /// A program of Node.js that is told where to listen.
 fn echo(arguments: &[&str]) -> Service {
@@ -264,7 +264,7 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
         "body-max = 4000\n".to_owned(),
         routes("odd:**", &odd, "timeout-ms = 800"),
         routes("sure:**", &odd, "refusals = \"no-effect\""),
-        routes("closed:*", &format!("http://127.0.0.1:{}", free_port()), ""),
+        routes("closed:*", &format!("http://127.0.0.1:{}", reserve_port()), ""),
     ];
     let node = Node::start(&config.concat());
     let connection = Caller::new(&node).connect().await;
@@ -336,7 +336,7 @@ fn who_calls_is_signed_by_a_secret_of_node_and_service() {
 #[tokio::test]
 async fn who_calls_is_signed_by_a_key_that_services_look_up() {
     // [HTP-7] [HTP-11]
-    let (http, port) = (free_port(), free_port().to_string());
+    let (http, port) = (reserve_port(), reserve_port().to_string());
     let example = root().join("cmtp-client/examples/http_service.mjs");
     let keys = format!("http://127.0.0.1:{http}/.well-known/jwks.json");
     let _service = Service::start(Command::new("node").arg(example).args([&keys, &port]));

@@ -13,10 +13,10 @@ use cmtp_client::Request;
 use cmtp_codec::{Fqmn, KeyList, SigningKey};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::clock::Clock;
-use cmtp_tests::http::{free_port, get};
+use cmtp_tests::http::get;
 use cmtp_tests::load::Caller;
 use cmtp_tests::wire::{Ending, Wire, salt};
-use cmtp_tests::{Home, Node, binary, python, until};
+use cmtp_tests::{Home, Node, binary, python, reserve_port, until};
 use data_encoding::HEXLOWER;
 
 fn said(output: &Output) -> String {
@@ -205,7 +205,7 @@ fn a_clock_that_was_off_keeps_nobody_from_anything() {
 async fn a_clock_behind_the_journal_is_named_and_audited_as_what_it_is() {
     // [JRN-8] [RCP-15]
     let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
-    let port = free_port();
+    let port = reserve_port();
     let config = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let health = || String::from_utf8(get(port, "/healthz").unwrap().1).unwrap();
     let node = clock.start(folder.path(), &config).unwrap();
@@ -302,7 +302,7 @@ fn keys_that_are_not_valid_yet_are_called_so() {
     assert!(made.status.success(), "{}", said(&made));
     let tomorrow = cmtp_tests::wire::now() + 86_400_000_000;
     begin_later(folder.path(), tomorrow);
-    let port = free_port();
+    let port = reserve_port();
     let config = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let node = Node::start_in(folder.path(), &config, &[]);
     let health = String::from_utf8(get(port, "/healthz").unwrap().1).unwrap();
@@ -411,7 +411,7 @@ fn a_witness_of_another_user_keeps_its_key() {
 #[tokio::test]
 async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
     let service = Service::new();
-    let port = free_port();
+    let port = reserve_port();
     let node = service.start_with(&format!("[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let health = || String::from_utf8(get(port, "/healthz").unwrap().1).unwrap();
     // As a root's copy would leave them.

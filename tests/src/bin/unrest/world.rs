@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use async_nats::Client;
 use cmtp_tests::clock::Clock;
-use cmtp_tests::http::free_port;
 use cmtp_tests::issuer::{KeyServer, issuer, keys_of, token_of};
-use cmtp_tests::{Home, NatsServer, Node, Volume, signal, until};
+use cmtp_tests::{Home, NatsServer, Node, Volume, reserve_port, signal, until};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -66,7 +65,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) async fn new() -> Self {
         let (folder, volume) = (tempfile::tempdir().expect("a folder"), Volume::new(VOLUME));
-        let (clock, bus, http) = (Clock::new(), NatsServer::start(), free_port());
+        let (clock, bus, http) = (Clock::new(), NatsServer::start(), reserve_port());
         let keys = KeyServer::new(keys_of(1));
         let config = format!(
             "bus = \"nats={}\"\n{CONFIG}[http]\nlisten = \"127.0.0.1:{http}\"\n{}",
