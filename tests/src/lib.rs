@@ -8,6 +8,7 @@ pub mod forged;
 pub mod http;
 pub mod issuer;
 pub mod jetstream;
+mod kill_point;
 pub mod load;
 pub mod log;
 pub mod modules;
@@ -29,6 +30,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+pub use crate::kill_point::KillPoint;
 pub use crate::port::reserve_port;
 pub use crate::volume::{Ballast, Frozen, Volume};
 
@@ -341,6 +343,14 @@ impl Running {
     /// If it does not start.
     pub fn start(command: &mut Command) -> Self {
         Self(command.spawn().expect("it starts"))
+    }
+
+    /// Whether it has exited.
+    ///
+    /// # Panics
+    /// If the system does not say.
+    pub fn has_exited(&mut self) -> bool {
+        self.0.try_wait().expect("it was started").is_some()
     }
 }
 

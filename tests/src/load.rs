@@ -6,7 +6,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,7 @@ pub struct Caller {
     client: Client,
     address: SocketAddr,
     node: PublicKey,
+    interrupted: AtomicUsize,
 }
 
 /// An answer that was received, by what the journal must hold of it.
@@ -95,6 +96,7 @@ impl Caller {
             config,
             address: node.address.parse().expect("an address"),
             node: node.did.parse().expect("a DID"),
+            interrupted: AtomicUsize::new(0),
         }
     }
 
@@ -150,9 +152,18 @@ impl Caller {
             match connection.send(request).await {
                 Ok(answer) => return answer,
                 Err(error @ (CallError::Bad(_) | CallError::Malformed { .. })) => panic!("{error}"),
-                Err(_node_lost) => *connection = self.connect().await,
+                Err(lost) => {
+                    let was_sent = usize::from(lost.is_outcome_unknown());
+                    self.interrupted.fetch_add(was_sent, Ordering::Relaxed);
+                    *connection = self.connect().await;
+                }
             }
         }
+    }
+
+    /// The number of requests that [`Caller::insist`] had in flight when it lost the node.
+    pub fn interrupted(&self) -> usize {
+        self.interrupted.load(Ordering::Relaxed)
     }
 }
 

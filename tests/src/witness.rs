@@ -36,6 +36,11 @@ impl Witness {
         Self { child: Some(child), folder, listen, key }
     }
 
+    /// Its process ID.
+    pub fn id(&self) -> u32 {
+        self.child.as_ref().expect("the witness runs").id()
+    }
+
     /// Kills it as `kill -9` does.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {

@@ -38,6 +38,7 @@ async fn what_was_answered_survives_kill_9_and_nothing_is_executed_twice() {
     for slot in slots {
         slot.await.unwrap();
     }
+    assert!(caller.interrupted() > 0, "no kill hit a write in flight");
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
     let received = load.received();

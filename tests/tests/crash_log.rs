@@ -168,8 +168,9 @@ impl Load {
         let file = self.receipts.path().to_str().unwrap();
         // Longer than it's loaded: it ends where it is dropped.
         let bench = ["--seconds", "600", "--in-flight", "256", "--size", "16", "--receipts", file];
-        let running = self.home.bench(node, bench);
+        let mut running = self.home.bench(node, bench);
         self.receipts.reached(wanted);
+        assert!(!running.has_exited(), "the load ended before the kill");
         node.kill();
         self.time += begun.elapsed();
         drop(running);

@@ -284,8 +284,10 @@ async fn a_crash_between_lists_loses_nothing() {
     for round in 0..4 {
         load.reached(load.received().len() + 10).await;
         keys(&node, &["rotate"]);
-        // Before, while and after the node takes the list over.
-        tokio::time::sleep(Duration::from_millis(250 * round)).await;
+        // The node is killed as soon as the list is on its disk, or as soon as it shows that list to callers.
+        if round % 2 == 1 {
+            shown(&caller.connect().await, round + 2).await;
+        }
         node.kill();
         node.restart();
     }
@@ -294,6 +296,7 @@ async fn a_crash_between_lists_loses_nothing() {
     while let Some(slot) = slots.next().await {
         slot.unwrap();
     }
+    assert!(caller.interrupted() > 0, "no kill hit a write in flight");
     assert_eq!(listed(&node)["number"], 5);
     check(&node, &load.received(), 0);
     is_sound(&node);

@@ -354,6 +354,7 @@ async fn what_callers_see_over_kills_is_linearizable() {
         count += operations.len();
         open += operations.iter().filter(|it| it.reply.is_none()).count();
     }
+    assert!(open + caller.interrupted() > 0, "no kill hit a call in flight");
     assert!(faults > 0, "no history had a call that would show a fault");
     println!(
         "{kills} kills, {count} operations, {open} of them without an answer: linearizable; {faults} seeded faults, all found"

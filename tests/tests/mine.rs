@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use cmtp_client::{Beginning, Events};
+use cmtp_codec::Fqmn;
 use cmtp_tests::clock::Clock;
-use cmtp_tests::load::entries;
+use cmtp_tests::load::{Caller, entries};
 use cmtp_tests::{Home, Node, binary, until};
 use serde_json::Value;
 
@@ -72,26 +75,39 @@ impl Scene {
     }
 }
 
-#[test]
-fn a_queue_that_is_killed_again_and_again_is_drained_once() {
-    let lines: usize = std::env::var("CMTP_REQUESTS").map_or(3_000, |it| it.parse().unwrap());
-    let mut queue = String::new();
-    for number in 0..lines {
-        writeln!(queue, "{number};0xSW:0x001:key{number};{number}").unwrap();
-    }
-    let scene = Scene::new(&queue);
-    let begun = std::time::Instant::now();
-    for round in 0..5 {
+#[tokio::test]
+async fn a_queue_that_is_killed_again_and_again_is_drained_once() {
+    let least: usize = std::env::var("CMTP_REQUESTS").map_or(3_000, |it| it.parse().unwrap());
+    let scene = Scene::new("");
+    let channel = Caller::allowed(&scene.node, &["--scope", "0xE:mined"]).channel();
+    let mined = Fqmn::parse("0xE:mined").unwrap();
+    let (mut lines, mut hits, mut next) = (0, 0, 1);
+    // Each round adds lines, and kills the miner once a fifth of them is done. A kill that comes too late does not count.
+    while hits < KILLS {
+        let (first, added) = (lines, least.div_ceil(KILLS));
+        lines += added;
+        let mut text = String::new();
+        for number in first..lines {
+            writeln!(text, "{number};0xSW:0x001:key{number};{number}").unwrap();
+        }
+        let mut queue = OpenOptions::new().append(true).open(&scene.queue).unwrap();
+        queue.write_all(text.as_bytes()).unwrap();
+        let mut outcomes = Events::new(channel.clone(), mined.clone(), Beginning::Event(next));
         let mut miner = scene.start(&[scene.queue.to_str().unwrap()]);
-        std::thread::sleep(Duration::from_millis(300 + 170 * round));
+        loop {
+            let event = outcomes.next().await.unwrap().unwrap();
+            next = event.sequence() + 1;
+            let outcome: Value = serde_json::from_slice(&event.data()).unwrap();
+            if outcome["line"].as_u64() > Some((first + added / 5) as u64) {
+                break;
+            }
+        }
         miner.kill().unwrap();
-        miner.wait().unwrap();
+        let status = miner.wait().unwrap();
+        assert!(status.success() || status.signal() == Some(9), "{status}");
+        hits += usize::from(!status.success());
     }
     scene.drain();
-    println!(
-        "{:.0} requests a second, kills included",
-        lines as f64 / begun.elapsed().as_secs_f64()
-    );
     let mut seen = BTreeMap::<u64, usize>::new();
     for outcome in scene.outcomes() {
         assert_eq!(outcome["status"], 201, "{outcome}");
@@ -255,3 +271,5 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && said.contains("--outcomes"), "{said}");
 }
+
+const KILLS: usize = 5;

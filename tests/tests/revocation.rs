@@ -1,16 +1,20 @@
 //! What is hung up is refused on every connection, and what it let go on ends, within a second; and so it stays.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::future::pending;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::session::Issued;
 use cmtp_codec::{Auth, Digest, Field, Frame, Layer, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, LayerFlags, Status, limits};
-use cmtp_tests::Node;
 use cmtp_tests::notes::notes;
 use cmtp_tests::session::{Persona, fresh_address};
 use cmtp_tests::wire::{Ending, Wire, root_seed, salt, signed};
+use cmtp_tests::{KillPoint, Node};
 use quinn::RecvStream;
+use tokio::task::spawn_blocking;
 
 /// Who hangs up, and what is named.
 #[derive(Clone, Copy, Debug)]
@@ -89,37 +93,42 @@ async fn what_was_hung_up_stays_so_after_kill_9() {
 async fn a_hangup_that_was_not_answered_is_as_the_journal_says() {
     // [SES-17] Durable before it is answered: what was answered stands, and what was not stands or falls whole.
     let mut node = Node::start("");
-    let (mut answered, mut durable) = (0, 0);
-    for round in 0..KILLS {
+    let mut outcomes = BTreeSet::new();
+    // The node is killed before it writes the entry, before it syncs it, and after it has answered.
+    for (round, call) in (0..KILLS).zip([Some("pwrite64"), Some("fdatasync"), None].iter().cycle())
+    {
         let key = key(round);
         let wire = Wire::connect_from(fresh_address(), &node).await;
-        let issued = Persona { wire: &wire, key: &key }.session().await;
-        let token = issued.token.clone();
-        let hangs_up = tokio::spawn(async move {
-            let persona = Persona { wire: &wire, key: &key };
-            match persona.hang_up(&token, None).await {
-                Ending::Answer(answer) => answer.status() == Status::OK,
-                _ => false,
+        let persona = Persona { wire: &wire, key: &key };
+        let issued = persona.session().await;
+        let journal = fs::read_dir(node.data().join("journal")).unwrap();
+        let journal: Vec<_> = journal.map(|file| file.unwrap().path()).collect();
+        let kill = call.map(|call| KillPoint::arm(node.id(), call, 1, &journal));
+        let killed = async {
+            match kill {
+                Some(kill) => spawn_blocking(|| kill.wait()).await.unwrap(),
+                None => pending().await,
             }
-        });
-        // The kill comes at another moment each time, from before the request to after the answer.
-        std::thread::sleep(Duration::from_micros(700 * u64::from(round)));
+        };
+        let was_answered = tokio::select! {
+            biased;
+            ending = persona.hang_up(&issued.token, None) => ending.answer().status() == Status::OK,
+            () = killed => false,
+        };
+        assert_eq!(was_answered, call.is_none(), "round {round}: the answer waits for the sync");
         node.kill();
-        // What was on its way to this side has come; the rest never will.
-        let was_answered = tokio::time::timeout(GONE, hangs_up).await.is_ok_and(|it| it.unwrap());
         node.restart();
         let line = format!("grant {}\n", issued.grant);
         let is_noted = notes(&node, EntryType::REVOKED).contains(&line);
-        let key = self::key(round);
         let wire = Wire::connect_from(fresh_address(), &node).await;
         let status = echo(&wire, &issued.token, &key).await;
         let is_refused = status == Some(Status::TOKEN_INVALID);
         assert_eq!(is_refused, is_noted, "round {round}: {status:?}");
         assert!(is_refused || !was_answered, "round {round}: answered, and forgotten");
-        answered += u32::from(was_answered);
-        durable += u32::from(is_noted);
+        outcomes.insert((was_answered, is_noted));
     }
-    println!("{KILLS} kills around a hangup: {answered} were answered, {durable} were durable");
+    let all = [(false, false), (false, true), (true, true)];
+    assert_eq!(outcomes, all.into(), "(answered, in the journal): a kill missed its moment");
 }
 
 /// A session that is in use on three connections: its own, one that calls, and one with a live stream.
@@ -212,5 +221,3 @@ fn key(seed: u8) -> SigningKey {
 
 const ROUNDS: u8 = 20;
 const KILLS: u8 = 10;
-/// Longer than what came from a node that is gone takes to be read.
-const GONE: Duration = Duration::from_secs(2);

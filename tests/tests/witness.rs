@@ -15,8 +15,8 @@ use cmtp_codec::merkle::{Tree, leaf};
 use cmtp_codec::{Digest, Entry, Receipt, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, Status, limits};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::witness::{Site, Witness, http, until};
-use cmtp_tests::{Node, binary, copy};
+use cmtp_tests::witness::{Site, Witness, until};
+use cmtp_tests::{KillPoint, Node, binary, copy};
 use data_encoding::HEXLOWER;
 
 /// A log that does as it pleases.
@@ -144,26 +144,20 @@ fn a_killed_witness_never_cosigns_a_fork() {
     // [LOG-22]
     let mut log = Liar::new("log.example/killed");
     let mut witness = Witness::start(&format!("log {}", log.signer.public()));
-    let mut known = 0;
-    for round in 0..20 {
+    let (mut known, mut outcomes) = (0, BTreeSet::new());
+    // The witness is killed before it syncs the new file, before it syncs the rename, and after it has answered.
+    for sync in [Some(1), Some(2), None].into_iter().cycle().take(20) {
         let fork = log.fork();
         log.grow("true", 3);
-        let growth = log.growth(known);
-        // The kill comes at another moment of the exchange each time.
-        let (listen, body) = (witness.listen.clone(), growth.to_string());
-        let asking = thread::spawn(move || {
-            let request = format!(
-                "POST /add-checkpoint HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            http(&listen, request.as_bytes())
-        });
-        thread::sleep(Duration::from_micros(300 * round));
+        let kill = sync.map(|nth| KillPoint::arm(witness.id(), "fsync", nth, &[]));
+        let answer = witness.post(log.growth(known).to_string().as_bytes());
+        let answered = answer.is_some_and(|(status, _)| status == 200);
+        drop(kill);
         witness.kill();
-        let answered = asking.join().unwrap().is_some_and(|(head, _)| head.contains(" 200 "));
         witness.restart();
         let seen = witness.seen(log.origin()).map_or(0, |seen| seen.untrusted().size);
         assert!(seen == log.size() || (seen == known && !answered), "{seen} {known} {answered}");
+        outcomes.insert((answered, seen != known));
         if seen == known {
             log = fork;
             continue;
@@ -180,6 +174,8 @@ fn a_killed_witness_never_cosigns_a_fork() {
             }
         }
     }
+    let all = [(false, false), (false, true), (true, true)];
+    assert_eq!(outcomes, all.into(), "(answered, stored): a kill missed its moment");
     // One that is not killed in time is cosigned, or the test has shown nothing.
     log.grow("true", 1);
     assert_eq!(witness.add(&log.growth(known)).0, 200);

@@ -66,6 +66,10 @@ async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
         is_over.set(true);
     };
     tokio::join!(join_all((0..64).map(pay)), killing);
+    assert!(
+        people.iter().any(|it| it.caller.interrupted() > 0),
+        "no kill hit a transfer in flight"
+    );
     println!("{} transfers over {kills} kills", done.get());
     let expected = expected.into_inner();
     assert_eq!(balances(&bank).await, expected);
