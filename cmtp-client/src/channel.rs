@@ -607,7 +607,7 @@ mod tests {
             }
         };
         let call = async {
-            let request = write().valid_for(Duration::from_millis(300));
+            let request = write().valid_for(Duration::from_secs(3));
             let error = channel.call(request).await.unwrap_err();
             channel.close().await;
             error

@@ -1,23 +1,23 @@
 //! A node under load that is stopped in order and started again: `cmtp bench` notices nothing but new connections.
 
+use std::collections::HashSet;
+use std::fs;
 use std::process::{Command, Stdio};
 
 use cmtp_tests::load::{Receipts, check};
-use cmtp_tests::{Home, Node, binary};
-use serde_json::Value;
+use cmtp_tests::{Home, Node, binary, signal, until};
+use serde_json::{Value, json};
 
-#[test]
-fn a_load_goes_on_over_stops_and_starts() {
+#[tokio::test]
+async fn a_load_goes_on_over_stops_and_starts() {
     let stops: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap()).min(20);
     let mut node = Node::start("[journal]\nsegment-bytes = 4194304\n");
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
     let mut receipts = Receipts::new(home.file("receipts.jsonl"));
-    // Long enough for all the stops; it is told to end by them being over.
-    let seconds = (3 + 4 * stops).to_string();
     let bench = Command::new(binary("cmtp"))
         .args(["bench", &node.url("0xSW:bench"), "--write", "--in-flight", "64", "--json"])
-        .args(["--seconds", &seconds, "--token", &token, "--pin", &node.did, "--receipts"])
+        .args(["--seconds", "1800", "--token", &token, "--pin", &node.did, "--receipts"])
         .arg(receipts.path())
         .env("CMTP_HOME", home.file("."))
         .stdout(Stdio::piped())
@@ -32,10 +32,19 @@ fn a_load_goes_on_over_stops_and_starts() {
         assert_eq!(node.wait().code(), Some(0), "a node that is told to stop ends in order");
         node.restart();
     }
+    // A slot sends its next request after an answer. Once each has a new answer, no request is left behind.
+    let earlier = receipts.received().len();
+    until("every slot is answered after the last restart", async || {
+        let text = fs::read_to_string(receipts.path()).unwrap();
+        let lines = text.lines().skip(earlier).filter_map(|it| serde_json::from_str(it).ok());
+        let slots: HashSet<_> = lines.map(|it: Value| it["target"].to_string()).collect();
+        slots.len() == 64
+    })
+    .await;
+    signal(bench.id(), "INT");
     let output = bench.wait_with_output().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(0), "every call succeeds in the end: {text}");
-    let report: Value = serde_json::from_str(&text).unwrap();
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((output.status.code(), &report["errors"]), (Some(130), &json!({})), "{report}");
     assert!(report["reconnects"].as_u64().unwrap() >= stops as u64, "{report}");
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));

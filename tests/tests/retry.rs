@@ -258,7 +258,7 @@ async fn each_of_many_callers_learns_that_its_node_was_started_again() {
     let echo = || {
         cmtp_client::Request::new(cmtp_codec::Fqmn::parse("0xS:echo").unwrap())
             .unsigned()
-            .valid_for(std::time::Duration::from_secs(15))
+            .valid_for(std::time::Duration::from_secs(60))
     };
     let mut channels = Vec::new();
     for _ in 0..100 {

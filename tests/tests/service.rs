@@ -310,7 +310,7 @@ async fn a_deadline_stops_the_handler() {
     let scene = Scene::new().await;
     let (events, mut happened) = mpsc::unbounded_channel();
     let running = scene.start(scene.service().endpoint(SUBJECT, stuck(events))).await;
-    let wanted = Wanted { time_left: Duration::from_millis(300), ..scene.node.wanted() };
+    let wanted = Wanted { time_left: Duration::from_secs(3), ..scene.node.wanted() };
     let sent = scene.node.request(wanted).envelope.to_bytes();
     scene.node.client.publish_with_reply(SUBJECT, "answers", sent).await.unwrap();
     assert_eq!(happened.recv().await, Some("began"));

@@ -11,7 +11,7 @@ use cmtp_codec::{Fqmn, PublicKey, SigningKey};
 use cmtp_spec::Status;
 use cmtp_tests::load::entries;
 use cmtp_tests::wire::now;
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, Node, until};
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ fn the_operator_and_the_recovery_key_end_sessions() {
 #[tokio::test]
 async fn a_program_gets_its_session_where_it_is_allowed_to() {
     // [SES-19] [SES-12]
-    let node = Node::start("[session]\ntoken-seconds = 2\n");
+    let node = Node::start("[session]\ntoken-seconds = 20\n");
     let (_client, connection) = connect(&node, ClientConfig::new(persona(1))).await;
     let refused = connection.call(call("0xS:echo")).await.unwrap();
     assert_eq!(refused.status(), Status::IDENTITY_REQUIRED);
@@ -179,18 +179,16 @@ async fn a_program_gets_its_session_where_it_is_allowed_to() {
     let streaming = connection.open(request).await.unwrap();
     assert_eq!(streaming.finish().await.unwrap().status(), Status::OK);
 
-    // Half of the token's time is a second: calls go on, under another token of the same grant.
+    // After half of the token's life, calls go on under another token of the same grant.
     let config = ClientConfig { sessions: Arc::clone(&sessions), ..ClientConfig::new(persona(1)) };
     let (_client, connection) = connect(&node, config).await;
-    let renewed = loop {
-        let answer = connection.call(call("0xS:echo")).await.unwrap();
-        assert_eq!(answer.status(), Status::OK);
-        let session = sessions.find(&did).unwrap().unwrap();
-        if session.token != first.token {
-            break session;
-        }
-    };
-    assert_eq!(renewed.grant, first.grant);
+    let session = || sessions.find(&did).unwrap().unwrap();
+    until("the token is renewed", async || {
+        assert_eq!(connection.call(call("0xS:echo")).await.unwrap().status(), Status::OK);
+        session().token != first.token
+    })
+    .await;
+    assert_eq!(session().grant, first.grant);
 }
 
 #[tokio::test]

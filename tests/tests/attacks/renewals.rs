@@ -1,9 +1,8 @@
 //! Renewals of what has ended, is another's, or is nobody's.
 
-use std::time::Duration;
-
 use cmtp_codec::session::{GrantName, Message, Parties, Renew, Transcript};
 use cmtp_spec::{Status, binding, uses};
+use cmtp_tests::clock::Clock;
 use cmtp_tests::session::{Persona, Said, forge, issued};
 use cmtp_tests::wire::{Ending, signed};
 
@@ -11,7 +10,6 @@ use super::scene::{Attacks, Fate, Scene, key};
 
 const SIGNATURE: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-signature");
 const MALFORMED: Fate = Fate::Counted(Status::BAD_REQUEST, "session-malformed");
-const PAUSE: Duration = Duration::from_millis(100);
 const GRANT: Fate = Fate::Counted(Status::TOKEN_INVALID, "session-grant");
 
 pub async fn run(attacks: &mut Attacks) {
@@ -162,27 +160,23 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
 /// [SES-12] A grant whose time is over: neither renewed, nor are its tokens taken.
 async fn over(attacks: &mut Attacks) {
     let persona_key = key(7);
+    let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
+    // The grant is made in the past, and has ended at the true time.
+    clock.set("-70");
+    let node = clock.start(data.path(), "[session]\ngrant-seconds = 60\n").unwrap();
     // Whoever is served meanwhile has a token of the operator's.
-    let mut scene = Scene::with_operator("[session]\ngrant-seconds = 1\n").await;
+    let mut scene = Scene::on(node, "{}").await.with_operator();
     let wire = scene.wire().await;
     let persona = Persona { wire: &wire, key: &persona_key };
     let first = persona.session().await;
-    let run = async {
-        loop {
-            match persona.send(&persona.renew(first.grant)).await {
-                Ending::Answer(answer) if answer.status() == Status::OK => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                ending => return ending,
-            }
-        }
-    };
+    clock.set("+0");
+    let run = async { persona.send(&persona.renew(first.grant)).await };
     attacks.attack(&mut scene, "a renewal of a grant whose time is over", GRANT, run).await;
     let run = async { echo(&persona, &first.token).await };
     let fate = Fate::Counted(Status::TOKEN_INVALID, "token-outside-times");
     attacks.attack(&mut scene, "a token of a grant whose time is over", fate, run).await;
     let mut longer = forge(&scene.node, &first.token);
-    longer.claims["exp"] = (first.ends + 60).into();
+    longer.claims["exp"] = (first.ends + 300).into();
     let run = async { echo(&persona, &longer.token()).await };
     let fate = Fate::Counted(Status::TOKEN_INVALID, "revoked");
     attacks.attack(&mut scene, "a token that outlives its grant", fate, run).await;

@@ -48,7 +48,11 @@ impl Scene {
 
     /// One that needs this answer to its call.
     pub async fn with_answer(config: &str, answer: &str) -> Self {
-        let node = Node::start(config);
+        Self::on(Node::start(config), answer).await
+    }
+
+    /// The same on a node that is already running.
+    pub async fn on(node: Node, answer: &str) -> Self {
         let wire = Wire::connect(&node).await;
         let key = key(42);
         let persona = Persona { wire: &wire, key: &key };
@@ -81,11 +85,10 @@ impl Scene {
     }
 
     /// Whoever is served meanwhile has a token of the operator's, which no setting of sessions touches.
-    pub async fn with_operator(config: &str) -> Self {
-        let mut scene = Self::new(config).await;
-        let to = scene.key.public().to_string();
-        scene.issued.token = scene.node.grant(&to, &["--scope", "0xS:**"]);
-        scene
+    pub fn with_operator(mut self) -> Self {
+        let to = self.key.public().to_string();
+        self.issued.token = self.node.grant(&to, &["--scope", "0xS:**"]);
+        self
     }
 
     fn expect(&mut self, fate: Fate, name: &str) {

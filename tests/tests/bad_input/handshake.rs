@@ -82,7 +82,7 @@ async fn places(cases: &mut Cases) {
         };
         cases.case(&scene, name, End::Refused, run).await;
     }
-    let scene = Scene::new("[limits]\nidle-timeout-ms = 1000");
+    let scene = Scene::new("[limits]\nidle-timeout-ms = 5000");
     let run = async {
         let wire = scene.wire().await;
         refused(&wire.connection.closed().await)
@@ -103,7 +103,7 @@ async fn half_open(cases: &mut Cases) {
     let wanted = End::Status(cmtp_spec::Status::OK);
     cases.case(&scene, "an address that must be validated", wanted, run).await;
 
-    let scene = Scene::new("[limits]\nhandshakes-retry = 2\nheader-timeout-ms = 2000");
+    let scene = Scene::new("[limits]\nhandshakes-retry = 2");
     let run = async {
         let mut retries = 0;
         let mut stalled = Vec::new();
@@ -117,7 +117,7 @@ async fn half_open(cases: &mut Cases) {
     };
     cases.case(&scene, "handshakes of addresses that are not validated", End::AsSaid, run).await;
 
-    let scene = Scene::new("[limits]\nhandshakes-max = 1\nheader-timeout-ms = 2000");
+    let scene = Scene::new("[limits]\nhandshakes-max = 1");
     let run = async {
         let (address, mut heard) = relay(scene.address(), 1).await;
         tokio::spawn(dial(address));

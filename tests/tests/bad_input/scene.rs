@@ -108,16 +108,20 @@ impl Scene {
         wire.exchange(&[self.auth(wire)], &origin).await
     }
 
-    /// Whether an echo is answered on a new connection. A node that is still full from the case before is asked again.
+    /// Whether an echo is answered on a new connection. Tries again if the node is still full, or if a short limit was missed.
     async fn lives(&self) -> Result<(), String> {
         loop {
             let wire = match Wire::connect_to(self.address(), TransportConfig::default()).await {
                 Ok(wire) => wire,
-                Err(error) if refused(&error) == End::Refused => continue,
+                Err(error) if refused(&error) == End::Refused => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    continue;
+                }
                 Err(error) => return Err(error.to_string()),
             };
             match self.echo(&wire, b"alive".to_vec()).await {
                 Ending::Answer(answer) if answer.status() == Status::UNAVAILABLE => {}
+                Ending::Reset(CloseCode::TIMEOUT) => {}
                 Ending::Answer(answer) if answer.last().data().is_some_and(|it| it == "alive") => {
                     return Ok(());
                 }

@@ -9,33 +9,27 @@ use quinn::TransportConfig;
 use super::raw::{self, Raw, end, frame};
 use super::scene::{Cases, End, Scene, encoded};
 
+/// Each node has one short limit, so only that limit can end a case, and no other ends it early.
 pub async fn run(cases: &mut Cases) {
-    let scene = Scene::new(QUICK);
+    heads(cases).await;
+    slow_bodies(cases).await;
+    unfinished_bodies(cases).await;
+    answers(cases).await;
+}
+
+/// [LIM-3]
+async fn heads(cases: &mut Cases) {
+    let scene = Scene::new("[limits]\nheader-timeout-ms = 3000");
     let head = head(&scene);
-    let piece = frame(raw::BODY, &[7; 1000]);
-    let timeout = End::Reset(CloseCode::TIMEOUT);
-    let table = [
-        // [LIM-3]
-        ("a stream that stops within a frame's header", vec![0x02], timeout),
-        ("a stream that stops behind AUTH", vec![], timeout),
-        ("a stream that stops within LAYER", head[..head.len() - 1].to_vec(), timeout),
-        ("a stream that stops within an unknown frame", vec![0x21, 0x7f, 0xff, 0], timeout),
-        ("a stream that stops behind LAYER", head.clone(), timeout),
-        ("a body that stops", [&head[..], &piece].concat(), timeout),
-        ("a body that stops within a frame", [&head[..], &piece[..900]].concat(), timeout),
-        ("a request without an end of the stream", Raw::new(&scene).frame(), timeout),
-        ("a body without an end of the stream", [&head[..], &piece, &end()].concat(), timeout),
-    ];
-    for (name, bytes, wanted) in table {
-        cases.case(&scene, name, wanted, stalled(&scene, &bytes)).await;
-    }
-    for (name, first, drop) in [
-        ("a LAYER that drips", Vec::new(), vec![0]),
-        // [LIM-3] 100 bytes a second where 4,096 are asked for.
-        ("a body that drips", head.clone(), frame(raw::BODY, &[7])),
+    for (name, bytes) in [
+        ("a stream that stops within a frame's header", vec![0x02]),
+        ("a stream that stops behind AUTH", vec![]),
+        ("a stream that stops within LAYER", head[..head.len() - 1].to_vec()),
+        ("a stream that stops within an unknown frame", vec![0x21, 0x7f, 0xff, 0]),
     ] {
-        cases.case(&scene, name, timeout, dripping(&scene, &first, &drop)).await;
+        cases.case(&scene, name, TIMEOUT, stalled(&scene, &bytes)).await;
     }
+    cases.case(&scene, "a LAYER that drips", TIMEOUT, dripping(&scene, &[], &[0])).await;
     let run = async {
         let wire = scene.wire().await;
         let mut stream = wire.connection.open_uni().await.unwrap();
@@ -46,19 +40,49 @@ pub async fn run(cases: &mut Cases) {
     };
     let wanted = End::Stopped(CloseCode::STREAM_CREATION);
     cases.case(&scene, "a stream with half a type", wanted, run).await;
-    // [LIM-5] Above and below what the node's own buffers take.
+}
+
+/// [LIM-3]
+async fn slow_bodies(cases: &mut Cases) {
+    let scene = Scene::new("[limits]\nbody-rate-grace-ms = 500");
+    let (head, piece) = (head(&scene), frame(raw::BODY, &[7; 1000]));
+    for (name, bytes) in [
+        ("a stream that stops behind LAYER", head.clone()),
+        ("a body that stops", [&head[..], &piece].concat()),
+        ("a body that stops within a frame", [&head[..], &piece[..900]].concat()),
+    ] {
+        cases.case(&scene, name, TIMEOUT, stalled(&scene, &bytes)).await;
+    }
+    // 100 bytes a second where 4,096 are asked for.
+    let drop = frame(raw::BODY, &[7]);
+    cases.case(&scene, "a body that drips", TIMEOUT, dripping(&scene, &head, &drop)).await;
+}
+
+/// [LIM-3]
+async fn unfinished_bodies(cases: &mut Cases) {
+    let scene = Scene::new("[limits]\nbody-rate-min = 0\nbody-timeout-ms = 1000");
+    let (head, piece) = (head(&scene), frame(raw::BODY, &[7; 1000]));
+    for (name, bytes) in [
+        ("a request without an end of the stream", Raw::new(&scene).frame()),
+        ("a body without an end of the stream", [&head[..], &piece, &end()].concat()),
+        ("a body that never comes, where no rate is asked for", head.clone()),
+    ] {
+        cases.case(&scene, name, TIMEOUT, stalled(&scene, &bytes)).await;
+    }
+    let patient = Scene::new("[limits]\nbody-rate-min = 0");
+    let run = async { patient.echo(&patient.wire().await, vec![7; 1_000_000]).await.into() };
+    cases.case(&patient, "a body in its own time", End::Status(Status::OK), run).await;
+}
+
+/// [LIM-5] Above and below what the node's own buffers take.
+async fn answers(cases: &mut Cases) {
+    let scene = Scene::new("[limits]\nanswer-timeout-ms = 1000");
     for (name, length) in [
         ("a large answer that nobody takes", 5_000_000),
         ("a small answer that nobody takes", 20_000),
     ] {
-        cases.case(&scene, name, timeout, untaken(&scene, length)).await;
+        cases.case(&scene, name, TIMEOUT, untaken(&scene, length)).await;
     }
-    let patient = Scene::new("[limits]\nbody-rate-min = 0\nbody-timeout-ms = 1000");
-    let head = self::head(&patient);
-    let run = stalled(&patient, &head);
-    cases.case(&patient, "a body that never comes, where no rate is asked for", timeout, run).await;
-    let run = async { patient.echo(&patient.wire().await, vec![7; 1_000_000]).await.into() };
-    cases.case(&patient, "a body in its own time", End::Status(Status::OK), run).await;
 }
 
 /// LAYER of an origin whose body is still to come.
@@ -112,8 +136,4 @@ async fn untaken(scene: &Scene, length: usize) -> End {
     reset.map_or(End::Other, |code| End::Reset(CloseCode(code.into_inner())))
 }
 
-const QUICK: &str = "[limits]
-    header-timeout-ms = 1500
-    body-timeout-ms = 3000
-    body-rate-grace-ms = 500
-    answer-timeout-ms = 1000";
+const TIMEOUT: End = End::Reset(CloseCode::TIMEOUT);

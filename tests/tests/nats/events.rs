@@ -150,7 +150,8 @@ async fn each_event_and_error_of_a_server_is_told() {
     for (name, act, status, expected, log) in rows() {
         println!("{name}");
         let fake = Fake::start(act);
-        let config = plain("svc").replace("to =", "timeout-ms = 1000\nto =");
+        let deadline = if status == LATE.0 { "timeout-ms = 1000\n" } else { "" };
+        let config = plain("svc").replace("to =", &format!("{deadline}to ="));
         let site = Site::new(&fake.url, &config).await;
         if matches!(act, Act::Unheard(_)) {
             site.logged(log).await;

@@ -25,7 +25,7 @@ async fn no_forged_request_reaches_a_handler() {
     // [NAT-7] [NAT-9] [NAT-10] [NAT-11] [NAT-13]
     let routes = route("demo", "demo", "")
         + &route("other", "other", "")
-        + &route("late", "late", "timeout-ms = 50");
+        + &route("late", "late", "timeout-ms = 1000");
     let scene = Scene::new("", &routes).await;
     let forger = Forger::new(&scene).await;
     // What nobody but the forger got is replayed when its deadline has passed.

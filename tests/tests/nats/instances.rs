@@ -18,7 +18,7 @@ fn statuses(told: &[Told]) -> BTreeMap<u16, usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_that_is_killed_takes_no_request_with_it() {
     // [NAT-5] [NAT-18] [JRN-2]
-    let scene = Scene::new("", &route("hello", "hello", "timeout-ms = 2000")).await;
+    let scene = Scene::new("", &route("hello", "hello", DEADLINE)).await;
     let mut instances = [(); 3].map(|()| Process::start(&scene, "hello"));
     let traffic = Traffic::begin(&scene, "hello", 16);
     traffic.served(300).await;
@@ -36,7 +36,7 @@ async fn an_instance_that_is_killed_takes_no_request_with_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_that_is_told_to_stop_finishes_what_it_has() {
-    let scene = Scene::new("", &route("hello", "hello", "timeout-ms = 2000")).await;
+    let scene = Scene::new("", &route("hello", "hello", DEADLINE)).await;
     let mut instances = vec![Process::start(&scene, "hello"), Process::start(&scene, "hello")];
     let traffic = Traffic::begin(&scene, "hello", 16);
     for _ in 0..DRAINS {
@@ -56,4 +56,6 @@ async fn an_instance_that_is_told_to_stop_finishes_what_it_has() {
     assert!(late < 16 * DRAINS / 2, "{late} requests were lost");
 }
 
+/// Only a request that was lost is this late.
+const DEADLINE: &str = "timeout-ms = 10000";
 const DRAINS: usize = 3;

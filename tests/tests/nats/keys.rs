@@ -5,6 +5,7 @@ use bytes::Bytes;
 use cmtp_client::bus::{OpenedKeys, SealingKey};
 use cmtp_client::service::{Reply, Service};
 use cmtp_codec::{Ask, Envelope, KeyId, PublicKey, SealedKeys, SigningKey};
+use cmtp_tests::until;
 use cmtp_tests::wire::now;
 use futures::StreamExt;
 
@@ -101,7 +102,7 @@ async fn keys_are_for_who_is_pinned_and_asks_as_it_must() {
 async fn keys_are_of_one_route_one_instance_and_one_start() {
     // [NAT-19]
     // What was dispatched before a reload keeps its keys until it is answered, or late.
-    let more = "timeout-ms = 500";
+    let more = "timeout-ms = 10000";
     let routes = route("demo", "demo", more) + &route("other", "other", more);
     let mut scene = Scene::new("", &routes).await;
     let asker = Asker::new(&scene).await;
@@ -126,7 +127,7 @@ async fn keys_are_of_one_route_one_instance_and_one_start() {
     let sealing_key = SealingKey::generate().unwrap();
     let ask = || asker.ask(1, &sealing_key).sign(id, &asker.actor).to_bytes();
     // The signal is seen at some time after it was sent.
-    while asker.send(ask()).await.is_ok() {}
+    until("the keys are withdrawn", async || asker.send(ask()).await.is_err()).await;
     assert_eq!(asker.send(ask()).await, Err("404".to_owned()));
     assert_ne!(asker.key_id(&scene, "0xS:demo", "demo").await, id);
     scene.node.kill();

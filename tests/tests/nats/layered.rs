@@ -109,7 +109,7 @@ async fn a_service_says_what_came_of_a_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_goes_away_is_told_to_the_handler() {
     // [NAT-15]
-    let routes = route("held", "held", "") + &route("late", "late", "timeout-ms = 500");
+    let routes = route("held", "held", "") + &route("late", "late", "timeout-ms = 3000");
     let scene = Scene::new("", &routes).await;
     let (sender, mut events) = mpsc::unbounded_channel();
     let handler = move |call: Call| {

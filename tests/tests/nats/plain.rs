@@ -14,7 +14,7 @@ const CONFIG: &str = r#"
     [[route]]
     target = "0xS:slow"
     to = "nats:slow"
-    timeout-ms = 200
+    timeout-ms = 1000
     [[route]]
     target = "0xS:absent"
     to = "nats:absent"

@@ -64,7 +64,7 @@ async fn nothing_is_dispatched_after_its_time() {
 async fn late_and_double_replies_reach_nobody_and_are_counted() {
     // [NAT-17]
     let routes = "[[route]]\ntarget = \"0xS:twice\"\nto = \"nats:twice\"\n\
-        [[route]]\ntarget = \"0xS:late\"\nto = \"nats:late\"\ntimeout-ms = 50\n";
+        [[route]]\ntarget = \"0xS:late\"\nto = \"nats:late\"\ntimeout-ms = 1000\n";
     let scene = Scene::new("", routes).await;
     let client = scene.client().await;
     listen(&client, "twice", async |client, request| {

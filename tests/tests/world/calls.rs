@@ -162,7 +162,7 @@ fn a_write_does_not_land_beside_its_service() {
 fn a_stream_that_was_cut_says_so() {
     // [QUI-26]
     let mut scene = Scene::new("");
-    let short = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--ttl", "5s"]);
+    let short = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--ttl", "10s"]);
     let long = std::mem::replace(&mut scene.token, short);
     let (exit, out, said) = scene.call("0xS:time:ticks", &["1000", "100"]);
     assert!(exit == 6 && out.ends_with("Z\n"), "{exit}: {said}");
@@ -199,11 +199,11 @@ fn a_saved_stream_tells_that_it_was_cut() {
 #[test]
 fn a_stream_lasts_as_long_as_its_session() {
     // [QUI-26]
-    let (node, home) = (Node::start("[session]\ntoken-seconds = 4\n"), Home::new());
+    let (node, home) = (Node::start(SHORT_TOKENS), Home::new());
     let url = format!("cmtp://{}", node.address);
     assert_eq!(run(&home, &["login", &url, "--yes"]).0, 0);
-    let (exit, out, said) = run(&home, &["call", &node.url("0xS:time:ticks"), "60", "100"]);
-    assert_eq!((exit, out.lines().count(), said.as_str()), (0, 60, ""));
+    let (exit, out, said) = run(&home, &["call", &node.url("0xS:time:ticks"), "120", "100"]);
+    assert_eq!((exit, out.lines().count(), said.as_str()), (0, 120, ""));
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_stream_on_which_nothing_comes_lasts_as_long() {
     fs::create_dir(data.path().join("policies")).unwrap();
     let all = "@id(\"all\") permit (principal, action, resource);";
     fs::write(data.path().join("policies/all.cedar"), all).unwrap();
-    let node = Node::start_in(data.path(), "[session]\ntoken-seconds = 4\n", &[]);
+    let node = Node::start_in(data.path(), SHORT_TOKENS, &[]);
     let login = ["login", &format!("cmtp://{}", node.address), "--yes"];
     assert_eq!(run(&home, &login).0, 0);
     let mut command = home.command();
@@ -228,7 +228,7 @@ fn a_stream_on_which_nothing_comes_lasts_as_long() {
 
 #[tokio::test]
 async fn a_program_learns_that_its_stream_was_cut() {
-    let node = Node::start("[session]\ntoken-seconds = 4\n");
+    let node = Node::start(SHORT_TOKENS);
     let connect = async |config| -> (Client, Connection) {
         let client = Client::new(config).unwrap();
         let trust = Trust::Pinned(node.did.parse().unwrap());
@@ -245,7 +245,7 @@ async fn a_program_learns_that_its_stream_was_cut() {
     let ticks =
         |count: u32| Request::new(Fqmn::parse(&format!("0xS:time:ticks:[{count},100]")).unwrap());
     let (_client, connection) = connect(config).await;
-    let ending = connection.open(ticks(60)).await.unwrap().finish().await.unwrap();
+    let ending = connection.open(ticks(120)).await.unwrap().finish().await.unwrap();
     assert_eq!((ending.status(), ending.is_cut(), ending.cut_because()), (Status::OK, false, None));
 
     // A token that nobody renews.
@@ -381,3 +381,6 @@ fn what_may_be_misspelt_is_said_where_nothing_is_found_or_permitted() {
     assert!(exit == 1 && said.contains("404") && said.contains("cmtp ls URL"), "{said}");
     assert!(!said.contains("cmtpd grant"), "{said}");
 }
+
+/// Shorter than a stream of 120 ticks. A client renews after half of it, which leaves a busy machine five seconds.
+const SHORT_TOKENS: &str = "[session]\ntoken-seconds = 10\n";

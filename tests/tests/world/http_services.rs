@@ -203,7 +203,8 @@ fn misbehave(mut stream: TcpStream) {
     let answer = match path.rsplit('/').next().unwrap_or_default() {
         "reset" => "",
         "slow" => {
-            std::thread::sleep(Duration::from_millis(1500));
+            // Until the node gives up and closes the connection.
+            let _closed = stream.read(&mut byte);
             ""
         }
         "large" => "HTTP/1.1 200 OK\r\ncontent-length: 99999999\r\n\r\n",
@@ -262,7 +263,8 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
     let odd = format!("http://127.0.0.1:{port}/odd");
     let config = [
         "body-max = 4000\n".to_owned(),
-        routes("odd:**", &odd, "timeout-ms = 800"),
+        routes("odd:**", &odd, ""),
+        routes("brief:**", &odd, "timeout-ms = 2000"),
         routes("sure:**", &odd, "refusals = \"no-effect\""),
         routes("closed:*", &format!("http://127.0.0.1:{}", reserve_port()), ""),
     ];
@@ -271,7 +273,7 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
     let table = [
         ("closed:x", 503, "can't be reached", "no effect"),
         ("odd:reset", 502, "closed the connection", "unknown"),
-        ("odd:slow", 504, "in time", "unknown"),
+        ("brief:slow", 504, "in time", "unknown"),
         ("odd:large", 502, "larger than", "unknown"),
         ("odd:endless", 502, "larger than", "unknown"),
         ("odd:elsewhere", 502, "follows no redirects", "unknown"),

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -529,11 +530,13 @@ fn a_node_that_was_killed_is_in_nobodys_way() {
     let did = node.did.clone();
     node.kill();
     assert!(node.data().join("address").exists());
-    let begun = Instant::now();
+    let old_address = UdpSocket::bind(&node.address).unwrap();
+    old_address.set_nonblocking(true).unwrap();
     let erased = node.cmtpd(&["erase", "--redact", "4", "--yes"]);
     assert!(erased.status.success(), "{}", said(&erased));
-    // Nobody is asked there.
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    let received = old_address.recv(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(received, Err(io::ErrorKind::WouldBlock), "the command called the dead node");
+    drop(old_address);
     let ended = node.cmtpd(&["hangup", &did]);
     assert_eq!(ended.status.code(), Some(1));
     node.restart();

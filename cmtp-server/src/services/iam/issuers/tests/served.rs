@@ -273,7 +273,7 @@ fn one_look_says_what_is_wrong() {
 const QUICK: AskingPace = AskingPace {
     every: Duration::from_millis(5),
     least: Duration::from_millis(5),
-    timeout: Duration::from_millis(300),
+    timeout: Duration::from_secs(2),
 };
 /// Never by itself, nor for long after a few.
 const SELDOM: AskingPace = AskingPace { every: LONG, least: LONG, timeout: PATIENCE };
