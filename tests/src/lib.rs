@@ -454,6 +454,19 @@ pub fn python() -> Command {
     Command::new(virtual_environment().join("bin/python"))
 }
 
+/// Runs a command to its end, and returns its standard output. The output also goes to the test's own.
+///
+/// # Panics
+/// If the command fails.
+pub fn stdout_of(command: &mut Command) -> String {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    print!("{stdout}");
+    assert!(output.status.success(), "{command:?}: {}", output.status);
+    stdout
+}
+
 /// Sends a signal, such as `STOP`, to a process that a test started.
 ///
 /// # Panics

@@ -5,6 +5,7 @@ mod audit;
 mod audit_stream;
 mod bad_input;
 mod batch;
+mod compat;
 mod contracts;
 mod crash;
 mod crash_log;
