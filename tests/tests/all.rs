@@ -44,6 +44,7 @@ mod rules;
 mod service;
 mod session;
 mod session_peer;
+mod spec;
 mod state;
 mod tamper;
 mod terminal;

@@ -2,7 +2,7 @@
 //! with a status and one sentence that tells nothing, leaves a node that serves who has a session, and is counted in its
 //! journal under the reason that it was refused for.
 //!
-//! One test runs all of them one after the other, so that the number that it prints is the number that ran.
+//! Each module is one test. The number that it reports with is the least number of attacks that must run.
 
 mod answers;
 mod consents;
@@ -18,16 +18,64 @@ mod tokens;
 use scene::Attacks;
 
 #[tokio::test]
-async fn no_attack_is_accepted() {
+async fn tokens() {
     let mut attacks = Attacks::default();
     tokens::run(&mut attacks).await;
+    attacks.report(151);
+}
+
+#[tokio::test]
+async fn proofs() {
+    let mut attacks = Attacks::default();
     proofs::run(&mut attacks).await;
+    attacks.report(27);
+}
+
+#[tokio::test]
+async fn hellos() {
+    let mut attacks = Attacks::default();
     hellos::run(&mut attacks).await;
+    attacks.report(62);
+}
+
+#[tokio::test]
+async fn answers() {
+    let mut attacks = Attacks::default();
     answers::run(&mut attacks).await;
+    attacks.report(71);
+}
+
+#[tokio::test]
+async fn consents() {
+    let mut attacks = Attacks::default();
     consents::run(&mut attacks).await;
+    attacks.report(40);
+}
+
+#[tokio::test]
+async fn renewals() {
+    let mut attacks = Attacks::default();
     renewals::run(&mut attacks).await;
+    attacks.report(32);
+}
+
+#[tokio::test]
+async fn revoked() {
+    let mut attacks = Attacks::default();
     revoked::run(&mut attacks).await;
+    attacks.report(39);
+}
+
+#[tokio::test]
+async fn rates() {
+    let mut attacks = Attacks::default();
     rates::run(&mut attacks).await;
+    attacks.report(5);
+}
+
+#[tokio::test]
+async fn nodes() {
+    let mut attacks = Attacks::default();
     Box::pin(nodes::run(&mut attacks)).await;
-    attacks.report();
+    attacks.report(27);
 }

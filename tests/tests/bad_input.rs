@@ -1,7 +1,7 @@
 //! Peers that break rules, on purpose or not, against a real `cmtpd serve`: each case has a name, ends as it must, and
 //! leaves a node that answers the next one.
 //!
-//! One test runs all of them one after the other, so that the number of cases it prints is the number that ran.
+//! Each module is one test. The number that it reports with is the least number of cases that must run.
 
 mod control;
 mod floods;
@@ -19,17 +19,71 @@ mod tokens;
 use scene::Cases;
 
 #[tokio::test]
-async fn every_bad_peer_is_answered_and_survived() {
+async fn frames() {
     let mut cases = Cases::default();
     frames::run(&mut cases).await;
+    cases.report(58);
+}
+
+#[tokio::test]
+async fn layers() {
+    let mut cases = Cases::default();
     layers::run(&mut cases).await;
+    cases.report(64);
+}
+
+#[tokio::test]
+async fn lengths() {
+    let mut cases = Cases::default();
     lengths::run(&mut cases).await;
+    cases.report(42);
+}
+
+#[tokio::test]
+async fn origins() {
+    let mut cases = Cases::default();
     origins::run(&mut cases).await;
+    cases.report(35);
+}
+
+#[tokio::test]
+async fn tokens() {
+    let mut cases = Cases::default();
     tokens::run(&mut cases).await;
+    cases.report(75);
+}
+
+#[tokio::test]
+async fn control() {
+    let mut cases = Cases::default();
     control::run(&mut cases).await;
+    cases.report(31);
+}
+
+#[tokio::test]
+async fn handshake() {
+    let mut cases = Cases::default();
     handshake::run(&mut cases).await;
+    cases.report(20);
+}
+
+#[tokio::test]
+async fn slow() {
+    let mut cases = Cases::default();
     slow::run(&mut cases).await;
+    cases.report(16);
+}
+
+#[tokio::test]
+async fn room() {
+    let mut cases = Cases::default();
     room::run(&mut cases).await;
+    cases.report(4);
+}
+
+#[tokio::test]
+async fn floods() {
+    let mut cases = Cases::default();
     floods::run(&mut cases).await;
-    cases.report();
+    cases.report(10);
 }

@@ -227,12 +227,12 @@ impl Attacks {
         assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));
     }
 
-    /// A line for each attack, their number, and all that failed.
-    pub fn report(self) {
+    /// A line for each attack, their number, and all that failed. `least` catches a table that lost rows by mistake.
+    pub fn report(self, least: usize) {
         self.rows.iter().for_each(|row| println!("{row}"));
         println!("{} attacks, {} accepted", self.names.len(), self.failed.len());
         assert!(self.failed.is_empty(), "{}", self.failed.join("\n"));
-        assert!(self.names.len() >= LEAST, "only {} attacks ran", self.names.len());
+        assert!(self.names.len() >= least, "only {} attacks ran", self.names.len());
     }
 
     fn begin(&mut self, name: &str) {
@@ -322,5 +322,3 @@ const OF_CONNECTIONS: [&str; 4] = ["alpn", "handshake", "address-not-validated",
 const SECRETS: &str = "session-";
 /// Far longer than any attack takes: one that would go on for ever fails by its name.
 const HANGS: Duration = Duration::from_secs(60);
-/// A table that was emptied by mistake is noticed.
-const LEAST: usize = 400;

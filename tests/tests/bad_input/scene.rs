@@ -194,15 +194,13 @@ impl Cases {
         }
     }
 
-    /// The number of cases, and all that failed.
-    pub fn report(self) {
+    /// The number of cases, and all that failed. `least` catches a table that lost rows by mistake.
+    pub fn report(self, least: usize) {
         println!("{} cases of bad input ran", self.names.len());
-        assert!(self.names.len() >= LEAST, "only {} cases ran", self.names.len());
+        assert!(self.names.len() >= least, "only {} cases ran", self.names.len());
         assert!(self.failed.is_empty(), "{}", self.failed.join("\n"));
     }
 }
 
 /// Far longer than any case takes: a case that would go on for ever fails by its name.
 const HANGS: Duration = Duration::from_secs(30);
-/// A table that was emptied by mistake is noticed.
-const LEAST: usize = 60;
