@@ -2,7 +2,6 @@
 //! Needs root, `mkfs.ext4` and `strace`.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cmtp_client::Request;
@@ -12,8 +11,7 @@ use cmtp_spec::Status;
 use cmtp_tests::load::{Caller, Receipt, Receipts, entries};
 use cmtp_tests::log::{Watcher, faults};
 use cmtp_tests::wire::Wire;
-use cmtp_tests::{Home, NatsServer, Node, Volume, reserve_port};
-use serde_json::{Value, json};
+use cmtp_tests::{Home, Node, Volume, reserve_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_stands_by_what_it_said_over_kill_9() {
@@ -94,56 +92,6 @@ async fn a_node_that_does_not_sync_is_found_out() {
     println!("without fsync: {:?}", left.faults);
     let lost = left.faults.iter().any(|fault| fault.contains("answers are not in the journal"));
     assert!(lost, "{:?}", left.faults);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_file_store_loses_is_counted() {
-    // The same cut, for comparison. Other people's software is not judged here: what is lost is said, and no more.
-    for (sync, says) in [("2m", "as it is by default"), ("always", "with sync_interval: always")] {
-        let (acknowledged, kept) = cut_jetstream(sync).await;
-        let lost = kept.map(|kept| acknowledged - kept);
-        println!("JetStream, {says}: {acknowledged} messages acknowledged, lost: {lost:?}");
-    }
-}
-
-/// Messages that JetStream acknowledged, and that it has after a power cut; `None` where the stream itself is gone.
-async fn cut_jetstream(sync: &str) -> (u64, Option<u64>) {
-    let volume = Volume::new(VOLUME);
-    let (nats, client) = jetstream(&volume, sync).await;
-    let stream =
-        json!({"name": "S", "subjects": ["log"], "storage": "file", "retention": "limits"});
-    let made = ask(&client, "$JS.API.STREAM.CREATE.S", &stream).await;
-    assert!(made.get("error").is_none(), "{made}");
-    // So that it's messages that are lost, and not the stream.
-    let synced = Command::new("sync").arg("--file-system").arg(volume.path()).status().unwrap();
-    assert!(synced.success());
-    for number in 0..MESSAGES {
-        let answer = ask(&client, "log", &json!(number)).await;
-        assert_eq!(answer["seq"], number + 1, "an acknowledgement: {answer}");
-    }
-    drop(nats);
-    let left = volume.copy();
-    left.mount();
-    let (_nats, client) = jetstream(&left, sync).await;
-    let info = ask(&client, "$JS.API.STREAM.INFO.S", &Value::Null).await;
-    (MESSAGES, info["state"]["messages"].as_u64())
-}
-
-/// A server that has its files on a volume.
-async fn jetstream(volume: &Volume, sync: &str) -> (NatsServer, async_nats::Client) {
-    let file = volume.path().with_extension("conf");
-    let store = volume.path().join("store");
-    let config = format!("jetstream {{ store_dir: {store:?}, sync_interval: {sync:?} }}\n");
-    std::fs::write(&file, config).unwrap();
-    let nats = NatsServer::start_with(&["--config", file.to_str().unwrap()]);
-    let client = async_nats::connect(&nats.url).await.unwrap();
-    (nats, client)
-}
-
-async fn ask(client: &async_nats::Client, subject: &'static str, body: &Value) -> Value {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let answer = client.request(subject, body.into()).await.unwrap();
-    serde_json::from_slice(&answer.payload).unwrap()
 }
 
 /// Echoes over `cmtp bench`, and every answer to them.
@@ -249,4 +197,3 @@ fn count(variable: &str) -> usize {
 
 /// MiB: room for 50 cuts.
 const VOLUME: u64 = 128;
-const MESSAGES: u64 = 500;
