@@ -16,6 +16,16 @@ const VERIFIER: &str = "cmtp-client/src/bin/cmtp/door/page/verifier.wasm";
 
 #[test]
 fn the_browser_judges_each_vector_as_the_codec_does() {
+    agrees_with_the_codec(&root().join(VERIFIER));
+}
+
+#[test]
+fn a_rebuilt_verifier_judges_each_vector_as_the_codec_does() {
+    let rebuilt = std::env::var_os("CMTP_VERIFIER").expect("run tests/run, which builds it");
+    agrees_with_the_codec(Path::new(&rebuilt));
+}
+
+fn agrees_with_the_codec(verifier: &Path) {
     let vectors = std::fs::read(root().join("cmtp-spec/vectors/stored.json")).unwrap();
     let vectors: Value = serde_json::from_slice(&vectors).unwrap();
     let cases = vectors["testGroups"].as_array().unwrap().iter();
@@ -27,7 +37,7 @@ fn the_browser_judges_each_vector_as_the_codec_does() {
             (did, case["input"].as_str().unwrap())
         })
         .collect();
-    let judged = in_node(&json!(cases));
+    let judged = in_node(verifier, &json!(cases));
     assert_eq!(judged.len(), cases.len());
     let mut authentic = 0;
     for ((did, input), judged) in cases.iter().zip(judged) {
@@ -59,9 +69,9 @@ fn by_codec(did: &str, file: &[u8]) -> Result<String, String> {
     Ok(page(&replay, Some(&SavedFile { name, digest: Digest::of(file) })))
 }
 
-fn in_node(cases: &Value) -> Vec<Value> {
+fn in_node(verifier: &Path, cases: &Value) -> Vec<Value> {
     let mut node = Command::new("node")
-        .args([&script("verify.mjs"), &root().join(VERIFIER)])
+        .args([&script("verify.mjs"), verifier])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
