@@ -44,17 +44,12 @@ pub(crate) fn time(at: u64) -> String {
     calendar(at, |at| format!("{at:.6}"))
 }
 
-/// The same up to its second, where nobody needs more.
-pub(crate) fn second(at: u64) -> String {
-    calendar(at, |at| format!("{at:.0}"))
-}
-
 /// The same as a sentence has it.
 pub(crate) fn day(at: u64) -> String {
     calendar(at, |at| at.strftime("%-d %B %Y at %H:%M:%S UTC").to_string())
 }
 
-fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
+pub(crate) fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
     let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_microsecond(at).ok());
     time.map_or_else(|| format!("{at} µs"), text)
 }

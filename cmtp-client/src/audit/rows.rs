@@ -138,7 +138,7 @@ impl Row {
         // Without its target an entry says at least of what kind it was.
         let target = target
             .unwrap_or_else(|| if opcode.0 == 0 { String::new() } else { opcode.to_string() });
-        let time = value::second(time);
+        let time = value::calendar(time, |at| format!("{at:.0}"));
         format!("{:7} {time} {entry_type:8} {status:>3} {caller:12} {target}", self.index)
             .trim_end()
             .to_owned()
