@@ -16,7 +16,7 @@ pub use crate::journal::erasure::{Degree, Erasure};
 pub use crate::journal::expiry::{Expired, Expiry};
 pub use crate::journal::message::{MessageReader, RecordError, read_links, redacted};
 pub use crate::journal::record::{EncryptionKeys, Hidden, Record};
-pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, scan};
+pub use crate::journal::scan::{Broken, Damage, HEADER, Scanned, header, is_unwritten, scan};
 pub use crate::journal::sealers::Sealers;
 pub(crate) use crate::journal::sealers::noted_list;
 

@@ -33,7 +33,7 @@ mod journal {
     use cmtp_codec::journal::{
         ALIGN, Broken, Commit, Damage, Degree, EncryptionKeys, Erasure, Expired, Expiry, HEADER,
         Hidden, MessageReader, PREFIX, Piece, PieceError, PieceKeys, Record, RecordError, Scanned,
-        Sealers, body_length, framed, header, read_links, redacted, scan,
+        Sealers, body_length, framed, header, is_unwritten, read_links, redacted, scan,
     };
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{
-    ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, scan,
+    ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, is_unwritten, scan,
 };
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
@@ -313,8 +313,8 @@ fn next_of_log(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Ne
     let rest = bytes.get(*at..).unwrap_or_default();
     // [JRN-7] A torn end is no damage, unless a later commit says that what is there was durable.
     let first = bytes.get(FIRST).and_then(|first| first.try_into().ok()).map(u64::from_be_bytes);
-    let is_damaged = rest.iter().any(|&byte| byte != 0)
-        && first.is_some_and(|first| scan(bytes, node, first).is_err());
+    let is_damaged =
+        !is_unwritten(rest) && first.is_some_and(|first| scan(bytes, node, first).is_err());
     if is_damaged { broken(next, "a commit that was durable is damaged") } else { Next::FileEnd }
 }
 

@@ -43,11 +43,18 @@ pub fn scan(file: &Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damag
     let durable = scanned.commits.last().map_or(at as u64, |(commit, _)| commit.durable);
     let durable = usize::try_from(durable).unwrap_or(at).clamp(HEADER, at.min(file.len()));
     scanned.last = file.slice(durable..at.min(file.len()));
-    scanned.torn = file.get(at..).is_some_and(|rest| rest.iter().any(|&byte| byte != 0));
+    scanned.torn = file.get(at..).is_some_and(|rest| !is_unwritten(rest));
     if scanned.torn {
         check_tail(file, at, next)?;
     }
     Ok(scanned)
+}
+
+/// Returns whether this part of a file holds only zeros, as it did when it was allocated.
+pub fn is_unwritten(bytes: &[u8]) -> bool {
+    // The unwritten part is megabytes long. Slices are compared by `memcmp`, which is fast in debug builds too.
+    static ZEROS: [u8; 4096] = [0; 4096];
+    bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
 }
 
 /// [JRN-7] A torn tail is behind all that was durable: a later commit that says otherwise tells of damage.
@@ -102,3 +109,18 @@ pub fn header(node: &PublicKey, first: u64) -> [u8; HEADER] {
 
 /// Bytes of [`header`].
 pub const HEADER: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_written_byte_is_found_anywhere() {
+        assert!(is_unwritten(&[]) && is_unwritten(&[0; 9_000]));
+        for at in [0, 4_095, 4_096, 8_999] {
+            let mut bytes = [0; 9_000];
+            bytes[at] = 1;
+            assert!(!is_unwritten(&bytes), "{at}");
+        }
+    }
+}
