@@ -1,6 +1,6 @@
 //! Makes a journal with its log to audit: `make_archive FOLDER ENTRIES [ENTRIES_PER_COMMIT]`.
 //!
-//!     cargo build --release -p cmtp-tests --bin make_archive -p cmtp-client --bin cmtp
+//!     cargo build --release -p cmtp-tests --features tools --bin make_archive -p cmtp-client --bin cmtp
 //!     target/release/make_archive /tmp/archive 1000000
 //!     /usr/bin/time -v target/release/cmtp audit verify /tmp/archive --log-only
 

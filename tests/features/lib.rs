@@ -1,0 +1,1 @@
+//! An empty crate that turns on features of indirect dependencies. `Cargo.toml` gives the reason.
