@@ -41,6 +41,7 @@ mod retention;
 mod retry;
 mod revocation;
 mod rules;
+mod scripts;
 mod service;
 mod session;
 mod session_peer;

@@ -1,9 +1,10 @@
 //! Every console block of the README, and of the pages that it leads to, does what it says.
+//!
+//! The pages use the default ports, so `.config/nextest.toml` runs one at a time.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 
 use cmtp_tests::{binary, root};
 
@@ -83,8 +84,9 @@ fn run_all(page: &str) {
     let shown = text.lines().filter(|line| line.starts_with("$ ")).count();
     assert!(shown > 0 && steps.len() == shown, "{} of {shown} commands were found", steps.len());
     let directory = tempfile::tempdir().unwrap();
-    let mut bash = Command::new("bash");
-    bash.args(["-c", &script(&steps)])
+    // If the test times out, the shell is told to clean up.
+    let mut bash = Command::new("setpriv");
+    bash.args(["--pdeathsig", "TERM", "bash", "-c", &script(&steps)])
         .current_dir(directory.path())
         .env("HOME", directory.path())
         .env("CMTP_HOME", directory.path().join("cmtp"))
@@ -97,10 +99,7 @@ fn run_all(page: &str) {
         .stdin(Stdio::null())
         // What it leaves running is in its group, and ended with it.
         .process_group(0);
-    let output = {
-        let _alone = PORTS.lock().unwrap();
-        bash.output().unwrap()
-    };
+    let output = bash.output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     let mut outputs = said.split(MARK).skip(1);
     for step in &steps {
@@ -115,9 +114,6 @@ fn run_all(page: &str) {
         );
     }
 }
-
-/// Pages start their nodes on the ports that people use, so that one runs at a time.
-static PORTS: Mutex<()> = Mutex::new(());
 
 struct Step {
     command: String,
@@ -173,11 +169,8 @@ trap 'trap "" TERM; kill 0; wait' EXIT
 ln -s $ROOT/* .
 cargo() (
     cd $ROOT
-    # It runs once, so it is made of what the tests have compiled; and elsewhere, since other pages need the programs in $BIN.
-    if [[ " $* " = *" --release "* ]]; then
-        export CARGO_BUILD_BUILD_DIR=$(dirname $BIN) CARGO_TARGET_DIR=$(dirname $BIN)/readme
-    fi
-    command cargo "${@/#--release/--profile=dev}"
+    # It reuses what the tests have compiled, and puts its programs elsewhere: other tests are running those in $BIN.
+    CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/readme command cargo "$@"
 )
 python3() {
     if [ "$1 $2" = '-m venv' ]; then ln -s "$CMTP_VENV" "$3"; else command python3 "$@"; fi

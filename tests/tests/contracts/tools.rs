@@ -101,6 +101,7 @@ fn the_demo_has_the_greeter_as_it_is_built_today() {
     let path = "cmtp-server/demo/greeter.wasm";
     assert!(
         fs::read(root().join(path)).unwrap() == built("greeter"),
-        "copy target/contracts/greeter.wasm to {path}"
+        "copy {}/greeter.wasm to {path}",
+        std::env::var("CMTP_CONTRACTS").unwrap()
     );
 }

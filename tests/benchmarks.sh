@@ -1,0 +1,88 @@
+# shellcheck shell=bash
+# The suites that measure or take long. tests/run sources this file, and runs a suite's function only when it is named.
+# shellcheck disable=SC2317,SC2034 # tests/run calls the functions by name, and reads `about`.
+
+named=()
+named_suite() {
+    named+=("$1")
+    about["$1"]="(only when named) $2"
+}
+
+named_suite memory "a node's memory with 1,000 and 10,000 idle connections, and with idle streams"
+memory() {
+    build_tool idle
+    "$CMTP_BIN/idle" "$CMTP_BIN/cmtpd" 1000 0
+    "$CMTP_BIN/idle" "$CMTP_BIN/cmtpd" 10000 0
+    "$CMTP_BIN/idle" "$CMTP_BIN/cmtpd" 10 100
+}
+
+named_suite growth "restart time and memory after 100,000 and 1,000,000 writes or reads"
+growth() {
+    build_tool growth
+    export RUST_LOG=warn
+    "$CMTP_BIN/growth" 100000 1000000
+    "$CMTP_BIN/growth" --alone 100000
+    "$CMTP_BIN/growth" --reads 100000 1000000
+}
+
+named_suite flood "the cost of bad tokens to a node on one core, and to another caller"
+flood() {
+    build_tool flood
+    "$CMTP_BIN/flood" "$CMTP_BIN/cmtpd" "$CMTP_BIN/cmtp"
+}
+
+named_suite greedy "the share that one greedy caller leaves to others, for five minutes"
+greedy() {
+    build_tool greedy
+    "$CMTP_BIN/greedy" ${seconds:+--seconds "$seconds"}
+}
+
+named_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
+unrest() {
+    tests/install python system
+    build_tool unrest dev
+    "$CMTP_BIN/unrest" ${seconds:+--seconds "$seconds"}
+}
+
+named_suite engines "contract calls compared with bare wasmtime, and State writes beside hostile modules"
+engines() {
+    tests/install contracts
+    build_tool engines
+    "$CMTP_BIN/engines" bench
+    cargo test --release --workspace --test all --locked -- contracts::hostile:: --nocapture --ignored
+}
+
+named_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
+fuel() {
+    tests/install contracts
+    build_tool engines dev
+    local before="$CARGO_TARGET_DIR/before" ours
+    ours=$(sed -n 's/^wasmtime = { version = "\([0-9]*\).*/\1/p' Cargo.toml)
+    rm -rf "$before" && mkdir "$before"
+    "$CMTP_BIN/engines" fuel >"$before/ours"
+    git ls-files | tar --create --files-from - | tar --extract --touch --directory "$before"
+    sed -i "/^wasmtime = /s/\"${ours}[0-9.]*\"/\"$((ours - 1))\"/" "$before/Cargo.toml"
+    cargo run --manifest-path "$before/tests/Cargo.toml" --target-dir "$before-target" --bin engines fuel | diff "$before/ours" -
+    echo "$(wc -l <"$before/ours") requests: equal with wasmtime $ours and $((ours - 1))"
+}
+
+named_suite jetstream-loss "the acknowledged messages that JetStream loses in a power cut"
+jetstream_loss() {
+    tests/install python system
+    build_tool jetstream_loss dev
+    "$CMTP_BIN/jetstream_loss"
+}
+
+named_suite environment "installs the tests' Python packages"
+environment() {
+    tests/install python
+}
+
+# build_tool NAME [PROFILE]: builds cmtp, cmtpd and a program of tests/src/bin.
+# Every build selects the whole workspace, with a test. Another selection has other features, and rebuilds dependencies.
+build_tool() {
+    local profile=${2:-release}
+    cargo build --profile "$profile" --workspace --locked --features cmtp-tests/tools \
+        --bin cmtp --bin cmtpd --bin "$1" --test layout
+    CMTP_BIN="$CARGO_TARGET_DIR/${profile/dev/debug}"
+}

@@ -1,0 +1,44 @@
+# shellcheck shell=bash
+# Chooses the build folder and locks it. The test scripts source this file from the root of the checkout.
+#
+# The default is in the user's cache, so that a fresh clone reuses the compiled dependencies and installed tools.
+
+cache="${XDG_CACHE_HOME:-$HOME/.cache}/cmtp"
+CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$cache/target}")
+export CARGO_TARGET_DIR
+
+# One run at a time: a build replaces programs that another run is testing, and the manual's tests use fixed ports.
+if [ -z "${CMTP_LOCKED:-}" ]; then
+    mkdir -p "$cache"
+    exec 9>"$cache/lock"
+    flock --nonblock 9 || { echo "Waiting for another test run to finish ($cache/lock)" >&2 && flock 9; }
+    export CMTP_LOCKED=1
+fi
+
+# Cargo compares file times, so it would take another checkout's newer build for this one's.
+claim_target() {
+    local owner="$CARGO_TARGET_DIR/checkout" clean=(cargo clean --quiet --locked)
+    [ "$(cat "$owner" 2>/dev/null)" != "$PWD" ] || return 0
+    if [ -d "$CARGO_TARGET_DIR" ]; then
+        "${clean[@]}" --workspace
+        "${clean[@]}" --workspace --release
+        "${clean[@]}" --workspace --profile browser --target wasm32-unknown-unknown
+        "${clean[@]}" --package cmtp-fuzz
+        "${clean[@]}" --package cmtp-fuzz --release
+        "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml
+    fi
+    mkdir -p "$CARGO_TARGET_DIR"
+    echo "$PWD" >"$owner"
+}
+claim_target
+
+# Where tests/install puts things, and where the tests look for them.
+export CMTP_BIN="$CARGO_TARGET_DIR/debug"
+export CMTP_VENV="$CARGO_TARGET_DIR/venv"
+export CMTP_CONTRACTS="$CARGO_TARGET_DIR/contracts"
+export CMTP_GO_AUDIT="$CARGO_TARGET_DIR/go-audit"
+export CMTP_VERIFIER="$CARGO_TARGET_DIR/wasm32-unknown-unknown/browser/cmtp_browser.wasm"
+export CMTP_LINTERS="$CARGO_TARGET_DIR/linters"
+export NODE_PATH="$CARGO_TARGET_DIR/npm/node_modules"
+export GOCACHE="$CARGO_TARGET_DIR/go-cache"
+export PATH="$CARGO_TARGET_DIR/nextest/bin:$PATH"
