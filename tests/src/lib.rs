@@ -345,6 +345,15 @@ impl Running {
         Self(command.spawn().expect("it starts"))
     }
 
+    /// Sends SIGINT, as Ctrl-C does, and waits for it to exit.
+    ///
+    /// # Panics
+    /// If the system does not say.
+    pub fn interrupt(&mut self) -> std::process::ExitStatus {
+        signal(self.0.id(), "INT");
+        self.0.wait().expect("it was started")
+    }
+
     /// Whether it has exited.
     ///
     /// # Panics

@@ -8,7 +8,7 @@ use cmtp_tests::{binary, root, stdout_of};
 
 #[test]
 fn format_1_opens() {
-    assert!(checks_passed(1) >= 1);
+    assert!(checks_passed(1) >= 64);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! A node under load that is stopped in order and started again: `cmtp bench` notices nothing but new connections.
 
 use std::collections::HashSet;
-use std::fs;
-use std::process::{Command, Stdio};
+use std::fs::{self, File};
+use std::process::Command;
 
 use cmtp_tests::load::{Receipts, check};
-use cmtp_tests::{Home, Node, binary, signal, until};
+use cmtp_tests::{Home, Node, Running, binary, until};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -15,24 +15,25 @@ async fn a_load_goes_on_over_stops_and_starts() {
     let home = Home::new();
     let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
     let mut receipts = Receipts::new(home.file("receipts.jsonl"));
-    let bench = Command::new(binary("cmtp"))
+    let mut bench = Command::new(binary("cmtp"));
+    bench
         .args(["bench", &node.url("0xSW:bench"), "--write", "--in-flight", "64", "--json"])
         .args(["--seconds", "1800", "--token", &token, "--pin", &node.did, "--receipts"])
         .arg(receipts.path())
         .env("CMTP_HOME", home.file("."))
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+        .stdout(File::create(home.file("report.json")).unwrap());
+    let mut bench = Running::start(&mut bench);
     let mut before = 0;
     for _ in 0..stops {
-        // Some answers more than at the last stop: the load is running again.
+        // More answers than were in flight when the last node exited, so the load has reached this one.
         receipts.reached(before + 100);
-        before = receipts.received().len();
         node.signal("TERM");
         assert_eq!(node.wait().code(), Some(0), "a node that is told to stop ends in order");
+        before = receipts.received().len();
         node.restart();
     }
     // A slot sends its next request after an answer. Once each has a new answer, no request is left behind.
+    receipts.reached(before + 100);
     let earlier = receipts.received().len();
     until("every slot is answered after the last restart", async || {
         let text = fs::read_to_string(receipts.path()).unwrap();
@@ -41,10 +42,10 @@ async fn a_load_goes_on_over_stops_and_starts() {
         slots.len() == 64
     })
     .await;
-    signal(bench.id(), "INT");
-    let output = bench.wait_with_output().unwrap();
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((output.status.code(), &report["errors"]), (Some(130), &json!({})), "{report}");
+    let status = bench.interrupt();
+    let report = fs::read(home.file("report.json")).unwrap();
+    let report: Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!((status.code(), &report["errors"]), (Some(130), &json!({})), "{report}");
     assert!(report["reconnects"].as_u64().unwrap() >= stops as u64, "{report}");
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
