@@ -55,9 +55,17 @@ impl Clock {
     /// # Panics
     /// If its configuration can't be written.
     pub fn start(&self, data: &Path, config: &str) -> Option<Node> {
+        self.start_wrapped(data, config, &[])
+    }
+
+    /// The same by way of `wrapper`, a command that is given the node's.
+    ///
+    /// # Panics
+    /// If its configuration can't be written.
+    pub fn start_wrapped(&self, data: &Path, config: &str, wrapper: &[&str]) -> Option<Node> {
         let variables = self.variables();
         let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
-        Node::try_start_in(data, config, &[&["env"], &variables[..]].concat())
+        Node::try_start_in(data, config, &[wrapper, &["env"], &variables[..]].concat())
     }
 
     /// A person's command that lives by it.

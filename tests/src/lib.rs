@@ -54,8 +54,16 @@ impl Node {
     /// # Panics
     /// If the node does not come up; what it said on stderr stands in the test's output.
     pub fn start(config: &str) -> Self {
+        Self::start_wrapped(config, &[])
+    }
+
+    /// The same by way of `wrapper`, such as [`CONTRACT_PRIORITY`].
+    ///
+    /// # Panics
+    /// If the node does not come up.
+    pub fn start_wrapped(config: &str, wrapper: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let mut node = Self::start_in(folder.path(), config, &[]);
+        let mut node = Self::start_in(folder.path(), config, wrapper);
         node._folder = Some(folder);
         node
     }
@@ -454,6 +462,11 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
     std::thread::spawn(move || lines.for_each(drop));
     (child, address.expect("nats-server says where it listens"))
 }
+
+/// A command prefix for a node that runs contracts. Without root it only prints a warning.
+///
+/// The node lowers the priority of contracts by 10. Beside other tests they would miss their deadlines; this cancels it out.
+pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
 
 /// What the tester may have set for `cmtp`.
 const OWN: [&str; 4] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_PASSPHRASE", "CMTP_UNLOCKED_FOR"];

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use cmtp_tests::wire::now;
-use cmtp_tests::{binary, root, stdout_of};
+use cmtp_tests::{CONTRACT_PRIORITY, binary, root, stdout_of};
 
 #[test]
 fn format_1_opens() {
@@ -26,7 +26,8 @@ fn every_archive_has_a_test() {
 }
 
 fn checks_passed(format: u32) -> u32 {
-    let mut check = Command::new(root().join("tests/compat/check"));
+    let mut check = Command::new("env");
+    check.args(CONTRACT_PRIORITY).arg(root().join("tests/compat/check"));
     let report = stdout_of(check.arg(binary("cmtp").parent().unwrap()).arg(format.to_string()));
     let count = report.lines().find_map(|line| line.strip_prefix("as it was: "));
     count.unwrap().trim_end_matches(" checks").parse().unwrap()

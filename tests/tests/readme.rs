@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use cmtp_tests::{binary, root};
+use cmtp_tests::{CONTRACT_PRIORITY, binary, root};
 
 #[test]
 fn a_newcomer_has_an_answer_and_checks_it() {
@@ -86,7 +86,11 @@ fn run_all(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     // If the test times out, the shell is told to clean up.
     let mut bash = Command::new("setpriv");
-    bash.args(["--pdeathsig", "TERM", "bash", "-c", &script(&steps)])
+    bash.args(["--pdeathsig", "TERM"]);
+    if text.contains("$ cmtp contract ") {
+        bash.args(CONTRACT_PRIORITY);
+    }
+    bash.args(["bash", "-c", &script(&steps)])
         .current_dir(directory.path())
         .env("HOME", directory.path())
         .env("CMTP_HOME", directory.path().join("cmtp"))

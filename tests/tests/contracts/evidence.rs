@@ -10,7 +10,7 @@ use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::{Node, until};
 use serde_json::json;
 
-use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, stop};
+use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, start, stop};
 
 fn pieces(node: &Node) -> Vec<Record> {
     let mut journal = Journal::open(&node.data().join("journal"), RecordKeys::Beside).unwrap();
@@ -31,7 +31,7 @@ fn holds(bytes: &[u8], text: &str) -> bool {
 #[tokio::test]
 async fn a_caller_sees_nothing_of_storage_and_an_auditor_sees_what_was_made_up() {
     // [CON-13] [CON-17]
-    let mut node = Node::start("");
+    let mut node = start("");
     let (ada, dora) = (Person::new(&node, ALL).await, Person::new(&node, ALL).await);
     ada.install("auction", "probe", json!({})).await;
     ada.does("0xAW:auction", json!([["put", "bid-of-ada", "sealed-bid"], ["put", "n", "7654320"]]))

@@ -2,11 +2,11 @@
 
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use cmtp_codec::Digest;
-use cmtp_tests::Node;
+use cmtp_tests::{CONTRACT_PRIORITY, Node};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, executed_again, has, rebuild, said, stop};
+use super::scene::{ALL, Person, executed_again, has, rebuild, said, start, stop};
 
 async fn probes(node: &Node) -> (Person, String) {
     let ada = Person::new(node, ALL).await;
@@ -26,7 +26,8 @@ async fn a_greeter_answers_by_name_by_address_and_behind_state() {
         .map(|it| format!("[[route]]\ntarget = \"{it}:0x001:*\"\nto = \"local:assembly\"\n"));
     // As a build without a compiler serves.
     let data = tempfile::tempdir().unwrap();
-    let mut node = Node::start_in(data.path(), &routes.concat(), &["env", "CMTPD_INTERPRET=true"]);
+    let wrapper = [&CONTRACT_PRIORITY[..], &["env", "CMTPD_INTERPRET=true"]].concat();
+    let mut node = Node::start_in(data.path(), &routes.concat(), &wrapper);
     let mut ada = Person::new(&node, ALL).await;
     let address = ada.install("0x001", "greeter", json!({ "version": "4.1.5" })).await;
     ada.says("0xRW:register:hello.mcom:0xA:0x001:hello_world", "").await;
@@ -53,7 +54,7 @@ async fn a_greeter_answers_by_name_by_address_and_behind_state() {
 
 #[tokio::test]
 async fn scans_go_both_ways_over_file_memory_and_the_calls_own_changes() {
-    let mut node = Node::start("");
+    let mut node = start("");
     let (mut ada, _) = probes(&node).await;
     ada.does("0xAW:b", json!([["put", "other", 0]])).await;
     ada.does("0xAW:a", json!([["put", "a", 1], ["put", "c", 1], ["put", "e", 1], ["put", "g", 1]]))
@@ -81,7 +82,7 @@ async fn scans_go_both_ways_over_file_memory_and_the_calls_own_changes() {
 #[tokio::test]
 async fn a_message_that_fails_takes_back_its_own_changes_and_a_limit_takes_back_all() {
     // [CON-7] [CON-9]
-    let node = Node::start("");
+    let node = start("");
     let (ada, address) = probes(&node).await;
     let to_b = |last: Value| {
         let message = BASE64.encode(steps(json!([["count", "n"], last])).as_bytes());
@@ -134,7 +135,7 @@ async fn a_message_that_fails_takes_back_its_own_changes_and_a_limit_takes_back_
 #[tokio::test]
 async fn a_contract_gets_no_further_than_its_caller() {
     // [CON-3] [CON-10]
-    let node = Node::start("");
+    let node = start("");
     let (ada, address) = probes(&node).await;
     ada.does("0xAW:a", json!([["put", "bid", "secret"]])).await;
     for key in ["open", "shut"] {
@@ -169,7 +170,7 @@ async fn a_contract_gets_no_further_than_its_caller() {
 
 #[tokio::test]
 async fn signatures_of_another_library_are_checked() {
-    let node = Node::start("");
+    let node = start("");
     let (ada, _) = probes(&node).await;
     let hex = |bytes: &[u8]| HEXLOWER.encode(bytes);
     let says = async |step: [&str; 4]| ada.does("0xA:a", json!([step])).await;

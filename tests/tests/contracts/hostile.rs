@@ -11,13 +11,13 @@ use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-use super::scene::{ALL, Person, said};
+use super::scene::{ALL, Person, said, start};
 
 #[test]
 fn each_is_stopped_with_its_status_while_state_is_written() {
     // [CON-5] [CON-6]
     assert!(hostile().len() >= 200);
-    let (node, modules) = (Node::start(""), [hostile(), compile_bombs()].concat());
+    let (node, modules) = (start(""), [hostile(), compile_bombs()].concat());
     let sending = async |eve: &Person| send(eve, 0, &modules).await;
     let writes = Callers::new(&node).beside((1, Duration::from_millis(100)), sending);
     println!("{} modules beside {} writes", modules.len(), writes.len());

@@ -2,15 +2,14 @@
 
 use std::fs;
 
-use cmtp_tests::Node;
 use serde_json::json;
 
-use super::scene::{ALL, Person, Shell, code, has};
+use super::scene::{ALL, Person, Shell, code, has, start};
 
 #[tokio::test]
 async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {
     // [CON-1] [CON-11] [CON-16]
-    let node = Node::start("");
+    let node = start("");
     let (ada, bob) = (Person::new(&node, ALL).await, Person::new(&node, ALL).await);
     let staff = Person::new(
         &node,

@@ -3,17 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use cmtp_tests::{Node, until};
+use cmtp_tests::until;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, has, rebuild, said};
+use super::scene::{ALL, Person, has, rebuild, said, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
     // [CON-12] [CON-13]
     let kills: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap());
-    let (mut node, mut people) = (Node::start(""), Vec::new());
+    let (mut node, mut people) = (start(""), Vec::new());
     for _ in 0..64 {
         let mut person = Person::new(&node, ALL).await;
         person.caller = person.caller.with_idle_timeout(Duration::from_secs(3));
@@ -83,7 +83,7 @@ async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
 #[tokio::test]
 async fn contracts_that_call_each_other_lose_no_update() {
     // [CON-12]
-    let node = Node::start("");
+    let node = start("");
     let ada = Person::new(&node, ALL).await;
     for name in ["a", "b"] {
         ada.install(name, "probe", json!({})).await;
@@ -109,7 +109,7 @@ async fn contracts_that_call_each_other_lose_no_update() {
 #[tokio::test]
 async fn a_write_rests_on_state_as_it_is_at_its_place_in_the_journal() {
     // [CON-12]
-    let node = Node::start("");
+    let node = start("");
     let ada = Person::new(&node, ALL).await;
     ada.install("a", "probe", json!({})).await;
     let index = |answer: &cmtp_client::Answer| cmtp_tests::load::Receipt::of(answer).index;

@@ -1,10 +1,10 @@
 //! Contracts that others published, as their registry has them.
 
-use cmtp_tests::{Node, until};
+use cmtp_tests::until;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, executed_again, has};
+use super::scene::{ALL, Person, executed_again, has, start};
 
 fn binary(message: &Value) -> String {
     BASE64.encode(message.to_string().as_bytes())
@@ -12,7 +12,7 @@ fn binary(message: &Value) -> String {
 
 #[tokio::test]
 async fn a_token_a_stake_a_group_and_a_multisig_work_together() {
-    let node = Node::start("");
+    let node = start("");
     let (ada, bob) = (Person::new(&node, ALL).await, Person::new(&node, ALL).await);
     let first = json!([{ "address": ada.did, "amount": "1000" }]);
     let message =

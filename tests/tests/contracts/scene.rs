@@ -8,10 +8,14 @@ use cmtp_codec::{Digest, Fqmn};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::Caller;
 use cmtp_tests::modules::built;
-use cmtp_tests::{Home, Node, binary};
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, binary};
 use serde_json::{Value, json};
 
 pub const ALL: &str = "--scope 0xA:** --write 0xA:** --write 0xA:code:** --scope 0xS:** --write 0xS:** --scope 0xR:** --write 0xR:**";
+
+pub fn start(config: &str) -> Node {
+    Node::start_wrapped(config, &CONTRACT_PRIORITY)
+}
 
 pub struct Person {
     pub caller: Caller,
@@ -122,7 +126,7 @@ impl Shell {
         let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
         let config =
             format!("[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n{config}");
-        let node = clock.start(data.path(), &config).unwrap();
+        let node = clock.start_wrapped(data.path(), &config, &CONTRACT_PRIORITY).unwrap();
         let mut shell = Self { node, home: Home::new(), clock, token: String::new(), _data: data };
         shell.at(0);
         shell
