@@ -12,7 +12,7 @@ use cmtp_codec::{Fqmn, PublicKey, Unverified, Verdict};
 use cmtp_spec::{KeyUse, Status};
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::load::{Caller, Load, check, entries};
-use cmtp_tests::{Home, Node};
+use cmtp_tests::{Home, KillPoint, Node};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
@@ -283,9 +283,13 @@ async fn a_crash_between_lists_loses_nothing() {
         .collect();
     for round in 0..4 {
         load.reached(load.received().len() + 10).await;
+        // The node is killed once the list is on its disk, once it has read the list, or once it shows it to callers.
+        let file = [node.data().join("online.keys")];
+        let on_reading = (round % 3 == 1).then(|| KillPoint::arm(node.id(), "close", 1, &file));
         keys(&node, &["rotate"]);
-        // The node is killed as soon as the list is on its disk, or as soon as it shows that list to callers.
-        if round % 2 == 1 {
+        if let Some(kill) = on_reading {
+            tokio::task::spawn_blocking(|| kill.wait()).await.unwrap();
+        } else if round % 3 == 2 {
             shown(&caller.connect().await, round + 2).await;
         }
         node.kill();

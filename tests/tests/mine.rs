@@ -140,10 +140,10 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     add("requests.txt", "ho\n3;0xS:echo\n");
     mined("1 2 3").await;
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
-    add("requests.txt", "4;0xS:echo\n");
+    // The miner recognizes an emptied file by its length, so this line is longer than those that replace it.
+    add("requests.txt", "4;0xS:echo;a body that makes the line long\n");
     mined("1 2 3 4").await;
     fs::write(&scene.queue, "").unwrap();
-    tokio::time::sleep(Duration::from_millis(500)).await;
     add("requests.txt", "5;0xS:echo\n");
     mined("1 2 3 4 5").await;
     miner.kill().unwrap();

@@ -41,14 +41,17 @@ async fn in_flight(cases: &mut Cases) {
 /// [LIM-10] A body that finds no room waits until another gives some back.
 async fn bodies(cases: &mut Cases) {
     let scene =
-        Scene::new("[limits]\nbody-memory-max = 100000\nbody-rate-min = 0\nbody-timeout-ms = 3000");
+        Scene::new("[limits]\nbody-memory-max = 100000\nbody-rate-min = 0\nbody-timeout-ms = 6000");
     let run = async {
         let first = scene.wire().await;
         let mut open = Raw::new(&scene);
         open.flags = vec![0x02];
         let held = [open.frame(), frame(raw::BODY, &[7; 16_000]).repeat(6)].concat();
         let (mut send, mut recv) = first.open().await;
+        send.set_priority(1).unwrap();
         send.write_all(&[encoded(&scene.auth(&first)), held].concat()).await.unwrap();
+        // This request is sent after those bytes, so the node has them when it answers.
+        assert_eq!(scene.echo(&first, vec![7]).await.answer().status(), Status::OK);
         let second = scene.wire().await;
         let mut ended = Vec::new();
         let stalls = recv.received_reset().map(|reset| {

@@ -22,7 +22,7 @@ async fn a_stream_does_not_answer_in_a_services_place() {
         context.create_stream(config).await.unwrap();
     }
     let routes = ["known", "quiet", "later"].map(plain).concat();
-    let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 3000\nto =")).await;
+    let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 10000\nto =")).await;
     // The node looked when it connected, and finds out about one that came later by its first word.
     site.healthy("KNOWN records known").await;
     context.create_stream(recording("later", false)).await.unwrap();

@@ -171,7 +171,8 @@ mod tests {
 
     /// For what is to stay open as long as a test runs.
     const LONG: Duration = Duration::from_secs(600);
-    const SHORT: Duration = Duration::from_millis(20);
+    /// Long enough for a busy machine to read a request that is already there.
+    const SHORT: Duration = Duration::from_secs(2);
 
     async fn start(pages: Router, bounds: Bounds) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
