@@ -17,18 +17,22 @@ fi
 
 # Cargo compares file times, so it would take another checkout's newer build for this one's.
 claim_target() {
-    local owner="$CARGO_TARGET_DIR/checkout" clean=(cargo clean --quiet --locked)
-    [ "$(cat "$owner" 2>/dev/null)" != "$PWD" ] || return 0
+    local checkout owner="$CARGO_TARGET_DIR/checkout" clean=(cargo clean --quiet --locked)
+    # With its inode and time of birth, because another checkout may have been moved to the same path.
+    checkout="$PWD $(stat --format '%i %W' .)"
+    [ "$(cat "$owner" 2>/dev/null)" != "$checkout" ] || return 0
     if [ -d "$CARGO_TARGET_DIR" ]; then
         "${clean[@]}" --workspace
         "${clean[@]}" --workspace --release
+        "${clean[@]}" --workspace --profile dist
         "${clean[@]}" --workspace --profile browser --target wasm32-unknown-unknown
         "${clean[@]}" --package cmtp-fuzz
         "${clean[@]}" --package cmtp-fuzz --release
         "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml
+        "${clean[@]}" --workspace --manifest-path tests/bench/Cargo.toml --profile dist
     fi
     mkdir -p "$CARGO_TARGET_DIR"
-    echo "$PWD" >"$owner"
+    echo "$checkout" >"$owner"
 }
 claim_target
 
