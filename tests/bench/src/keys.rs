@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use rcgen::{KeyPair, PKCS_ED25519, PublicKeyData};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::TLS13;
@@ -66,7 +68,8 @@ impl Keys {
     /// TLS 1.3 for a server.
     pub(crate) fn server(&self, alpn: &[u8]) -> anyhow::Result<rustls::ServerConfig> {
         let key = PrivateKeyDer::from_pem_file(self.folder.join(KEY))?;
-        let mut config = rustls::ServerConfig::builder_with_protocol_versions(&[&TLS13])
+        let mut config = rustls::ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[&TLS13])?
             .with_no_client_auth()
             .with_single_cert(vec![self.certificate()?], key)?;
         config.alpn_protocols = vec![alpn.to_vec()];
@@ -77,7 +80,8 @@ impl Keys {
     pub(crate) fn client(&self, alpn: &[u8]) -> anyhow::Result<rustls::ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.certificate()?)?;
-        let mut config = rustls::ClientConfig::builder_with_protocol_versions(&[&TLS13])
+        let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![alpn.to_vec()];
