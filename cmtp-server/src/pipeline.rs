@@ -13,7 +13,6 @@ pub(crate) mod fault;
 pub(crate) mod handshake;
 pub(crate) mod live;
 pub(crate) mod metrics;
-mod offload;
 mod order;
 pub(crate) mod outlet;
 pub(crate) mod receipt;

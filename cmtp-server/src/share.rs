@@ -2,6 +2,8 @@
 
 pub(crate) mod holders;
 pub(crate) mod networks;
+pub(crate) mod offload;
+pub(crate) mod pot;
 
 /// Whether who holds `held` may take `wanted` more where `free` are left: as much as stays free for others, and whatever fits
 /// where it holds nothing. However many are greedy, something is always left for the next.

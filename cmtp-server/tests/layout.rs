@@ -14,7 +14,8 @@ const ORDER: &[&[&str]] = &[
     &["services"],
     &["storage"],
     &["config", "node_keys"],
-    &["clock", "descriptors", "limits", "pool", "refusal", "share"],
+    &["share"],
+    &["clock", "descriptors", "limits", "pool", "refusal"],
 ];
 
 #[test]

@@ -8,11 +8,11 @@ use cmtp_codec::{Auth, Digest, PublicKey, Signature};
 use cmtp_spec::{limits, uses};
 
 use crate::pipeline::admit::Admitted;
-use crate::pipeline::room::pot::Account;
 use crate::pipeline::strangers::Strangers;
 use crate::pipeline::strangers::refusals::Reason;
 use crate::services::iam::Iam;
 use crate::services::iam::token::Token;
+use crate::share::pot::Account;
 use crate::storage::lock;
 use crate::storage::quota::Payer;
 

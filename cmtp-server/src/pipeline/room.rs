@@ -1,7 +1,5 @@
 //! Room that requests share: places and memory, each bounded. `cmtp-spec/spec/15-limits.md`.
 
-pub(crate) mod pot;
-
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicU64;
@@ -11,9 +9,9 @@ use cmtp_spec::Status;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::Limits;
-use crate::pipeline::room::pot::{Account, Exhausted, Kind, Portion, Pot};
 use crate::refusal::Refusal;
 use crate::share::networks::share_of;
+use crate::share::pot::{Account, Exhausted, Kind, Portion, Pot};
 
 /// What all requests of a node share.
 #[derive(Debug)]

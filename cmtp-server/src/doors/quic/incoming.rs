@@ -10,9 +10,9 @@ use crate::doors::quic::conduct::Conduct;
 use crate::doors::quic::pace::Pace;
 use crate::limits::Limits;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::room::pot::Portion;
 use crate::pipeline::room::{Hold, Share};
 use crate::refusal::Refusal;
+use crate::share::pot::Portion;
 
 /// The request as it comes in.
 pub(crate) struct Incoming<'a, 'n> {

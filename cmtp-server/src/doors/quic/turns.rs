@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use crate::pipeline::room::pot::Account;
+use crate::share::pot::Account;
 
 /// The order in which requests go on once their heads are there: those of one listener, whose runtime they share.
 #[derive(Debug, Default)]

@@ -9,8 +9,8 @@ use cmtp_spec::Status;
 use futures::future::BoxFuture;
 
 use crate::pipeline::fault::Fault;
-use crate::pipeline::offload::Offload;
 use crate::services::service::{Dispatched, Served};
+use crate::share::offload::Offload;
 use crate::storage::journal::hide;
 
 /// The layers so far.
@@ -82,8 +82,12 @@ impl Growing {
     ) -> BoxFuture<'a, Result<T, Fault>> {
         Box::pin(async move {
             let mut message = mem::replace(self, Self::with_room(0, 0));
+            let ran = offload.run(bytes, move || (work(&mut message), message)).await;
             let done;
-            (done, *self) = offload.run(bytes, move || (work(&mut message), message)).await?;
+            (done, *self) = ran.map_err(|error| {
+                tracing::error!(%error, "a large body can't be hashed or encrypted");
+                Fault::Internal
+            })?;
             done
         })
     }

@@ -1,11 +1,11 @@
 //! Where large bodies are hashed and encrypted: not on a thread that serves connections, all of which would wait for it.
 
+use std::io;
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
 
 use tokio::sync::Semaphore;
 
-use crate::pipeline::fault::Fault;
 use crate::pool::Pool;
 
 /// The work of one address. Only a window of it stands in the queue of all, so that addresses take turns.
@@ -17,23 +17,19 @@ pub(crate) struct Offload {
 
 impl Offload {
     /// Whether work on so many bytes is worth another thread.
-    pub(super) const fn is_for(bytes: usize) -> bool {
+    pub(crate) const fn is_for(bytes: usize) -> bool {
         bytes >= LARGE
     }
 
     /// Has work on so many bytes done, in its turn.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Fault> {
-        let failed = |error: &dyn std::error::Error| {
-            tracing::error!(%error, "a large body can't be hashed or encrypted");
-            Fault::Internal
-        };
+    ) -> io::Result<T> {
         let bytes = u32::try_from(bytes).map_or(WINDOW, |bytes| bytes.min(WINDOW));
-        let _queued = self.window.acquire_many(bytes).await.map_err(|error| failed(&error))?;
-        WORKERS.run(work).await.map_err(|error| failed(&error))
+        let _queued = self.window.acquire_many(bytes).await.map_err(io::Error::other)?;
+        WORKERS.run(work).await
     }
 }
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use crate::pipeline::offload::Offload;
 use crate::share::is_fair;
+use crate::share::offload::Offload;
 
 /// A bounded number of places or bytes.
 #[derive(Debug)]
