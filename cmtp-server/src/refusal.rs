@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Layer, Salt, refusal_fields};
-use cmtp_spec::{FieldClass, FieldIndex, Remedy, Status, remedies};
+use cmtp_spec::{FieldClass, FieldIndex, Remedy, Status, limits, remedies};
 
 /// A status of 400 or more, what to do about it, and a sentence for a person. Nothing else of a failure leaves the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Refusal {
 
     /// Makes `layer` the refusing step's own layer.
     pub fn mark(&self, layer: Layer) -> Layer {
-        let fields = refusal_fields(self.remedy, self.detail.clone(), self.retry_after);
+        let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
         let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
         match &self.said {
             Some(said) => said.add_to(layer),
@@ -96,3 +96,16 @@ pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     let refusal = refusal.clone().with_remedy(remedies::LOOK_BEFORE_RETRY);
     refusal.mark(layer).with_public(Field::flag(FieldIndex::OUTCOME_UNKNOWN))
 }
+
+/// [ADM-11] Cuts the middle out of a detail that is too long for its field. A detail may quote the caller, and ends with the cause.
+fn shortened(detail: &str) -> String {
+    if detail.len() as u64 <= limits::FIELD_VALUE_MAX {
+        return detail.to_owned();
+    }
+    let head = &detail[..detail.floor_char_boundary(DETAIL_END)];
+    let tail = &detail[detail.ceil_char_boundary(detail.len() - DETAIL_END)..];
+    format!("{head}…{tail}")
+}
+
+/// Bytes that are kept at each end of a shortened detail.
+const DETAIL_END: usize = 200;
