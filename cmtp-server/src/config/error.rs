@@ -98,6 +98,16 @@ pub enum ConfigError {
         /// The pattern.
         target: String,
     },
+    /// A write route leads to a built-in service under an opcode that it does not store.
+    #[error("route target {target:?}: {service} stores only writes with the opcode {opcode}")]
+    WriteOpcode {
+        /// The pattern.
+        target: String,
+        /// The destination.
+        service: &'static str,
+        /// The opcode that the route must have.
+        opcode: cmtp_spec::Opcode,
+    },
     /// A route's subject.
     #[error("route subject {subject:?}: {error}")]
     Subject {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cmtp_codec::{Pattern, PublicKey, check_subject};
-use cmtp_spec::{BusAuth, JournalMode, limits};
+use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
 
 use super::http_route::{HttpRoute, HttpRouteError, InFile, key_of_http};
@@ -61,6 +61,14 @@ impl RouteConfig {
             .map_err(|error| ConfigError::Target { target: entry.target.clone(), error })?;
         if entry.to == "local:state" && !spelled.starts_with("0xS:") {
             return Err(ConfigError::State { target: entry.target });
+        }
+        // The journal's readers find these writes by their opcode, so under any other they would be lost.
+        let opcodes =
+            [("local:channels", Opcode::EW, "0xE:"), ("local:registrar", Opcode::RW, "0xR:")];
+        for (service, opcode, prefix) in opcodes {
+            if entry.to == service && serves_writes && !spelled.starts_with(prefix) {
+                return Err(ConfigError::WriteOpcode { target: entry.target, service, opcode });
+            }
         }
         let to = match entry.to.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
