@@ -109,6 +109,11 @@ impl Ending {
         self.judgement.into_replay().map(Answer::new)
     }
 
+    /// The layer with the status and the fields of the response.
+    pub(crate) const fn deciding(&self) -> Option<&Layer> {
+        self.deciding.as_ref()
+    }
+
     fn status_details(&self) -> StatusDetails<'_> {
         StatusDetails { status: self.status(), layer: self.deciding.as_ref() }
     }

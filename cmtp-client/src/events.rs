@@ -108,7 +108,12 @@ impl Events {
                     none.insert(Lines::new(self.channel.open(request).await?))
                 }
             };
-            match lines.next().await {
+            let line = lines.next().await;
+            // [EVT-4] A stream that breaks before its first event must resume where it began, not at a later "now".
+            if let (Beginning::Now, Some(first)) = (self.from, lines.first_sequence()) {
+                self.from = Beginning::Event(first);
+            }
+            match line {
                 Ok(Some(line)) => {
                     let event = Event::read(&line)?;
                     self.from = Beginning::Event(event.sequence + 1);

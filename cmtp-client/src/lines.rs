@@ -1,6 +1,7 @@
 //! Streamed answers that are read line by line.
 
 use bytes::{Bytes, BytesMut};
+use cmtp_spec::FieldIndex;
 
 use crate::call::CallError;
 use crate::ending::Ending;
@@ -12,12 +13,14 @@ pub struct Lines {
     streaming: Streaming,
     /// What came behind the last line that was given.
     begun: BytesMut,
+    /// How many bytes of that are known to contain no line feed.
+    searched: usize,
 }
 
 impl Lines {
     /// Reads a stream from its beginning.
     pub fn new(streaming: Streaming) -> Self {
-        Self { streaming, begun: BytesMut::new() }
+        Self { streaming, begun: BytesMut::new(), searched: 0 }
     }
 
     /// The next line, with its end; `None` where the stream has ended, whatever it began then.
@@ -26,9 +29,11 @@ impl Lines {
     /// As [`Streaming::next`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         loop {
-            if let Some(end) = self.begun.iter().position(|&byte| byte == b'\n') {
+            if let Some(end) = self.line_end() {
+                self.searched = 0;
                 return Ok(Some(self.begun.split_to(end + 1).freeze()));
             }
+            self.searched = self.begun.len();
             match self.streaming.next().await? {
                 Some(chunk) if chunk.is_sealed() => self.begun.extend_from_slice(&chunk.data),
                 Some(_) => {}
@@ -39,7 +44,17 @@ impl Lines {
 
     /// Whether the next line is there already.
     pub fn is_at_hand(&self) -> bool {
-        self.begun.contains(&b'\n')
+        self.line_end().is_some()
+    }
+
+    /// [EVT-4] The number that a stream of events begins with, once the node has signed it.
+    pub(crate) fn first_sequence(&self) -> Option<u64> {
+        self.streaming.head()?.number(FieldIndex::SEQUENCE)
+    }
+
+    fn line_end(&self) -> Option<usize> {
+        let offset = self.begun[self.searched..].iter().position(|&byte| byte == b'\n')?;
+        Some(self.searched + offset)
     }
 
     /// How the stream ended.

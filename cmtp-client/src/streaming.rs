@@ -138,6 +138,11 @@ impl Streaming {
         self.reading.deciding()
     }
 
+    /// The same layer, also after the end.
+    pub(crate) fn head(&self) -> Option<&Layer> {
+        self.ending.as_ref().map_or_else(|| self.deciding(), Ending::deciding)
+    }
+
     /// The request that is answered.
     pub const fn request(&self) -> &PreparedRequest {
         self.reading.request()
