@@ -1,9 +1,13 @@
 //! Requests whose answers a command reads itself.
 
+use std::mem;
+
+use anyhow::Context;
 use cmtp_client::{
     Answer, Channel, ChannelError, EventsError, Group, NodeUrl, Request, StateError,
 };
-use cmtp_codec::{Fqmn, FqmnError};
+use cmtp_codec::{Field, Fqmn, FqmnError};
+use serde_json::Value;
 
 use crate::caller::CallerArgs;
 use crate::exit::{Exit, Failure, Outcome};
@@ -30,6 +34,30 @@ pub(crate) fn ask(
             request = next(&answer)?;
         }
         Ok(Exit::Success)
+    })
+}
+
+/// Reads every page of a listing, and passes `show` the last page with the array `member` of all pages.
+pub(crate) fn ask_pages(
+    at: (&CallerArgs, &NodeUrl),
+    target: &Fqmn,
+    first: Request,
+    member: &str,
+    mut show: impl FnMut(Value) -> anyhow::Result<()>,
+) -> Outcome {
+    let mut items = Vec::new();
+    ask(at, target, first.clone(), |answer| {
+        let body = answer.body().unwrap_or_default();
+        let mut page: Value = serde_json::from_slice(&body).context("the response is not JSON")?;
+        if let Some(Value::Array(more)) = page.get_mut(member) {
+            items.append(more);
+            mem::swap(&mut items, more);
+        }
+        let Some(next) = page["next"].as_str().map(str::to_owned) else {
+            return show(page).map(|()| None);
+        };
+        items = page[member].as_array_mut().map(mem::take).unwrap_or_default();
+        Ok(Some(first.clone().field(Field::new("after", next)?)))
     })
 }
 

@@ -8,7 +8,7 @@ use cmtp_client::{Answer, Beginning, ChannelError, Events, Group as Members, Nod
 use cmtp_codec::Field;
 use serde_json::Value;
 
-use crate::ask::{act, ask, heard};
+use crate::ask::{act, ask_pages, heard};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
 use crate::events::{channel, shown};
@@ -128,29 +128,25 @@ impl ChannelArgs {
     fn list(self, json: bool) -> Outcome {
         let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
         let verb = Field::new("verb", "groups").map_err(anyhow::Error::from)?;
-        ask(
-            (&self.caller, &self.url),
-            &target,
-            Request::new(target.clone()).field(verb),
-            |answer| {
-                let body = answer.body().unwrap_or_default();
-                let list: Value =
-                    serde_json::from_slice(&body).context("the list can't be read")?;
-                if json {
-                    terminal::write_line(&format!("{list:#}"))?;
-                    return Ok(None);
-                }
-                for group in list["groups"].as_array().into_iter().flatten() {
-                    let name = terminal::printable(group["group"].as_str().unwrap_or_default());
-                    let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
-                    let text = format!(
-                        "{name}: {left} events left, {out} of them with members, {dead} dead letters"
-                    );
-                    terminal::write_line(&text)?;
-                }
-                Ok(None)
-            },
-        )
+        let first = Request::new(target.clone()).field(verb);
+        ask_pages((&self.caller, &self.url), &target, first, "groups", |mut list| {
+            if let Some(Value::Array(groups)) = list.get_mut("groups") {
+                groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
+            }
+            if json {
+                terminal::write_line(&format!("{list:#}"))?;
+                return Ok(());
+            }
+            for group in list["groups"].as_array().into_iter().flatten() {
+                let name = terminal::printable(group["group"].as_str().unwrap_or_default());
+                let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
+                let text = format!(
+                    "{name}: {left} events left, {out} of them with members, {dead} dead letters"
+                );
+                terminal::write_line(&text)?;
+            }
+            Ok(())
+        })
     }
 }
 

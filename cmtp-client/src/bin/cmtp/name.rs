@@ -6,7 +6,7 @@ use cmtp_client::{NodeUrl, Request};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::ask::ask;
+use crate::ask::ask_pages;
 use crate::caller::CallerArgs;
 use crate::exit::{Failure, Outcome};
 use crate::terminal;
@@ -131,18 +131,15 @@ impl NameArgs {
 fn show(of: (&CallerArgs, &NodeUrl), target: &str, json: bool) -> Outcome {
     let target = Fqmn::parse_target(target).with_context(|| target.to_owned());
     let target = target.map_err(Failure::usage)?;
-    ask(of, &target, Request::new(target.clone()), |answer| {
-        let body = answer.body().unwrap_or_default();
-        let said: Value =
-            serde_json::from_slice(&body).context("the node's answer can't be read")?;
+    ask_pages(of, &target, Request::new(target.clone()), "names", |said| {
         if json {
             terminal::write_line(&format!("{said:#}"))?;
-            return Ok(None);
+            return Ok(());
         }
         let names =
             said["names"].as_array().map_or_else(|| vec![&said], |names| names.iter().collect());
         names.into_iter().try_for_each(|name| terminal::write_line(&line(name)))?;
-        Ok(None)
+        Ok(())
     })
 }
 
