@@ -23,6 +23,7 @@ mod refusal;
 mod services;
 mod share;
 mod storage;
+mod weak_map;
 mod witness;
 
 /// What a service is: the interface, and what passes through it.

@@ -15,7 +15,7 @@ const ORDER: &[&[&str]] = &[
     &["storage"],
     &["config", "node_keys"],
     &["share"],
-    &["clock", "descriptors", "limits", "pool", "refusal"],
+    &["clock", "descriptors", "limits", "pool", "refusal", "weak_map"],
 ];
 
 #[test]

@@ -606,6 +606,8 @@ pub mod limits {
     pub const CONTRACT_BYTES_MAX: u64 = 4_294_967_296;
     /// That contracts work on at a time, each with up to `contract-depth-max` instances, in requests.
     pub const CONTRACT_WORKERS: u64 = 32;
+    /// Of one HTTP route to its service, each with one request in progress, in connections.
+    pub const ROUTE_CONNECTIONS: u64 = 256;
 }
 
 /// What a contract pays: `spec/30-contracts.md`.

@@ -147,6 +147,16 @@ impl Node {
         self.child.as_ref().expect("the node was started").id()
     }
 
+    /// The most resident memory that the process has had, in MiB.
+    ///
+    /// # Panics
+    /// If it does not run.
+    pub fn peak_memory(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("Linux");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("VmHWM");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("KiB") / 1024
+    }
+
     /// Sends a signal, such as `TERM`.
     ///
     /// # Panics

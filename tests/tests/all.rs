@@ -17,6 +17,7 @@ mod drain;
 mod e2e;
 mod erase;
 mod errors;
+mod events;
 mod examples;
 mod go_audit;
 mod groups;

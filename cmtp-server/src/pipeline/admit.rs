@@ -19,6 +19,7 @@ use crate::pipeline::strangers::refusals::Reason;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
+use crate::services::iam::access::{Access, not_covered};
 use crate::services::iam::policies::{Asker, denied};
 use crate::services::iam::token::Token;
 use crate::storage::writes;
@@ -58,6 +59,11 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
+    /// The token and the policies of the admission, for authorizing further targets.
+    pub(crate) fn access(&self) -> Access<'_> {
+        Access { token: &self.token, asker: &self.asker }
+    }
+
     /// Whether it is of this token, these policies and this target.
     pub(crate) fn is_of(&self, token: &Arc<Token>, policies: &Arc<Decider>, target: &str) -> bool {
         Arc::ptr_eq(&self.token, token)
@@ -388,11 +394,6 @@ fn target(text: &str) -> Result<Fqmn, Refusal> {
     // [PRC-3] An opcode that is not in the table is refused with 400.
     Fqmn::parse_target(text)
         .map_err(|error| Refusal::new(error.status(), format!("target: {error}")))
-}
-
-/// The refusal for a target that the token does not cover.
-pub(crate) fn not_covered(target: &Fqmn) -> Refusal {
-    Refusal::new(Status::FORBIDDEN, format!("the token does not cover {}", target.target()))
 }
 
 /// [STA-3] A refusal MUST NOT say on the wire why a token was not accepted; the node counts it.

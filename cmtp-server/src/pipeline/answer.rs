@@ -25,6 +25,7 @@ use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::Place;
 use crate::services::service::{Dispatched, Reply};
 use crate::share::offload::Offload;
+use crate::share::pot::Portion;
 use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
 use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;
@@ -334,16 +335,27 @@ impl<'a> Answering<'a> {
     }
 
     /// Sends the recorded answer that these entries hold; `false` where it was erased.
-    pub(crate) async fn send_recorded(&mut self, pieces: &[u64]) -> Result<bool, Fault> {
-        let frames = match self.ledger.journal.read(pieces) {
-            Ok(message) => message.answer_frames(),
-            Err(ReadError::Record(RecordError::Erased)) => return Ok(false),
-            Err(error) => {
-                tracing::error!(%error, ?pieces, "a recorded answer can't be read");
-                return Err(Fault::Internal);
+    pub(crate) async fn send_recorded(
+        &mut self,
+        pieces: &[u64],
+        room: &mut Portion<'_>,
+    ) -> Result<bool, Fault> {
+        let frames = loop {
+            let frames = match self.ledger.journal.read(pieces) {
+                Ok(message) => message.answer_frames().ok_or(Fault::Internal)?,
+                Err(ReadError::Record(RecordError::Erased)) => return Ok(false),
+                Err(error) => {
+                    tracing::error!(%error, ?pieces, "a recorded answer can't be read");
+                    return Err(Fault::Internal);
+                }
+            };
+            // [LIM-10] A short request can fetch a large recorded response any number of times.
+            if let Some(frames) = room.keep(frames.len(), frames).await {
+                break frames;
             }
         };
-        self.message.replace_unsent(&frames.ok_or(Fault::Internal)?);
+        self.message.replace_unsent(&frames);
+        drop(frames);
         self.flush().await?;
         Ok(true)
     }
@@ -419,7 +431,7 @@ impl<'a> Answering<'a> {
     /// Journals a piece: with others, where it was decided in their order.
     async fn record_piece(&mut self, draft: Draft) -> Result<Recorded, JournalError> {
         let Some(place) = &self.place else { return self.ledger.record(self.payer, draft).await };
-        let (size, recording) = (draft.size() + place.noted, place.record(draft));
+        let (size, recording) = (draft.size() + place.extra_bytes, place.record(draft));
         let recorded = self.ledger.charge(self.payer, size, recording).await;
         if !matches!(recorded, Err(JournalError::OtherKey)) {
             self.place = None;

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_codec::Fqmn;
 use cmtp_spec::{Status, Step};
 use tokio::time::timeout;
 
-use crate::pipeline::admit::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::resolve::Targets;
 use crate::refusal::Refusal;
 use crate::services::assembly::{Asked, Assembly};
 use crate::services::routes::Route;
@@ -19,18 +18,19 @@ impl Exchange<'_, '_> {
     /// Has a contract answer within the time that is left; a write is `claimed`.
     pub(super) async fn assemble(
         &mut self,
-        targets: (&Admitted, &[Fqmn]),
+        targets: Targets<'_>,
         route: &Route,
         claimed: Option<Claimed>,
         (assembly, asked, left): (&Arc<Assembly>, Result<Arc<Asked>, Refusal>, Duration),
     ) -> Result<(), Fault> {
         self.answer.work = Step::ASSEMBLE;
         let Some(claimed) = claimed else {
-            let reply = timeout(left, async { assembly.query(asked?).await }).await;
+            let room = &mut self.share.answer;
+            let reply = timeout(left, async { assembly.query(asked?, room).await }).await;
             return self.pass_on(targets, route, None, reply.unwrap_or_else(late)).await;
         };
-        let order = &self.pipeline.order;
-        let deciding = timeout(left, async { assembly.write(asked?, order).await });
+        let (order, account) = (&self.pipeline.order, &self.credentials.account);
+        let deciding = timeout(left, async { assembly.write(asked?, order, account).await });
         let decided = match deciding.await.unwrap_or_else(late) {
             Ok(decided) => decided?,
             Err(refusal) => return self.finish_write(claimed, Err(refusal), false).await,

@@ -1,16 +1,17 @@
 //! What a connection has proved. `cmtp-spec/spec/09-quic.md`.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use cmtp_codec::{Auth, Digest, PublicKey, Signature};
-use cmtp_spec::{limits, uses};
+use cmtp_codec::{Auth, Digest, Signature};
+use cmtp_spec::uses;
 
 use crate::pipeline::admit::Admitted;
 use crate::pipeline::strangers::Strangers;
 use crate::pipeline::strangers::refusals::Reason;
 use crate::services::iam::Iam;
+use crate::services::iam::shown::ShownTokens;
 use crate::services::iam::token::Token;
 use crate::share::pot::Account;
 use crate::storage::lock;
@@ -34,15 +35,10 @@ pub(crate) struct Credentials {
     pub(crate) account: Arc<Account>,
     /// How many bad tokens and proofs may be verified.
     bad_max: u64,
-    known: Mutex<KnownTokens>,
+    bad: AtomicU64,
+    pub(crate) tokens: ShownTokens,
     /// What the last request that was admitted was admitted by: most callers ask for the same again.
     admitted: Mutex<Option<Arc<Admitted>>>,
-}
-
-#[derive(Default)]
-struct KnownTokens {
-    tokens: BTreeMap<Digest, Arc<Token>>,
-    bad: u64,
 }
 
 impl Credentials {
@@ -60,7 +56,8 @@ impl Credentials {
             payer: Payer::new(address),
             account,
             bad_max,
-            known: Mutex::default(),
+            bad: AtomicU64::new(0),
+            tokens: ShownTokens::default(),
             admitted: Mutex::default(),
         }
     }
@@ -77,13 +74,7 @@ impl Credentials {
 
     /// Whether it showed more bad tokens and proofs than it may.
     pub(crate) fn are_exhausted(&self) -> bool {
-        self.known().bad > self.bad_max
-    }
-
-    /// The tokens of `holder` that this connection showed, whether or not they hold still.
-    pub(crate) fn tokens_of(&self, holder: &PublicKey) -> Vec<Arc<Token>> {
-        let known = self.known();
-        known.tokens.values().filter(|token| token.holder == *holder).cloned().collect()
+        self.bad.load(Ordering::Relaxed) > self.bad_max
     }
 
     /// The token that AUTH shows or names, where it holds now.
@@ -95,12 +86,10 @@ impl Credentials {
     ) -> Result<Arc<Token>, Reason> {
         let token = match auth.ok_or(Reason::NoToken)? {
             // [QUI-11] A digest that it does not know on this connection.
-            Auth::Known(digest) => {
-                self.known().tokens.get(digest).cloned().ok_or(Reason::UnknownDigest)?
-            }
+            Auth::Known(digest) => self.tokens.get(digest).ok_or(Reason::UnknownDigest)?,
             Auth::Shown { proof, token } => {
                 self.check((iam, strangers), token, proof, now).inspect_err(|&reason| {
-                    self.known().bad += 1;
+                    self.bad.fetch_add(1, Ordering::Relaxed);
                     if reason != Reason::Exhausted {
                         strangers.addresses.note_bad_token(self.address, now);
                     }
@@ -120,8 +109,8 @@ impl Credentials {
         now: u64,
     ) -> Result<Arc<Token>, Reason> {
         let digest = Digest::of(shown);
-        if let Some(token) = self.known().tokens.get(&digest) {
-            return Ok(Arc::clone(token));
+        if let Some(token) = self.tokens.get(&digest) {
+            return Ok(token);
         }
         // [QUI-14] Nor verify a token after that many: streams that came at once don't buy more.
         // [QUI-29] Beyond `bad-tokens-burst` of its address it answers 401 without verifying.
@@ -139,16 +128,7 @@ impl Credentials {
             // Which way a signature is wrong is of no use to whoever counts.
             .map_err(|_wrong| Reason::Proof)?;
         let token = Arc::new(token);
-        let mut known = self.known();
-        if known.tokens.len() as u64 >= limits::KNOWN_TOKENS_MAX {
-            // Whoever still uses an older one is told to resend it.
-            known.tokens.clear();
-        }
-        known.tokens.insert(digest, Arc::clone(&token));
+        self.tokens.insert(digest, Arc::clone(&token));
         Ok(token)
-    }
-
-    fn known(&self) -> MutexGuard<'_, KnownTokens> {
-        lock(&self.known)
     }
 }

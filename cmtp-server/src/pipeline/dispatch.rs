@@ -1,10 +1,9 @@
 //! What is given to a service, and what it says. `cmtp-spec/spec/07-processes.md`, `11-nats.md`.
 
-use std::iter;
 use std::sync::Arc;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, Status, Step};
+use cmtp_spec::{BusAuth, EntryFlags, EntryType, FieldIndex, Status, Step};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
@@ -12,15 +11,15 @@ use crate::pipeline::admit::{self, Admitted};
 use crate::pipeline::directory::{is_word_of_state, with_nearest};
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::outlet::Outlet;
-use crate::pipeline::stream::{self, StreamRequest};
+use crate::pipeline::resolve::Targets;
+use crate::pipeline::stream::Stream;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::assembly::Asked;
+use crate::services::events::implied::Implied;
 use crate::services::handler::Handler;
-use crate::services::iam::standing::Standing;
 use crate::services::nats;
 use crate::services::routes::Route;
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
@@ -37,16 +36,15 @@ impl Exchange<'_, '_> {
             Ok(subject) => subject.unwrap_or_default(),
             Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
         };
-        let service = route.service.service();
         let now = self.answer.now();
         // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
         let time_left = match admit::time_left(self.answer.origin, now) {
             Ok(left) => route.timeout.min(left),
             Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
         };
-        let is_dispatched = service.bus_auth() != BusAuth::LOCAL;
+        let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         if is_dispatched {
-            self.answer.append_dispatch(&subject, (now, time_left), service.bus_auth())?;
+            self.answer.append_dispatch(&subject, (now, time_left), route.service.bus_auth())?;
         }
         let dispatched = route.service.is_layered().then(|| Box::new(self.answer.dispatched()));
         if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
@@ -70,23 +68,28 @@ impl Exchange<'_, '_> {
             self.answer.refuse(self.answer.work, &refusal)?;
             return self.answer.finish_read().await;
         }
+        let implied = match implied_target(admitted, &route.service, &call) {
+            Ok(implied) => implied,
+            Err(refusal) => {
+                let targets = Targets { admitted, resolved: targets, implied: None };
+                return Box::pin(self.pass_on(targets, route, claimed, Err(refusal))).await;
+            }
+        };
+        let targets = Targets { admitted, resolved: targets, implied: implied.as_ref() };
         if target.is_write()
             && let Some(command) = route.service.command(&call, &self.live.names)
             && let Some(claimed) = claimed.take()
         {
-            let of = (admitted, target);
-            return Box::pin(self.write_in_order(of, command, claimed, time_left)).await;
+            let standing = self.standing(targets);
+            return Box::pin(self.write_in_order(admitted, standing, command, claimed, time_left))
+                .await;
         }
-        let iam = &self.pipeline.iam;
-        let standing = || Standing::new(iam, (&admitted.token, &admitted.asker), target);
         if let Handler::Assembly(assembly) = &route.service {
-            let asked = (assembly, Asked::read(&call, standing(), now).map(Arc::new), time_left);
-            return Box::pin(self.assemble((admitted, targets), route, claimed, asked)).await;
+            let asked = Asked::read(&call, self.standing(targets), now).map(Arc::new);
+            let asked = (assembly, asked, time_left);
+            return Box::pin(self.assemble(targets, route, claimed, asked)).await;
         }
-        let reply = match route.service.list(&call, standing) {
-            Some(listed) => listed,
-            None => ask(service, &call, claimed.is_some(), &self.answer.outlet).await?,
-        };
+        let reply = self.ask(&route.service, &call, targets).await?;
         let reply = reply.map_err(|refusal| {
             let is_missing = refusal.status == Status::NOT_FOUND;
             if is_missing && is_word_of_state(self.live, target) {
@@ -95,13 +98,41 @@ impl Exchange<'_, '_> {
             }
             refusal
         });
-        self.pass_on((admitted, targets), route, claimed, reply).await
+        self.pass_on(targets, route, claimed, reply).await
+    }
+
+    /// Calls the service, and waits for its reply until the deadline. A read also ends when its caller goes away.
+    async fn ask(
+        &mut self,
+        service: &Handler,
+        call: &Call<'_>,
+        targets: Targets<'_>,
+    ) -> Result<Result<Reply, Refusal>, Fault> {
+        let standing = service.needs_standing(call).then(|| self.standing(targets));
+        let calling = service.call(call, standing.as_ref(), &mut self.share.answer);
+        let calling = in_time(|| Instant::now() + call.time_left, calling);
+        let outlet = &self.answer.outlet;
+        let reply = if call.target.is_write() {
+            // [JRN-2] A reset afterwards does not remove the outcome.
+            calling.await
+        } else {
+            tokio::select! {
+                // A service in the process answers at once, most of the time.
+                biased;
+                reply = calling => reply,
+                // Nobody waits for the answer: dropping the call tells the service.
+                () = async { outlet.stopped().await } => return Err(Fault::Gone),
+            }
+        };
+        // [NAT-5] No reply by the deadline is 504.
+        let reply = reply.unwrap_or_else(|_elapsed| Err(nats::deadline_exceeded()));
+        Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
     }
 
     /// Gives the caller what the service said.
     pub(super) async fn pass_on(
         &mut self,
-        (admitted, targets): (&Admitted, &[Fqmn]),
+        targets: Targets<'_>,
         route: &Route,
         claimed: Option<Claimed>,
         mut reply: Result<Reply, Refusal>,
@@ -118,14 +149,15 @@ impl Exchange<'_, '_> {
         if let Ok(Reply { segments, .. }) = &mut reply
             && let Some(segments) = segments.take()
         {
+            let mut seals_head = false;
             if let Ok(reply) = reply {
+                let mut fields = reply.fields.iter().map(|field| field.name.index());
+                seals_head = fields.any(|name| name == Some(FieldIndex::SEQUENCE));
                 self.answer.append_reply(reply).await?;
             }
-            let targets = iter::once(&admitted.target).chain(targets).cloned();
-            let targets = &targets.collect::<Vec<_>>();
-            let asked = StreamRequest { credentials: self.credentials, admitted, targets };
-            let over = (&self.pipeline.iam, &self.pipeline.traffic);
-            return Box::pin(stream::serve(&mut self.answer, over, asked, segments)).await;
+            let standing = self.standing(targets);
+            let stream = Stream { standing, segments, seals_head, room: &mut self.share.answer };
+            return Box::pin(stream.send(&mut self.answer, &self.pipeline.traffic)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
             // [LIM-10] Not more than `answer-memory-max` bytes of answers.
@@ -155,7 +187,7 @@ impl Exchange<'_, '_> {
         if reply.is_ok() && route.service.is_repeatable() {
             self.answer.must_not_wait();
         }
-        let is_dispatched = route.service.service().bus_auth() != BusAuth::LOCAL;
+        let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         Box::pin(self.finish_write(claimed, reply, is_dispatched)).await
     }
 
@@ -177,29 +209,18 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// Asks the service, and waits for what it says until the call's time is over; a read no longer than its caller.
-async fn ask(
-    service: &dyn Service,
+/// Authorizes the second target that a request needs, if it has one.
+fn implied_target(
+    admitted: &Admitted,
+    service: &Handler,
     call: &Call<'_>,
-    is_write: bool,
-    outlet: &Outlet<'_>,
-) -> Result<Result<Reply, Refusal>, Fault> {
-    let calling = in_time(|| Instant::now() + call.time_left, service.call(call));
-    let reply = if is_write {
-        // [JRN-2] A reset afterwards does not remove the outcome.
-        calling.await
-    } else {
-        tokio::select! {
-            // A service in the process answers at once, most of the time.
-            biased;
-            reply = calling => reply,
-            // Nobody waits for the answer: dropping the call tells the service.
-            () = async { outlet.stopped().await } => return Err(Fault::Gone),
-        }
-    };
-    // [NAT-5] No reply by the deadline is 504.
-    let reply = reply.unwrap_or_else(|_elapsed| Err(nats::deadline_exceeded()));
-    Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
+) -> Result<Option<Fqmn>, Refusal> {
+    let Some(Implied { target, purpose }) = service.implied_target(call)? else { return Ok(None) };
+    admitted.access().check(&target).map_err(|refusal| Refusal {
+        detail: format!("{purpose} also needs access to {}: {}", target.target(), refusal.detail),
+        ..refusal
+    })?;
+    Ok(Some(target))
 }
 
 /// [NAT-5] The refusal in place of an answer that can't be used.

@@ -47,7 +47,9 @@ impl Exchange<'_, '_> {
         let claimed = match self.take_id(admission).await {
             IdClaim::Claimed(claimed) => Some(claimed),
             IdClaim::NoWrite => None,
-            IdClaim::Recorded(pieces) if Box::pin(self.answer.send_recorded(&pieces)).await? => {
+            IdClaim::Recorded(pieces)
+                if Box::pin(self.answer.send_recorded(&pieces, &mut self.share.answer)).await? =>
+            {
                 return Ok(());
             }
             IdClaim::Recorded(_) | IdClaim::Erased => {

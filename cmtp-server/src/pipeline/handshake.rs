@@ -145,7 +145,11 @@ async fn commit(
     let claimed = match taken {
         IdClaim::Claimed(claimed) => Some(claimed),
         IdClaim::NoWrite => None,
-        IdClaim::Recorded(pieces) if exchange.answer.send_recorded(&pieces).await? => return Ok(()),
+        IdClaim::Recorded(pieces)
+            if exchange.answer.send_recorded(&pieces, &mut exchange.share.answer).await? =>
+        {
+            return Ok(());
+        }
         IdClaim::Refused(refusal) => return refuse(exchange, &refusal.into()).await,
         IdClaim::Recorded(_) | IdClaim::Erased => {
             return refuse(exchange, &erased().into()).await;

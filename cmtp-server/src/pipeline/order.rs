@@ -8,7 +8,6 @@ use cmtp_spec::Status;
 use crate::pipeline::admit::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::resolve::admit_other;
 use crate::pipeline::stray::stray;
 use crate::refusal::Refusal;
 use crate::services::iam::standing::Standing;
@@ -17,12 +16,13 @@ use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
-    /// Waits for the turn of a write to `target`, and journals what came of it.
+    /// Waits for the turn of a write, and journals what came of it.
     ///
     /// Once it was decided others wait until its answer is sealed: nothing in between waits for anybody.
     pub(super) async fn write_in_order(
         &mut self,
-        (admitted, target): (&Admitted, &Fqmn),
+        admitted: &Admitted,
+        standing: Standing,
         command: Result<Box<dyn Command>, Refusal>,
         claimed: Claimed,
         time_left: Duration,
@@ -37,8 +37,7 @@ impl Exchange<'_, '_> {
             drop(claimed);
             return self.refuse_dispatch(admitted, refusal).await;
         }
-        let by = (&admitted.token, &admitted.asker);
-        let standing = Standing::new(&self.pipeline.iam, by, target).with(command.targets());
+        let standing = standing.with(command.targets());
         let admitted = Box::new(move |now| standing.check(now));
         let size = self.answer.origin.data().map_or(0, |body| body.len());
         let about = (size, self.answer.now());
@@ -56,7 +55,7 @@ impl Exchange<'_, '_> {
 
     /// [STT-7] Each key of a batch MUST be judged as if it had been the target.
     fn admit_key(&self, admitted: &Admitted, target: &Fqmn) -> Result<(), Refusal> {
-        admit_other(admitted, target)?;
+        admitted.access().check(target)?;
         let routes = &self.live.routes;
         let Some(route) = routes.find(target).filter(|it| it.service.is_state()) else {
             let detail = format!(

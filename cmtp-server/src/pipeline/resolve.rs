@@ -1,14 +1,26 @@
 //! Names, and what they stand for: `cmtp-spec/spec/07-processes.md`.
 
+use std::{iter, slice};
+
 use cmtp_codec::Fqmn;
 use cmtp_spec::{Status, Step};
 
-use crate::pipeline::admit::{Admitted, not_covered};
+use crate::pipeline::admit::Admitted;
 use crate::pipeline::directory::with_nearest;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
-use crate::services::iam::policies::denied;
+use crate::services::iam::standing::Standing;
+
+/// Every target that was authorized for a request.
+#[derive(Clone, Copy)]
+pub(super) struct Targets<'a> {
+    pub(super) admitted: &'a Admitted,
+    /// The result of each resolution.
+    pub(super) resolved: &'a [Fqmn],
+    /// A second target that the service requires.
+    pub(super) implied: Option<&'a Fqmn>,
+}
 
 impl Exchange<'_, '_> {
     /// Resolves names until there is none: what each stood for. `None` where the request was refused.
@@ -17,12 +29,7 @@ impl Exchange<'_, '_> {
         let mut seen = Vec::new();
         loop {
             let target = targets.last().unwrap_or(&admitted.target);
-            let resolved = match self.live.names.resolve(target, &mut seen) {
-                // A name gives no authority: what it stands for is admitted again.
-                Ok(Some(resolved)) => admit_other(admitted, &resolved).map(|()| Some(resolved)),
-                other => other,
-            };
-            match resolved {
+            match self.resolve_one(admitted, target, &mut seen) {
                 Ok(Some(resolved)) => {
                     self.answer.append_resolved(&resolved)?;
                     targets.push(resolved);
@@ -40,14 +47,37 @@ impl Exchange<'_, '_> {
             }
         }
     }
-}
 
-/// Admits another target, such as what a name stands for, as if it had been asked for.
-pub(super) fn admit_other(admitted: &Admitted, target: &Fqmn) -> Result<(), Refusal> {
-    if admitted.token.covering(target).is_none() {
-        return Err(not_covered(target));
+    /// The caller's standing for these targets.
+    pub(super) fn standing(&self, targets: Targets<'_>) -> Standing {
+        let Targets { admitted, resolved, implied } = targets;
+        let (by, shown) = ((&admitted.token, &admitted.asker), self.credentials.tokens.clone());
+        let all = iter::once(&admitted.target).chain(resolved);
+        Standing::new(&self.pipeline.iam, by, shown, &admitted.target)
+            .with(resolved)
+            .with(implied.map(slice::from_ref).unwrap_or_default())
+            .with_aliases(all.filter_map(|target| self.live.names.canonical(target)))
     }
-    // [POL-1] Each target that resolution gave is judged, too.
-    let decision = admitted.asker.decide(target);
-    if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
+
+    /// Resolves `target` if it is a name, and authorizes the result.
+    fn resolve_one(
+        &self,
+        admitted: &Admitted,
+        target: &Fqmn,
+        seen: &mut Vec<String>,
+    ) -> Result<Option<Fqmn>, Refusal> {
+        let (names, access) = (&self.live.names, admitted.access());
+        // [NAM-8] Policies apply to the registered spelling too.
+        names.canonical(target).map_or(Ok(()), |canonical| access.check_policies(&canonical))?;
+        let Some(resolved) = names.resolve(target, seen)? else { return Ok(None) };
+        // A name gives no authority.
+        access.check(&resolved).map_err(|mut refusal| {
+            // [POL-14] The caller did not spell this target, so it learns it only if the policies permit it.
+            if access.check_policies(&resolved).is_err() {
+                refusal.detail = refusal.detail.replacen(resolved.target(), "the name's target", 1);
+            }
+            refusal
+        })?;
+        Ok(Some(resolved))
+    }
 }

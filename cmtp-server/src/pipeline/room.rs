@@ -1,9 +1,8 @@
 //! Room that requests share: places and memory, each bounded. `cmtp-spec/spec/15-limits.md`.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use cmtp_spec::Status;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -12,6 +11,7 @@ use crate::limits::Limits;
 use crate::refusal::Refusal;
 use crate::share::networks::share_of;
 use crate::share::pot::{Account, Exhausted, Kind, Portion, Pot};
+use crate::weak_map::WeakMap;
 
 /// What all requests of a node share.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Room {
     waiting: Pot,
     bodies: Pot,
     answers: Pot,
-    accounts: Mutex<HashMap<IpAddr, Weak<Account>>>,
+    accounts: WeakMap<IpAddr, Account>,
     connected: Arc<AtomicU64>,
 }
 
@@ -58,7 +58,7 @@ impl Room {
             waiting: Pot::new(Kind::Waiting, limits.waiting_max),
             bodies: Pot::new(Kind::Bodies, limits.body_memory_max),
             answers: Pot::new(Kind::Answers, limits.answer_memory_max),
-            accounts: Mutex::default(),
+            accounts: WeakMap::default(),
             connected: Arc::default(),
         }
     }
@@ -66,18 +66,8 @@ impl Room {
     /// What the address of a new connection holds on others, and will hold on this one.
     pub(crate) fn account(&self, address: IpAddr) -> Arc<Account> {
         let address = share_of(address);
-        // Each change under the lock is a single step, so a poisoned table is a sound one.
-        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(account) = accounts.get(&address).and_then(Weak::upgrade) {
-            return account;
-        }
-        if accounts.len() == accounts.capacity() {
-            // Before it grows: those whose last connection ended.
-            accounts.retain(|_, account| account.strong_count() > 0);
-        }
-        let account = Arc::new(Account::new(address, Arc::clone(&self.connected)));
-        accounts.insert(address, Arc::downgrade(&account));
-        account
+        let new = || Account::new(address, Arc::clone(&self.connected));
+        self.accounts.get_or_insert_with(address, new)
     }
 
     /// Nothing yet, for a request that begins.
@@ -278,11 +268,33 @@ mod tests {
     }
 
     #[test]
-    fn addresses_without_connections_are_forgotten() {
+    fn a_value_is_dropped_while_it_waits_for_room() {
+        // [LIM-10]
+        let room = room(Limits { answer_memory_max: 100, ..Limits::default() });
+        let alice = of(&room, ALICE);
+        let (mut first, mut second) = (room.share(&alice), room.share(&alice));
+        assert_eq!(first.answer.keep(60, "kept").now_or_never(), Some(Some("kept")));
+        let value = Arc::new(());
+        let mut waits = Box::pin(second.answer.keep(60, Arc::clone(&value)));
+        assert!((&mut waits).now_or_never().is_none());
+        assert_eq!(Arc::strong_count(&value), 1);
+        drop(first);
+        assert_eq!(waits.now_or_never(), Some(None));
+        assert_eq!(second.answer.keep(60, "again").now_or_never(), Some(Some("again")));
+    }
+
+    #[test]
+    fn each_service_pot_counts_its_own_holders() {
+        // [LIM-15]
         let room = room(Limits::default());
-        for address in 0..10_000_u32 {
-            drop(room.account(IpAddr::from(address.to_be_bytes())));
-        }
-        assert!(room.accounts.lock().is_ok_and(|accounts| accounts.len() < 100));
+        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
+        let (shop, bank) = (Pot::new(Kind::Service, 8), Pot::new(Kind::Service, 8));
+        let take = |pot: &Pot, account| -> Vec<_> {
+            (0..8).filter_map(|_| pot.place(account).now_or_never()).collect()
+        };
+        let held = [take(&shop, &alice), take(&bank, &alice), take(&shop, &bob)];
+        assert_eq!(held.each_ref().map(Vec::len), [4, 4, 2]);
+        drop(held);
+        assert_eq!(take(&shop, &bob).len(), 4);
     }
 }

@@ -1,202 +1,195 @@
-//! Streamed answers: segments, each run of them under an interim seal. `cmtp-spec/spec/09-quic.md`.
+//! Streamed responses: segments, each under an interim seal. `cmtp-spec/spec/09-quic.md`.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cmtp_client::entropy;
-use cmtp_codec::{Field, Fqmn};
+use cmtp_codec::Field;
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Step, limits};
-use futures::StreamExt;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, sleep_until};
 
-use crate::clock;
-use crate::pipeline::admit::Admitted;
+use crate::clock::in_time;
 use crate::pipeline::answer::Answering;
-use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::Refusal;
-use crate::services::iam::Iam;
-use crate::services::iam::token::Token;
+use crate::services::iam::standing::{Standing, Unauthorized};
 use crate::services::service::Segments;
+use crate::share::pot::Portion;
 
-/// Who asked for a stream, and for what: each target that was judged.
-#[derive(Clone, Copy)]
-pub(crate) struct StreamRequest<'a> {
-    pub(crate) credentials: &'a Credentials,
-    pub(crate) admitted: &'a Admitted,
-    pub(crate) targets: &'a [Fqmn],
+/// A streamed response whose serve layer has been appended.
+pub(super) struct Stream<'a, 'p> {
+    pub(super) standing: Standing,
+    pub(super) segments: Segments,
+    /// [EVT-4] Whether to seal the serve layer at once, with an empty segment.
+    pub(super) seals_head: bool,
+    /// The charge for the bytes that the service had read before it returned the stream.
+    pub(super) room: &'a mut Portion<'p>,
 }
 
-impl StreamRequest<'_> {
-    /// How many times as long as else a segment gathers: whoever has many streams gets no more segments of all than of a few.
-    fn crowd(&self) -> u32 {
-        u32::try_from(self.credentials.account.waiting() / CROWD).unwrap_or(u32::MAX)
-    }
+/// A service's bytes, cut into segments.
+struct Source {
+    segments: Segments,
+    /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to its owner.
+    rest: Bytes,
 }
 
-/// Why no more bytes come.
+/// Why a stream ends.
 enum End {
-    /// The service has said all.
+    /// The service finished.
     Complete,
-    /// It broke off, with this.
+    /// The service failed.
     Refused(Refusal),
-    /// The caller, its token, the policies or the node do not go on: why, for a person.
+    /// The node or the caller stopped it, for this reason.
     Cut(&'static str),
 }
 
-/// Sends what the service streams: what is there at a time becomes one segment, journalled and sealed before the next.
-pub(crate) async fn serve(
-    answer: &mut Answering<'_>,
-    (iam, traffic): (&Iam, &Traffic),
-    asked: StreamRequest<'_>,
-    mut segments: Segments,
-) -> Result<(), Fault> {
-    let mut denied = pin!(asked.admitted.asker.denied(&iam.policies, asked.targets));
-    let mut count = 0;
-    // The first bytes wait for nothing.
-    let mut sealed = Instant::now().checked_sub(GATHER).unwrap_or_else(Instant::now);
-    let end = loop {
+impl Stream<'_, '_> {
+    /// Sends the stream. Each segment is journalled and sealed before the next is read.
+    pub(super) async fn send(
+        self,
+        answer: &mut Answering<'_>,
+        traffic: &Traffic,
+    ) -> Result<(), Fault> {
+        let end = self.send_segments(answer, traffic).await?;
+        let layer = answer.layer(Step::SEGMENT)?;
+        let (layer, flags) = match end {
+            End::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
+            End::Cut(why) => {
+                // [QUI-26] It says why in `detail`.
+                let why = Field::bytes(FieldIndex::DETAIL, why);
+                (layer.with_flag(LayerFlags::CUT).with_public(why), EntryFlags::CUT)
+            }
+            End::Refused(refusal) => {
+                (refusal.mark(layer.with_flag(LayerFlags::CUT)), EntryFlags::CUT)
+            }
+        };
+        answer.append(&layer)?;
+        answer.finish(EntryType::EXCHANGE, flags).await?;
+        answer.flush().await
+    }
+
+    async fn send_segments(
+        self,
+        answer: &mut Answering<'_>,
+        traffic: &Traffic,
+    ) -> Result<End, Fault> {
+        let Self { standing, segments, seals_head, room } = self;
+        let mut source = Source { segments, rest: Bytes::new() };
+        // The first bytes wait for nothing.
+        let mut sealed = Instant::now().checked_sub(GATHER).unwrap_or_else(Instant::now);
         // The last of `segments-max` says how the stream ended.
-        if count + 1 >= limits::SEGMENTS_MAX {
-            break End::Cut(TOO_LONG);
-        }
-        let next = tokio::select! {
-            // A service that always has something to say must not outtalk the end.
-            biased;
-            _stopped = answer.outlet.stopped() => break End::Cut(GONE),
-            // [POL-12] Where a new set denies a target of the stream, it MUST end with `cut` within a second.
-            () = &mut denied => break End::Cut(DENIED),
-            // [QUI-26] When no valid token of the caller would admit the stream any more, and when the node stops.
-            () = session_over(iam, asked) => break End::Cut(NO_TOKEN),
-            () = traffic.draining() => break End::Cut(STOPPING),
-            next = next(&mut segments, sealed + GATHER * asked.crowd()) => next,
-        };
-        let bytes = match next {
-            Some(Ok(bytes)) if bytes.is_empty() => continue,
-            Some(Ok(bytes)) => bytes,
-            Some(Err(refusal)) => break End::Refused(refusal),
-            None => break End::Complete,
-        };
-        let (bytes, end) = gather(bytes, &mut segments, sealed + GATHER).await;
-        sealed = Instant::now();
-        let mut gone = false;
-        for part in cut(bytes) {
-            let layer = answer.layer(Step::SEGMENT)?.with_body(entropy::salt()?, part);
-            answer.append(&layer)?;
-            count += 1;
-            // [QUI-25] Not more than `segment-bytes-max` bytes of segments without an INTERIM.
-            match answer.finish_segment().await {
-                // What was sealed stands in the journal; that the stream ended there must, too.
-                Err(Fault::Gone | Fault::Timeout) => gone = true,
-                sealed => sealed?,
+        for count in 1..limits::SEGMENTS_MAX {
+            let is_head = seals_head && count == 1;
+            // An address with many streams gets no more segments in all than one with a few.
+            let crowd = u32::try_from(room.account().waiting() / CROWD).unwrap_or(u32::MAX);
+            let mut lapsed = pin!(standing.lapsed());
+            let filled = tokio::select! {
+                // A service that always has more to send must not delay the end.
+                biased;
+                _stopped = answer.outlet.stopped() => Err(End::Cut(GONE)),
+                // [POL-12] [QUI-26] The stream MUST end with `cut` once it is no longer authorized, and when the node stops.
+                why = &mut lapsed => Err(why.into()),
+                () = traffic.draining() => Err(End::Cut(STOPPING)),
+                () = async {}, if is_head => Ok(()),
+                filled = source.fill_from(sealed + GATHER * crowd), if !is_head => filled,
+            };
+            if let Err(end) = filled {
+                return Ok(end);
             }
-            if gone {
-                break;
+            let (body, mut end) = match is_head {
+                true => (Bytes::new(), None),
+                false => source.gather(sealed + GATHER).await,
+            };
+            sealed = Instant::now();
+            append_segment(answer, body)?;
+            let sent = {
+                // [QUI-25] Not more than `segment-bytes-max` bytes of segments without an INTERIM.
+                let mut sending = pin!(answer.finish_segment());
+                tokio::select! {
+                    biased;
+                    sent = &mut sending => sent,
+                    // A caller that has stopped reading must not keep a group's events after it lost the right to them.
+                    why = lapsed => {
+                        source.close();
+                        end = Some(why.into());
+                        sending.await
+                    }
+                }
+            };
+            match sent {
+                // The journal has the sealed part, so it must also record the end.
+                Err(Fault::Gone | Fault::Timeout) => return Ok(End::Cut(GONE)),
+                sent => sent?,
+            }
+            if source.rest.is_empty() {
+                room.clear();
+            }
+            // [JRN-21] The quota also ends a stream that has begun.
+            if let Some(end) = answer.over_quota().map(|_| End::Cut(OVER_QUOTA)).or(end) {
+                return Ok(end);
             }
         }
-        // [JRN-21] A stream that has begun ends, too.
-        let is_over_quota = answer.over_quota().is_some();
-        match end {
-            _ if gone => break End::Cut(GONE),
-            _ if is_over_quota => break End::Cut(OVER_QUOTA),
-            Some(end) => break end,
-            None => {}
+        Ok(End::Cut(TOO_LONG))
+    }
+}
+
+impl Source {
+    /// Waits until there are bytes to send. The service is not polled before `from`.
+    async fn fill_from(&mut self, from: Instant) -> Result<(), End> {
+        if self.rest.is_empty() && from > Instant::now() {
+            sleep_until(from).await;
         }
-    };
+        self.fill().await
+    }
+
+    async fn fill(&mut self) -> Result<(), End> {
+        while self.rest.is_empty() {
+            self.rest = self.segments.next().await.ok_or(End::Complete)?.map_err(End::Refused)?;
+        }
+        Ok(())
+    }
+
+    /// Takes up to one segment of the bytes that arrive by `until`.
+    async fn gather(&mut self, until: Instant) -> (Bytes, Option<End>) {
+        if self.rest.len() >= SEGMENT {
+            return (self.rest.split_to(SEGMENT), None);
+        }
+        let mut body = BytesMut::new();
+        let end = loop {
+            body.extend_from_slice(&self.rest.split_to(self.rest.len().min(SEGMENT - body.len())));
+            if body.len() == SEGMENT {
+                break None;
+            }
+            match in_time(|| until, self.fill()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(end)) => break Some(end),
+                Err(_elapsed) => break None,
+            }
+        };
+        (body.freeze(), end)
+    }
+
+    /// Drops the service's stream and its unsent bytes.
+    fn close(&mut self) {
+        *self = Self { segments: stream::empty().boxed(), rest: Bytes::new() };
+    }
+}
+
+impl From<Unauthorized> for End {
+    fn from(why: Unauthorized) -> Self {
+        Self::Cut(match why {
+            Unauthorized::NoToken => NO_TOKEN,
+            Unauthorized::Denied => DENIED,
+        })
+    }
+}
+
+fn append_segment(answer: &mut Answering<'_>, body: Bytes) -> Result<(), Fault> {
     let layer = answer.layer(Step::SEGMENT)?;
-    let (layer, flags) = match end {
-        End::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
-        End::Cut(why) => {
-            // [QUI-26] It says why in `detail`.
-            let why = Field::bytes(FieldIndex::DETAIL, why);
-            (layer.with_flag(LayerFlags::CUT).with_public(why), EntryFlags::CUT)
-        }
-        End::Refused(refusal) => (refusal.mark(layer.with_flag(LayerFlags::CUT)), EntryFlags::CUT),
-    };
-    answer.append(&layer)?;
-    answer.finish(EntryType::EXCHANGE, flags).await?;
-    answer.flush().await
-}
-
-/// The next bytes, looked for not before then.
-async fn next(segments: &mut Segments, from: Instant) -> Option<Result<Bytes, Refusal>> {
-    if from > Instant::now() {
-        sleep_until(from).await;
-    }
-    segments.next().await
-}
-
-/// Takes what comes until then, and what is there already, up to a segment's size.
-async fn gather(first: Bytes, segments: &mut Segments, until: Instant) -> (Bytes, Option<End>) {
-    let mut gathered = BytesMut::new();
-    let mut end = None;
-    while first.len() + gathered.len() < SEGMENT {
-        match timeout_at(until, segments.next()).await {
-            Err(_elapsed) => break,
-            Ok(Some(Ok(bytes))) => gathered.extend_from_slice(&bytes),
-            Ok(Some(Err(refusal))) => end = Some(End::Refused(refusal)),
-            Ok(None) => end = Some(End::Complete),
-        }
-        if end.is_some() {
-            break;
-        }
-    }
-    if gathered.is_empty() {
-        return (first, end);
-    }
-    let mut all = BytesMut::from(first);
-    all.unsplit(gathered);
-    (all.freeze(), end)
-}
-
-/// Cuts bytes into bodies that segments may have.
-fn cut(mut bytes: Bytes) -> impl Iterator<Item = Bytes> {
-    std::iter::from_fn(move || {
-        (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(SEGMENT)))
-    })
-}
-
-/// Waits until no valid token of the caller that this connection showed would admit the stream any more, or the one that it was
-/// admitted by is revoked.
-async fn session_over(
-    iam: &Iam,
-    StreamRequest { credentials, admitted, targets }: StreamRequest<'_>,
-) {
-    let (mut revocations, mut keys) = (iam.sessions.revocations(), iam.keys.watch());
-    loop {
-        // [SES-17] And MUST end streams that were admitted by them.
-        if iam.sessions.refuses(&admitted.token) {
-            return;
-        }
-        let now = clock::now();
-        let mut tokens = credentials.tokens_of(&admitted.caller);
-        // The connection may have forgotten it for others.
-        tokens.push(Arc::clone(&admitted.token));
-        // What is replaced from now on is judged in the next round.
-        keys.mark_unchanged();
-        let expiry = |token: &Arc<Token>| {
-            // One that is yet to become valid counts, too.
-            let expires = iam.holds(token, now.max(token.valid_from())).ok()?;
-            iam.admits(token, targets).then_some(expires)
-        };
-        let expires = tokens.iter().filter_map(expiry).max();
-        let expires = expires.unwrap_or(0);
-        let left = expires.saturating_sub(now);
-        if left == 0 {
-            return;
-        }
-        let expiry = pin!(tokio::time::sleep(Duration::from_micros(left)));
-        tokio::select! {
-            () = expiry => {}
-            // The senders live as long as the node.
-            _revoked = revocations.changed() => {}
-            // [NKY-8] The key that signed the token may be among those that were replaced.
-            _replaced = keys.changed() => {}
-        }
-    }
+    answer.append(&if body.is_empty() { layer } else { layer.with_body(entropy::salt()?, body) })
 }
 
 /// [STA-3] Which of the reasons against a token it was is not said.

@@ -15,8 +15,7 @@ use std::sync::{Arc, Mutex};
 
 use cmtp_codec::PublicKey;
 use cmtp_contract::{Request, rows};
-use cmtp_spec::{BusAuth, FieldIndex, Status};
-use futures::future::BoxFuture;
+use cmtp_spec::{FieldIndex, Status, limits};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -28,8 +27,9 @@ pub(crate) use crate::services::assembly::store::replay;
 use crate::services::assembly::store::{Pending, Store};
 use crate::services::iam::standing::Standing;
 use crate::services::order::{Decided, Order, Undecided, View};
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
 use crate::services::state::State;
+use crate::share::pot::{Account, Kind, Portion, Pot};
 use crate::storage::journal::{Follower, JournalError};
 
 /// The contracts of a node.
@@ -39,6 +39,7 @@ pub(crate) struct Assembly {
     store: Store,
     programs: Programs,
     queues: Queues,
+    workers: Pot,
     /// What calls changed that are on their way to the journal, the oldest first.
     pending: watch::Sender<Vec<Arc<Pending>>>,
     /// Held so that these stand in the order in which the sequencer gets them.
@@ -78,20 +79,44 @@ impl Assembly {
     ) -> Self {
         let store = Store::new(Arc::clone(state.rows().index()), journal);
         let (queues, pending, handing_in) = Default::default();
-        Self { node, state, store, programs: Programs::new(compiler), queues, pending, handing_in }
+        let programs = Programs::new(compiler);
+        let workers = Pot::new(Kind::Service, limits::CONTRACT_WORKERS);
+        Self { node, state, store, programs, queues, workers, pending, handing_in }
+    }
+
+    /// Runs a query, and charges its response to `room`.
+    pub(crate) async fn query(
+        self: &Arc<Self>,
+        asked: Arc<Asked>,
+        room: &mut Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        loop {
+            let reply = self.query_snapshot(&asked, room.account()).await?;
+            // [LIM-10] A query has no effect, so one that finds no room is repeated.
+            if let Some(reply) = room.keep(reply.size(), reply).await {
+                return Ok(reply);
+            }
+        }
     }
 
     /// [CON-12] Answers by what was durable at one moment.
-    pub(crate) async fn query(self: &Arc<Self>, asked: Arc<Asked>) -> Result<Reply, Refusal> {
+    async fn query_snapshot(
+        self: &Arc<Self>,
+        asked: &Arc<Asked>,
+        account: &Arc<Account>,
+    ) -> Result<Reply, Refusal> {
         let mut held = BTreeSet::new();
         let address = self.store.address(&asked.request.contract)?;
         for _ in 0..RUNS {
-            let turns = (self.queues.read(&address).await, self.queues.write(&held).await);
+            let turns = (
+                self.queues.read(&address, account).await,
+                self.queues.write(&held, account).await,
+            );
             let changes = |it: &Arc<Pending>| held.iter().any(|of| it.has(&rows::record(of)));
             let mut pending = self.pending.subscribe();
             // The sender is ours, and does not end.
             drop(pending.wait_for(|all| !all.iter().any(changes)).await);
-            let (run, _turns) = self.run(&asked, Vec::new(), turns).await?;
+            let (run, _turns) = self.run(asked, account, |_| Vec::new(), turns).await?;
             if run.stands(&[], &View::durable(self.state.rows().index())) {
                 return run.reply();
             }
@@ -106,12 +131,12 @@ impl Assembly {
         self: &Arc<Self>,
         asked: Arc<Asked>,
         order: &Order,
+        account: &Arc<Account>,
     ) -> Result<Result<Decided, JournalError>, Refusal> {
         let mut held = BTreeSet::from([self.store.address(&asked.request.contract)?]);
         for _ in 0..RUNS {
-            let turns = self.queues.write(&held).await;
-            let pending = self.pending.borrow().clone();
-            let (run, turns) = self.run(&asked, pending, turns).await?;
+            let turns = self.queues.write(&held, account).await;
+            let (run, turns) = self.run(&asked, account, <[_]>::to_vec, turns).await?;
             held.extend(run.contracts());
             let Some(deciding) = run.hand_in(&asked, order) else { continue };
             drop(turns);
@@ -124,31 +149,25 @@ impl Assembly {
         Err(conflict())
     }
 
-    /// The worker holds the turns: they last as long as it works, also where the caller gave up.
+    /// Runs a request on top of the pending changes that `select` picks.
+    ///
+    /// The worker holds the turns, so they last until it finishes even if the caller gives up.
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         asked: &Arc<Asked>,
-        pending: Vec<Arc<Pending>>,
+        account: &Arc<Account>,
+        select: fn(&[Arc<Pending>]) -> Vec<Arc<Pending>>,
         turns: T,
     ) -> Result<(Run, T), Refusal> {
+        // [LIM-15] An address gets its share of the workers.
+        let worker = self.workers.place(account).await;
+        let pending = select(&self.pending.borrow());
         let (assembly, asked, node) = (Arc::clone(self), Arc::clone(asked), Handle::current());
-        workers::work(move || (Run::new(assembly, &asked, pending, node), turns)).await
-    }
-}
-
-impl Service for Assembly {
-    /// The pipeline asks [`Assembly::query`] and [`Assembly::write`], which have to know what the caller may.
-    fn call<'a>(&'a self, _call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let refusal = Refusal::new(Status::INTERNAL_ERROR, "a contract was called by nobody");
-        Box::pin(std::future::ready(Err(refusal)))
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "runs contracts; 0xA:code:list names them"
+        let work = move || {
+            let _worker = worker;
+            (Run::new(assembly, &asked, pending, node), turns)
+        };
+        workers::work(work).await
     }
 }
 

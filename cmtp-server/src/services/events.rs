@@ -2,8 +2,11 @@
 
 pub(crate) mod audit;
 mod beginning;
-pub(crate) mod changes;
+mod changes;
 pub(crate) mod channels;
 pub(crate) mod groups;
+pub(crate) mod implied;
 pub(crate) mod jetstream;
 mod line;
+mod lines;
+mod recent;

@@ -25,3 +25,5 @@ pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal>
 
 /// The field that says what a request is about, where that is more than its target.
 pub(crate) const VERB: &str = "verb";
+/// The field that carries the `next` of a listing's previous page.
+pub(crate) const AFTER: &str = "after";

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::{Element, Fqmn, Layer};
-use cmtp_spec::Status;
+use cmtp_codec::{Fqmn, Layer};
+use cmtp_spec::{BusAuth, Status};
 
 use crate::refusal::Refusal;
 use crate::services::assembly::Assembly;
-use crate::services::events::changes;
 use crate::services::events::channels::Channels;
-use crate::services::events::groups::GROUP;
+use crate::services::events::implied::{self, Implied};
 use crate::services::evidence::log::LogService;
-use crate::services::fields::text;
+use crate::services::http::HttpService;
 use crate::services::iam::standing::Standing;
 use crate::services::order::Command;
 use crate::services::registrar::{Names, Registrar};
 use crate::services::service::{Call, Reply, Service};
 use crate::services::state::{self, State};
+use crate::share::pot::Portion;
 
 /// A service, by what has to be known of it beside its answers.
 #[derive(Clone)]
@@ -29,6 +29,8 @@ pub(crate) enum Handler {
     Operator(Arc<dyn Service>),
     /// It gets all layers, and answers with one of its own.
     Layered(Arc<dyn Service>),
+    /// It charges its connections and responses to the caller's address.
+    Http(Arc<HttpService>),
     /// It takes whatever it is given.
     State(State),
     /// Its writes are decided in the order of all, as State's are.
@@ -77,22 +79,49 @@ impl Handler {
         self.is_state() && state::is_below(target, origin)
     }
 
-    /// What the service says to a read that asks for more than what stands at its target.
-    pub(crate) fn list(
+    /// A second target that the caller must be authorized for.
+    pub(crate) fn implied_target(&self, call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
+        if matches!(self, Self::Channels(_)) { implied::target(call) } else { Ok(None) }
+    }
+
+    /// Whether the response depends on which other targets the caller may read.
+    pub(crate) fn needs_standing(&self, call: &Call<'_>) -> bool {
+        matches!(self, Self::Channels(_)) || self.is_asked_below(call.target, call.origin)
+    }
+
+    /// Calls the service. It charges the response to `room`, and gets `standing` if it [needs it](Self::needs_standing).
+    pub(crate) async fn call(
         &self,
         call: &Call<'_>,
-        standing: impl FnOnce() -> Standing,
-    ) -> Option<Result<Reply, Refusal>> {
-        match self {
-            Self::State(state) if !call.target.is_write() => state.list(call, standing),
-            Self::Channels(channels) if follows_changes(call.target) => {
-                Some(changes::follow(channels.journal(), call, standing()))
+        standing: Option<&Standing>,
+        room: &mut Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        loop {
+            let reply = match (self, standing) {
+                (
+                    Self::Usual(service)
+                    | Self::Repeatable(service)
+                    | Self::Operator(service)
+                    | Self::Layered(service),
+                    _,
+                ) => return service.call(call).await,
+                (Self::Log(log), _) => return log.call(call).await,
+                (Self::Http(http), _) => return Box::pin(http.call(call, room)).await,
+                (Self::State(state), None) => Box::pin(state.read(call, room)).await?,
+                (Self::State(state), Some(standing)) => state.list(call, standing)?,
+                (Self::Channels(channels), Some(standing)) => {
+                    channels.read(call, standing, room)?
+                }
+                (Self::Registrar(registrar), _) => registrar.read(call)?,
+                (Self::Channels(_) | Self::Assembly(_), _) => {
+                    let detail = "the request reached its service without a caller";
+                    return Err(Refusal::new(Status::INTERNAL_ERROR, detail));
+                }
+            };
+            // [LIM-10] These reads have no effect, so one that finds no room is repeated.
+            if let Some(reply) = room.keep(reply.size(), reply).await {
+                return Ok(reply);
             }
-            Self::Channels(channels) if !call.target.is_write() => {
-                let group = text(call.origin, GROUP).transpose()?;
-                Some(group.and_then(|group| channels.group(call, group, &standing())))
-            }
-            _ => None,
         }
     }
 
@@ -104,11 +133,6 @@ impl Handler {
     ) -> Option<Result<Box<dyn Command>, Refusal>> {
         match self {
             Self::State(state) => Some(state.command(call)),
-            // What a service keeps tells of itself.
-            Self::Channels(_) if follows_changes(call.target) => {
-                let detail = "these events come from what changes there, and from nobody else";
-                Some(Err(Refusal::new(Status::BAD_REQUEST, detail)))
-            }
             Self::Channels(channels) => Some(channels.command(call)),
             Self::Registrar(_) => {
                 Some(names.check_write(call.target).and_then(|()| Registrar::command(call)))
@@ -117,22 +141,33 @@ impl Handler {
         }
     }
 
-    pub(crate) fn service(&self) -> &dyn Service {
+    /// How the service is reached.
+    pub(crate) fn bus_auth(&self) -> BusAuth {
+        match self {
+            Self::Http(http) => http.bus_auth,
+            _ => self.service().map_or(BusAuth::LOCAL, Service::bus_auth),
+        }
+    }
+
+    /// A sentence for the list of targets.
+    pub(crate) fn about(&self) -> &str {
+        match self {
+            Self::State(_) => "keeps a value under each key",
+            Self::Channels(_) => "a channel of events",
+            Self::Registrar(_) => "names that callers registered",
+            Self::Assembly(_) => "runs contracts; 0xA:code:list names them",
+            _ => self.service().map_or("", Service::about),
+        }
+    }
+
+    fn service(&self) -> Option<&dyn Service> {
         match self {
             Self::Usual(service)
             | Self::Repeatable(service)
             | Self::Operator(service)
-            | Self::Layered(service) => service.as_ref(),
-            Self::State(state) => state,
-            Self::Channels(channels) => channels,
-            Self::Registrar(registrar) => registrar,
-            Self::Assembly(assembly) => assembly.as_ref(),
-            Self::Log(log) => log.as_ref(),
+            | Self::Layered(service) => Some(service.as_ref()),
+            Self::Log(log) => Some(log.as_ref()),
+            _ => None,
         }
     }
-}
-
-/// Whether a target of the Events is about what another service keeps: `0xE:0xS:…`.
-fn follows_changes(target: &Fqmn) -> bool {
-    matches!(target.elements().nth(1), Some(Element::Opcode(_)))
 }

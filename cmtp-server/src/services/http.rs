@@ -15,8 +15,6 @@ use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{BusAuth, FieldIndex, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request};
@@ -32,7 +30,8 @@ use crate::services::http::connections::Connections;
 use crate::services::http::headers::Passing;
 use crate::services::http::server::Server;
 use crate::services::http::signature::Signer;
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
+use crate::share::pot::Portion;
 
 pub(crate) use self::asked::refuse_query;
 
@@ -48,7 +47,7 @@ pub(crate) struct HttpService {
     send: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
     answers: Answers,
-    bus_auth: BusAuth,
+    pub(crate) bus_auth: BusAuth,
 }
 
 impl HttpService {
@@ -101,7 +100,12 @@ impl HttpService {
         Ok(format!("{} {} {}", self.name, asked.method, asked.path))
     }
 
-    async fn ask(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
+    /// Sends the request, and charges its connection and response to the address of `room`.
+    pub(crate) async fn call(
+        &self,
+        call: &Call<'_>,
+        room: &mut Portion<'_>,
+    ) -> Result<Reply, Refusal> {
         let asked = self.asks.read(call.target, call.origin)?;
         let body = call.origin.data().cloned().unwrap_or_default();
         let headers = self.headers(call, &asked, &body)?;
@@ -110,11 +114,11 @@ impl HttpService {
         *request.uri_mut() = asked.uri.clone();
         *request.headers_mut() = headers;
         let is_write = call.target.is_write();
-        let exchange = self.connections.send(request, is_write, call.time_left).await;
+        let exchange = self.connections.send(request, call, room.account()).await;
         let exchange = exchange.map_err(|failure| failure.refusal(is_write))?;
         let question =
             Question { path: &asked.path, is_head: asked.method == Method::HEAD, is_write };
-        self.answers.read(exchange, &self.passing, question).await
+        self.answers.read(exchange, &self.passing, question, room).await
     }
 
     fn headers(&self, call: &Call<'_>, asked: &Asked, body: &Bytes) -> Result<HeaderMap, Refusal> {
@@ -157,14 +161,4 @@ impl HttpService {
 fn idempotency_key(call: &Call<'_>) -> String {
     let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
     BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0)
-}
-
-impl Service for HttpService {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        self.ask(call).boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        self.bus_auth
-    }
 }

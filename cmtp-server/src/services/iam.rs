@@ -1,17 +1,20 @@
 //! Who calls, and what they may.
 
+pub(crate) mod access;
 pub(crate) mod issuers;
 pub(crate) mod policies;
 pub(crate) mod sessions;
+pub(crate) mod shown;
 pub(crate) mod standing;
 pub(crate) mod token;
 
 use std::sync::{Arc, LazyLock};
 
-use cmtp_client::policy::{Decider, GrantedBy, Subject, for_every_caller};
+use cmtp_client::policy::{Decider, GrantedBy, Subject};
 use cmtp_codec::Fqmn;
 
 use crate::node_keys::CurrentKeys;
+use crate::services::iam::access::Access;
 use crate::services::iam::policies::{Asker, PoliciesInForce};
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenError, TokenKind};
@@ -46,34 +49,29 @@ impl Iam {
 
     /// The holder of a token as these policies see it.
     pub(crate) fn asker(&self, token: &Token, policies: &Arc<Decider>) -> Asker {
-        let (granted, subject) = self.subject(token);
-        Asker { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
+        asker(&self.sessions, token, policies)
     }
 
     /// Whether who shows this token would be admitted, by the policies in force, to all of these: what was asked for, and what it
     /// was resolved to.
     pub(crate) fn admits(&self, token: &Token, targets: &[Fqmn]) -> bool {
         let asker = self.asker(token, &self.policies.get());
-        let mut targets = targets.iter().enumerate();
-        targets.all(|(number, target)| {
-            // A name gives no authority: what is for every caller has to be asked for by its own name.
-            let is_covered = token.covering(target).is_some()
-                || number == 0 && for_every_caller(target).is_some();
-            is_covered && asker.decide(target).is_allowed
-        })
+        let access = Access { token, asker: &asker };
+        access.covers(targets) && targets.iter().all(|it| access.check_policies(it).is_ok())
     }
+}
 
-    /// How a token was granted, and what is known of its holder.
-    ///
-    /// [SES-13] Groups and attributes are those of the grant that the `jti` names; the operator says nothing of a token's holder.
-    fn subject(&self, token: &Token) -> (GrantedBy, Arc<Subject>) {
-        match (token.kind(), self.sessions.kept(token)) {
-            (TokenKind::Session(_), Some(kept)) => (GrantedBy::Session, Arc::clone(&kept.subject)),
-            // It ended since the token was looked at.
-            (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&NOBODY)),
-            (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&NOBODY)),
-        }
-    }
+/// The holder of a token as these policies see it.
+///
+/// [SES-13] Groups and attributes are those of the grant that the `jti` names; the operator says nothing of a token's holder.
+fn asker(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) -> Asker {
+    let (granted, subject) = match (token.kind(), sessions.kept(token)) {
+        (TokenKind::Session(_), Some(kept)) => (GrantedBy::Session, Arc::clone(&kept.subject)),
+        // It ended since the token was looked at.
+        (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&NOBODY)),
+        (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&NOBODY)),
+    };
+    Asker { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
 }
 
 /// Until when a token that was verified holds, microseconds since 1970, or why it does not any more.

@@ -73,8 +73,8 @@ pub(crate) enum Undecided {
 /// A place in the commit that a batch becomes. Where it is dropped before anything is journalled under it, the batch is given up.
 pub(crate) struct Place {
     number: usize,
-    /// Bytes of the command's note.
-    pub(crate) noted: usize,
+    /// Bytes of the command's note and index rows, which the caller is charged for.
+    pub(crate) extra_bytes: usize,
     batch: mpsc::UnboundedSender<(usize, Handed)>,
 }
 

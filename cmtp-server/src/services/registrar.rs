@@ -7,19 +7,18 @@ mod write;
 
 use std::sync::Arc;
 
-use cmtp_spec::{BusAuth, Status};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use cmtp_spec::Status;
 use serde_json::json;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::order::{Command, View, behind};
+use crate::services::fields::{AFTER, text};
+use crate::services::order::{Command, View, behind, unreadable};
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
 pub(crate) use crate::services::registrar::record::{Record, erase, name_write};
 use crate::services::registrar::write::Change;
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
 use crate::storage::index::Index;
 
 /// The names that callers registered.
@@ -43,7 +42,7 @@ impl Registrar {
     }
 
     /// Answers `0xR:list` with the caller's own names, and `0xR:whois:NAME` with who has one.
-    fn read(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
+    pub(crate) fn read(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let target = call.target.target();
         let mut elements = target.split(':').skip(1);
         match (elements.next(), elements.next(), elements.next()) {
@@ -57,39 +56,28 @@ impl Registrar {
         }
     }
 
+    /// A page of the caller's names. Names that it had before count against the page too.
     fn list(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let (view, now) = (View::durable(&self.0), clock::now());
         let of = names_of(&call.caller);
-        let (mut from, end) = (of.clone(), behind(of.clone()));
-        let mut own = Vec::new();
-        while own.len() < LISTED
-            && let Some((key, ..)) = view.first(&from..&end)?
-        {
-            let name = String::from_utf8_lossy(&key[of.len()..]);
-            let record = Record::read(&view, &name)?;
-            own.extend(record.filter(|it| it.owner == call.caller && it.is_in_force(now)));
-            from = key;
-            from.push(0);
+        let after = text(call.origin, AFTER)?.unwrap_or_default();
+        let from = [&of[..], after.as_bytes(), &[0]].concat();
+        let rows = self.0.range(&from..&behind(of.clone()), LOOKS);
+        let rows = rows.map_err(|error| unreadable(&error))?;
+        let (mut names, mut last) = (Vec::new(), None);
+        for (key, _) in &rows {
+            let name = last.insert(String::from_utf8_lossy(&key[of.len()..]));
+            let record = Record::read(&view, name)?;
+            let record = record.filter(|it| it.owner == call.caller && it.is_in_force(now));
+            names.extend(record.as_ref().map(Record::json));
         }
-        let names: Vec<_> = own.iter().map(Record::json).collect();
-        Ok(Reply::ok("application/json", json!({ "names": names }).to_string()))
+        let mut page = json!({ "names": names });
+        if rows.len() == LOOKS {
+            page["next"] = json!(last);
+        }
+        Ok(Reply::ok("application/json", page.to_string()))
     }
 }
 
-impl Service for Registrar {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let reply = self.read(call);
-        async { reply }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "names that callers registered"
-    }
-}
-
-/// Names in a list at most: about as many as an answer has room for.
-const LISTED: usize = 10_000;
+/// Names that are examined for one page: about as many as a response has room for.
+const LOOKS: usize = 10_000;

@@ -133,7 +133,7 @@ impl Route {
                 let wrong = |error| RouteError::Http { target: route.target.to_string(), error };
                 let service = HttpService::open(route, http, config.body_max, keys);
                 let service = Arc::new(service.map_err(wrong)?);
-                (Handler::Usual(service.clone()), Subject::Http(service))
+                (Handler::Http(Arc::clone(&service)), Subject::Http(service))
             }
         };
         Ok(Self {
@@ -154,7 +154,7 @@ impl Route {
 
     /// A sentence for who asks what there is to call.
     pub(crate) fn about(&self) -> &str {
-        self.about.as_deref().unwrap_or_else(|| self.service.service().about())
+        self.about.as_deref().unwrap_or_else(|| self.service.about())
     }
 
     /// Where a request goes, or `None` where the service is in the process.
@@ -165,7 +165,7 @@ impl Route {
         match &self.subject {
             Subject::Http(service) => service.subject(target, origin).map(Some),
             Subject::Named(subject) => Ok(Some(subject.clone())),
-            Subject::Local if self.service.service().bus_auth() == BusAuth::LOCAL => Ok(None),
+            Subject::Local if self.service.bus_auth() == BusAuth::LOCAL => Ok(None),
             // [FQN-11] A subject longer than `subject-max` bytes MUST be refused with status 414.
             Subject::Local | Subject::OfTarget => subject(target)
                 .map(Some)

@@ -159,6 +159,11 @@ impl Reply {
         served.or(self.body.as_ref())
     }
 
+    /// Bytes of the body.
+    pub(crate) fn size(&self) -> usize {
+        self.data().map_or(0, Bytes::len)
+    }
+
     /// Status 200 with a body of this type.
     pub fn ok(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {

@@ -3,6 +3,7 @@
 //! The journal has the values, each once; the index says which entry has which version of which key.
 
 mod batch;
+mod cursor;
 mod list;
 mod rows;
 mod values;
@@ -13,16 +14,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Fqmn, Layer};
-use cmtp_spec::{BusAuth, FieldIndex, Status};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use cmtp_spec::{FieldIndex, Status};
 
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::number;
 use crate::services::iam::standing::Standing;
 use crate::services::order::{Command, View, key};
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
 use crate::services::state::batch::{Batch, is_batch};
 use crate::services::state::list::Verb;
 use crate::services::state::rows::Version;
@@ -30,6 +29,7 @@ pub(crate) use crate::services::state::rows::{Held, Rows};
 use crate::services::state::values::Values;
 use crate::services::state::write::Put;
 pub(crate) use crate::services::state::written::{Writes, Written, written};
+use crate::share::pot::Portion;
 use crate::storage::journal::Follower;
 
 /// The values that a node keeps.
@@ -77,53 +77,56 @@ impl State {
         }
     }
 
-    /// Answers a read that asks for more than a value; `None` where it asks for one.
-    pub(crate) fn list(
+    /// Lists the keys below the target that the caller may read.
+    pub(crate) fn list(&self, call: &Call<'_>, standing: &Standing) -> Result<Reply, Refusal> {
+        list::keys(&self.rows, call, standing)
+    }
+
+    /// Reads the value or the history of one key, and charges a value to `room`.
+    pub(crate) async fn read(
         &self,
         call: &Call<'_>,
-        standing: impl FnOnce() -> Standing,
-    ) -> Option<Result<Reply, Refusal>> {
-        let verb = Verb::of(call.origin).transpose()?;
-        Some(verb.and_then(|verb| verb.answer(&self.rows, call, &standing())))
-    }
-
-    async fn read(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
-        let (target, now) = (call.target, clock::now());
-        let view = View::durable(self.rows.index());
-        if let Some(version) = number(call.origin, VERSION)? {
-            return self.read_version(target, version).await;
+        room: &mut Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        if Verb::of(call.origin)? == Some(Verb::History) {
+            return list::history(&self.rows, call);
         }
-        let version = match self.rows.held(&view, &key(target), now)? {
-            Held::Value(version) => version,
-            Held::Erased(_) => return Err(erased(target.target())),
-            Held::Nothing | Held::Removed(_) => {
-                let detail = format!("nothing is kept at {}", target.target());
-                return Err(Refusal::new(Status::NOT_FOUND, detail));
-            }
+        let target = call.target;
+        let version = match number(call.origin, VERSION)? {
+            Some(version) => self.version(target, version)?,
+            None => self.newest(target)?,
         };
-        self.value(target, version).await
-    }
-
-    /// Answers with what a version of a key was.
-    async fn read_version(&self, target: &Fqmn, version: u64) -> Result<Reply, Refusal> {
-        let view = View::durable(self.rows.index());
-        let before = version.checked_add(1);
-        let found = self.rows.versions(&view, &key(target), before, 1)?.pop();
-        let found = found.filter(|it| it.version == version && it.made.size.is_some());
-        let missing = || {
-            let detail = format!("no version {version} of {} is kept", target.target());
-            Refusal::new(Status::NOT_FOUND, detail)
-        };
-        self.value(target, found.ok_or_else(missing)?).await
-    }
-
-    async fn value(&self, target: &Fqmn, version: Version) -> Result<Reply, Refusal> {
+        // [LIM-10] Memory is reserved before the value is read into it.
+        room.reserve(usize::try_from(version.made.size.unwrap_or(0)).unwrap_or(usize::MAX)).await;
         // [ERA-6] Its keys may be destroyed just now.
         let value = self.values.read(version.entry, key(target)).await?;
         let value = value.ok_or_else(|| erased(target.target()))?;
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, version.version)];
         fields.extend(value.content_type.map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));
         Ok(Reply { fields, body: Some(value.data), ..Reply::empty(Status::OK) })
+    }
+
+    fn newest(&self, target: &Fqmn) -> Result<Version, Refusal> {
+        match self.rows.held(&View::durable(self.rows.index()), &key(target), clock::now())? {
+            Held::Value(version) => Ok(version),
+            Held::Erased(_) => Err(erased(target.target())),
+            Held::Nothing | Held::Removed(_) => {
+                let detail = format!("nothing is kept at {}", target.target());
+                Err(Refusal::new(Status::NOT_FOUND, detail))
+            }
+        }
+    }
+
+    fn version(&self, target: &Fqmn, version: u64) -> Result<Version, Refusal> {
+        let view = View::durable(self.rows.index());
+        let found = self.rows.versions(&view, &key(target), version.checked_add(1), 1)?.pop();
+        // [STT-4] A value whose `ttl` is over is gone, also for a read that names its version.
+        found.filter(|it| it.version == version && it.made.holds_at(clock::now())).ok_or_else(
+            || {
+                let detail = format!("no version {version} of {} is kept", target.target());
+                Refusal::new(Status::NOT_FOUND, detail)
+            },
+        )
     }
 }
 
@@ -138,20 +141,6 @@ pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
 /// [ERA-6] A read of what an erased write made MUST be refused with 410.
 fn erased(target: &str) -> Refusal {
     Refusal::new(Status::ERASED, format!("what was kept at {target} was erased"))
-}
-
-impl Service for State {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        self.read(call).boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "keeps a value under each key"
-    }
 }
 
 /// The field of an origin that says which version is to be read.

@@ -1,5 +1,6 @@
 //! Places or bytes that all addresses share, and of which each has a share. `cmtp-spec/spec/15-limits.md`.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
@@ -12,8 +13,8 @@ use crate::share::is_fair;
 use crate::share::offload::Offload;
 
 /// A bounded number of places or bytes.
-#[derive(Debug)]
-pub(crate) struct Pot(Mutex<Contents>);
+#[derive(Clone, Debug)]
+pub(crate) struct Pot(Arc<Mutex<Contents>>);
 
 /// Which pot it is.
 #[derive(Clone, Copy, Debug)]
@@ -22,24 +23,28 @@ pub(crate) enum Kind {
     Waiting,
     Bodies,
     Answers,
+    /// A pot of one service or route. There are any number of these, so each counts its own holders.
+    Service,
 }
 
 /// What one address holds of each pot, on all of its connections.
 #[derive(Debug)]
 pub(crate) struct Account {
     address: IpAddr,
-    /// By [`Kind`]; changed under that pot's lock only.
+    /// By [`Kind`], except [`Kind::Service`]; changed under that pot's lock only.
     held: [AtomicU64; 4],
     /// How many addresses are connected.
     connected: Arc<AtomicU64>,
     pub(crate) offload: Offload,
+    /// Held by the one stream of this address that is queued to read the journal, so that addresses take turns.
+    pub(crate) read_turn: tokio::sync::Mutex<()>,
 }
 
 /// What one request holds of a pot, given back when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Portion<'a> {
-    pot: &'a Pot,
-    account: &'a Arc<Account>,
+    pot: Cow<'a, Pot>,
+    account: Cow<'a, Arc<Account>>,
     size: u64,
     /// Told apart by it where it had to wait; else 0.
     number: u64,
@@ -66,6 +71,8 @@ struct Contents {
     served: IpAddr,
     /// Of an address the portion that goes on beyond the address's share.
     ahead: HashMap<IpAddr, u64>,
+    /// The holdings of each address in a [`Kind::Service`] pot.
+    holders: HashMap<IpAddr, u64>,
 }
 
 /// Those of one address that wait, the first to be served first.
@@ -98,7 +105,8 @@ impl Drop for Account {
 impl Account {
     pub(crate) fn new(address: IpAddr, connected: Arc<AtomicU64>) -> Self {
         connected.fetch_add(1, Ordering::Relaxed);
-        Self { address, held: Default::default(), connected, offload: Offload::default() }
+        let (held, offload, read_turn) = Default::default();
+        Self { address, held, connected, offload, read_turn }
     }
 
     /// Whether no other address is connected.
@@ -112,17 +120,13 @@ impl Account {
 
     /// Requests of this address that only wait.
     pub(crate) fn waiting(&self) -> u64 {
-        self.held(Kind::Waiting).load(Ordering::Relaxed)
-    }
-
-    const fn held(&self, kind: Kind) -> &AtomicU64 {
-        &self.held[kind as usize]
+        self.held[Kind::Waiting as usize].load(Ordering::Relaxed)
     }
 }
 
 impl Pot {
     pub(crate) fn new(kind: Kind, total: u64) -> Self {
-        Self(Mutex::new(Contents {
+        Self(Arc::new(Mutex::new(Contents {
             kind,
             total,
             free: total,
@@ -130,12 +134,20 @@ impl Pot {
             waiting: BTreeMap::new(),
             served: Ipv4Addr::UNSPECIFIED.into(),
             ahead: HashMap::new(),
-        }))
+            holders: HashMap::new(),
+        })))
     }
 
     /// Nothing yet.
     pub(crate) const fn portion<'a>(&'a self, account: &'a Arc<Account>) -> Portion<'a> {
-        Portion { pot: self, account, size: 0, number: 0 }
+        Portion { pot: Cow::Borrowed(self), account: Cow::Borrowed(account), size: 0, number: 0 }
+    }
+
+    /// Waits until the address may hold one more place, and takes it.
+    pub(crate) async fn place(&self, account: &Arc<Account>) -> Portion<'static> {
+        let mut place = self.portion(account).sibling();
+        place.reserve(1).await;
+        place
     }
 
     fn state(&self) -> MutexGuard<'_, Contents> {
@@ -145,14 +157,43 @@ impl Pot {
 }
 
 impl Portion<'_> {
+    /// The address that is charged.
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    /// An empty portion of the same pot and address, which may outlive the request.
+    pub(crate) fn sibling(&self) -> Portion<'static> {
+        let pot = Cow::Owned(Pot::clone(&self.pot));
+        Portion { pot, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
+    }
+
+    /// Charges for a value of `bytes` that can be made again.
+    ///
+    /// If there is no room, this drops the value, waits for room and returns `None`. So no uncharged memory is held while waiting.
+    pub(crate) async fn keep<T>(&mut self, bytes: usize, value: T) -> Option<T> {
+        if self.try_reserve(bytes) {
+            return Some(value);
+        }
+        drop(value);
+        self.reserve(bytes).await;
+        None
+    }
+
+    fn try_reserve(&mut self, bytes: usize) -> bool {
+        let total = self.pot.state().total;
+        let wanted = (bytes as u64).min(total).saturating_sub(self.size);
+        wanted == 0 || self.take(wanted).is_ok()
+    }
+
     /// Takes so many more at once, or says why not.
     pub(crate) fn take(&mut self, wanted: u64) -> Result<(), Exhausted> {
         let mut state = self.pot.state();
-        if !is_fair(state.held(self.account), wanted, state.free) {
+        if !is_fair(state.held(&self.account), wanted, state.free) {
             let is_full = wanted > state.free;
             return Err(if is_full { Exhausted::Node } else { Exhausted::Address });
         }
-        state.give(self.account, wanted);
+        state.give(&self.account, wanted);
         self.size += wanted;
         Ok(())
     }
@@ -174,8 +215,8 @@ impl Portion<'_> {
         if wanted == 0 {
             return None;
         }
-        if is_fair(state.held(self.account), wanted, state.free) {
-            state.give(self.account, wanted);
+        if is_fair(state.held(&self.account), wanted, state.free) {
+            state.give(&self.account, wanted);
             self.size += wanted;
             return None;
         }
@@ -185,7 +226,7 @@ impl Portion<'_> {
         }
         let place = (state.rank(self), self.number);
         let (granted, is_granted) = oneshot::channel();
-        let account = Arc::clone(self.account);
+        let account = Arc::clone(&self.account);
         let waiter = Waiter { account, size: self.size, wanted, granted };
         state.waiting.entry(self.account.address).or_default().insert(place, waiter);
         state.serve(self.account.address);
@@ -199,7 +240,7 @@ impl Portion<'_> {
         }
         let mut state = self.pot.state();
         state.free += self.size;
-        state.count(self.account, |held| held - self.size);
+        state.count(&self.account, |held| held - self.size);
         self.size = 0;
         if state.is_ahead(self) {
             state.ahead.remove(&self.account.address);
@@ -237,11 +278,19 @@ impl Drop for Waiting<'_, '_> {
 
 impl Contents {
     fn held(&self, account: &Account) -> u64 {
-        account.held(self.kind).load(Ordering::Relaxed)
+        match account.held.get(self.kind as usize) {
+            Some(held) => held.load(Ordering::Relaxed),
+            None => self.holders.get(&account.address).copied().unwrap_or_default(),
+        }
     }
 
-    fn count(&self, account: &Account, change: impl FnOnce(u64) -> u64) {
-        account.held(self.kind).store(change(self.held(account)), Ordering::Relaxed);
+    fn count(&mut self, account: &Account, change: impl FnOnce(u64) -> u64) {
+        let count = change(self.held(account));
+        match account.held.get(self.kind as usize) {
+            Some(held) => held.store(count, Ordering::Relaxed),
+            None if count == 0 => drop(self.holders.remove(&account.address)),
+            None => drop(self.holders.insert(account.address, count)),
+        }
     }
 
     fn give(&mut self, account: &Account, wanted: u64) {

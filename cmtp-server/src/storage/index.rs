@@ -43,6 +43,13 @@ pub(crate) struct Row {
     pub(crate) value: Option<Vec<u8>>,
 }
 
+impl Row {
+    /// An estimate of the bytes that the row adds to the file, whose pages may be half empty.
+    pub(crate) fn size(&self) -> usize {
+        self.value.as_ref().map_or(0, |value| 2 * (self.key.len() + value.len() + ROW_OVERHEAD))
+    }
+}
+
 /// What stands under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
@@ -242,6 +249,8 @@ fn write(view: &RwLock<View>) -> RwLockWriteGuard<'_, View> {
     view.write().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Bytes of a row's entry number and offsets.
+const ROW_OVERHEAD: usize = 16;
 /// Rows that are read at a time.
 const PAGE: usize = 1 << 12;
 /// More entries than a start after a crash has to read.

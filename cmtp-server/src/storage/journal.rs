@@ -39,6 +39,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
+use crate::pool::Pool;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::clerk::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
@@ -107,22 +108,30 @@ impl Follower {
         self.store.piece(index)
     }
 
-    /// The same without keeping the thread waiting for the disk.
-    pub(crate) async fn read_piece(&self, index: u64) -> io::Result<Record> {
+    /// Reads the piece of the entry `index` and decodes it on a reader thread.
+    pub(crate) async fn decode<T: Send + 'static>(
+        &self,
+        index: u64,
+        decode: impl FnOnce(&Record) -> T + Send + 'static,
+    ) -> io::Result<T> {
         let store = Arc::clone(&self.store);
-        let read = tokio::task::spawn_blocking(move || store.piece(index));
-        read.await.map_err(io::Error::other)?
+        READERS.run(move || store.piece(index).map(|piece| decode(&piece))).await?
     }
 
-    /// The pieces of these entries, ascending, as far as reading so many bytes gets; each commit is read once.
-    pub(crate) async fn read_pieces(
+    /// Decodes the first of these ascending entries, and further ones until about `bytes` were read.
+    pub(crate) async fn decode_many<T: Send + 'static>(
         &self,
         entries: Vec<u64>,
         bytes: usize,
-    ) -> io::Result<Vec<Record>> {
+        decode: fn(&Record) -> T,
+    ) -> io::Result<Vec<T>> {
         let store = Arc::clone(&self.store);
-        let read = tokio::task::spawn_blocking(move || store.pieces(&entries, bytes));
-        read.await.map_err(io::Error::other)?
+        READERS.run(move || Ok(store.pieces(&entries, bytes)?.iter().map(decode).collect())).await?
+    }
+
+    /// A number that changes whenever keys were destroyed. Content that was decoded under another number may be erased.
+    pub(crate) fn erasures(&self) -> u64 {
+        self.store.erasures()
     }
 
     /// Durable entries from `from` on, `max` at most; none where there is none yet. Reads files where they are old.
@@ -139,10 +148,12 @@ impl Follower {
     /// The same without keeping the thread waiting for the disk.
     pub(crate) async fn read(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let follower = self.clone();
-        let read = tokio::task::spawn_blocking(move || follower.entries(from, max));
-        read.await.map_err(io::Error::other)?
+        READERS.run(move || follower.entries(from, max)).await?
     }
 }
+
+/// [LIM-10] The threads that read for requests. Each holds a whole commit while it works, so their number bounds that memory.
+static READERS: Pool = Pool::new(|it| it.max_blocking_threads(4).thread_name("journal-read"));
 
 /// A piece to be journalled: what its entry says, and what it hides.
 #[derive(Clone, Debug)]

@@ -7,32 +7,34 @@ use cmtp_codec::{Field, Layer, SigningKey};
 use cmtp_spec::{FieldIndex, Status};
 use cmtp_tests::Node;
 use cmtp_tests::session::fresh_address;
-use cmtp_tests::wire::{Answer, Forge, Wire, salt};
+use cmtp_tests::wire::{Answer, Wire, salt};
 use futures::FutureExt;
 use futures::future::join_all;
 use quinn::{RecvStream, SendStream, TransportConfig};
 
+use super::scene::{ALL, words};
+
 /// A node, and callers with a token each of which has an address of its own.
-struct Scene {
-    node: Node,
-    key: SigningKey,
+pub(super) struct Scene {
+    pub(super) node: Node,
+    pub(super) key: SigningKey,
     token: String,
 }
 
 impl Scene {
-    fn new(config: &str) -> Self {
+    pub(super) fn new(config: &str) -> Self {
         let node = Node::start(config);
         let key = SigningKey::from_seed(&[42; 32]).unwrap();
-        let token = Forge::new(&node, key.public()).token();
+        let token = node.grant(&key.public().to_string(), &words(ALL));
         Self { node, key, token }
     }
 
-    async fn from(&self, address: IpAddr) -> Wire {
+    pub(super) async fn from(&self, address: IpAddr) -> Wire {
         Wire::connect_from(address, &self.node).await
     }
 
     /// The greedy one's connection: of what the node sends he takes next to nothing.
-    async fn greedy(&self) -> Wire {
+    pub(super) async fn greedy(&self) -> Wire {
         let mut transport = TransportConfig::default();
         transport.stream_receive_window(4096_u32.into());
         Wire::connect_to(self.node.address.parse().unwrap(), transport).await.unwrap()
@@ -46,18 +48,18 @@ impl Scene {
     }
 
     /// Sends a request, and does not wait for what becomes of it but for its being there.
-    async fn begin(&self, wire: &Wire, origin: &Layer) -> (SendStream, RecvStream) {
+    pub(super) async fn begin(&self, wire: &Wire, origin: &Layer) -> (SendStream, RecvStream) {
         let (mut send, recv) = wire.open().await;
         send.write_all(&self.bytes(wire, origin)).await.unwrap();
         send.finish().unwrap();
         (send, recv)
     }
 
-    async fn ask(&self, wire: &Wire, origin: &Layer) -> Answer {
+    pub(super) async fn ask(&self, wire: &Wire, origin: &Layer) -> Answer {
         wire.exchange(&[wire.auth(&self.token, &self.key)], origin).await.answer()
     }
 
-    async fn echo(&self, wire: &Wire, length: usize) -> Answer {
+    pub(super) async fn echo(&self, wire: &Wire, length: usize) -> Answer {
         self.ask(wire, &self.echoed(wire, length)).await
     }
 

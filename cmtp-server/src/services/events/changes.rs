@@ -1,128 +1,153 @@
-//! Changes of what other services keep: `0xE:0xS:ADDRESS…` and `0xE:0xR:NAME`. `cmtp-spec/spec/29-events.md`.
+//! Change feeds: `0xE:0xS:ADDRESS…` and `0xE:0xR:NAME`. `cmtp-spec/spec/29-events.md`.
 
-use std::io;
+mod change;
+mod router;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_codec::{Entry, Fqmn};
-use cmtp_spec::{EntryType, Opcode, Status};
-use futures::StreamExt;
-use serde_json::{Value, json};
+use futures::{StreamExt, stream};
 
-use crate::clock::text_of;
+use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{Beginning, time_of};
-use crate::services::events::channels::FROM;
-use crate::services::events::line;
+use crate::services::events::beginning::{self, Beginning, FROM, time_of};
+use crate::services::events::changes::change::Write;
+use crate::services::events::changes::router::{Next, Router, Subscription, writes};
+use crate::services::events::lines::SEGMENT;
+use crate::services::events::recent::Recent;
 use crate::services::iam::standing::Standing;
-use crate::services::order::{key, unreadable};
-use crate::services::registrar;
+use crate::services::order::key;
 use crate::services::service::{Call, Reply};
-use crate::services::state::{Writes, Written};
+use crate::share::pot::Portion;
 use crate::storage::journal::Follower;
 
-/// Where a follower is in the journal.
-struct Tail {
-    journal: Follower,
-    next: u64,
-    /// Whose changes: a target, and all below it.
+/// The change feeds of a node.
+pub(super) struct Feeds {
+    recent: Arc<Recent<Write>>,
+    router: Arc<Router>,
+}
+
+/// A follower's position in the journal.
+struct Feed {
+    recent: Arc<Recent<Write>>,
+    subscription: Subscription,
+    /// The feed has the changes of this target and of all below it.
     target: String,
     standing: Standing,
+    room: Portion<'static>,
+    /// Writes that may concern the feed, and are not sent yet.
+    due: VecDeque<u64>,
+    /// The first entry after those.
+    next: u64,
 }
 
-/// Streams what changes at the target that stands behind `0xE:`, and below it.
-pub(crate) fn follow(
-    journal: &Follower,
-    call: &Call<'_>,
-    standing: Standing,
-) -> Result<Reply, Refusal> {
-    let target = key(call.target);
-    // [EVT-3] Who follows has to be one who may read there.
-    let read = Fqmn::parse_target(&target).map_err(|error| {
-        Refusal::new(Status::BAD_REQUEST, format!("{target} is no target: {error}"))
-    })?;
-    if !standing.may(&read) {
-        let detail = format!("to follow the changes of {target} one has to be allowed to read it");
-        return Err(Refusal::new(Status::FORBIDDEN, detail));
-    }
-    let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
-    let from = from.map(|from| from.number((0, there), |entry| time_of(journal, entry)));
-    let next = from.transpose()?.unwrap_or(there);
-    let tail = Tail { journal: journal.clone(), next, target, standing };
-    Ok(Reply::lines(futures::stream::unfold(tail, Tail::lines).boxed()))
+/// A line, and the charge for its memory.
+struct Charged {
+    line: Bytes,
+    _charge: Portion<'static>,
 }
 
-impl Tail {
-    /// The next lines, once there are some; `None` once the journal is closed.
-    async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
-        loop {
-            self.journal.beyond(self.next).await?;
-            match self.read().await {
-                Ok(lines) if lines.is_empty() => {}
-                Ok(lines) => return Some((Ok(lines.into()), self)),
-                Err(error) => return Some((Err(unreadable(&error)), self)),
-            }
-        }
+impl Feeds {
+    pub(super) fn new(journal: Follower) -> Self {
+        let recent = Arc::new(Recent::new(journal));
+        Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent }
     }
 
-    /// The lines of what came, as far as one look goes.
-    async fn read(&mut self) -> io::Result<Vec<u8>> {
-        let entries = self.journal.read(self.next, ENTRIES).await?;
-        let first = self.next;
-        self.next += entries.len() as u64;
-        let mut lines = Vec::new();
-        for (index, entry) in (first..).zip(&entries) {
-            if Entry::from_bytes(entry).is_some_and(|it| is_change(&it)) {
-                let piece = self.journal.read_piece(index).await?;
-                lines.extend(self.line(index, &piece).unwrap_or_default());
-            }
-        }
-        Ok(lines)
-    }
-
-    /// The line of a change that the follower may see.
-    fn line(&self, index: u64, piece: &cmtp_codec::journal::Record) -> Option<Bytes> {
-        let mut line = match Writes::read(piece) {
-            Some(Writes::One(written)) => self.change_of(&written)?,
-            Some(Writes::Batch(written)) => {
-                let changes: Vec<_> = written.iter().filter_map(|it| self.change_of(it)).collect();
-                // One line: who loses the stream has all of it, or asks for it again.
-                (!changes.is_empty()).then(|| json!({ "changes": changes }))?
-            }
-            None => {
-                let record = registrar::name_write(piece)?;
-                self.change(&format!("{}:{}", Opcode::R, record.name), record.json())?
-            }
+    /// Streams the changes of the target after `0xE:`, and of all below it.
+    pub(super) fn follow(
+        &self,
+        call: &Call<'_>,
+        standing: Standing,
+        room: &Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        let (target, journal) = (key(call.target), self.recent.journal());
+        let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
+        let next = from.map(|from| from.number((0, there), |entry| time_of(journal, entry)));
+        let next = next.transpose()?.unwrap_or(there);
+        let feed = Feed {
+            recent: Arc::clone(&self.recent),
+            subscription: self.router.subscribe(&target),
+            target,
+            standing,
+            room: room.sibling(),
+            due: VecDeque::new(),
+            next,
         };
-        line["sequence"] = json!(index);
-        line["time"] = json!(text_of(piece.entry.time));
-        Some(line::ended(&line))
-    }
-
-    fn change_of(&self, written: &Written) -> Option<Value> {
-        let about = json!({ "version": written.version, "size": written.made.size });
-        self.change(&format!("{}:{}", Opcode::S, written.key), about)
-    }
-
-    /// What is said `about` a target that changed, where the follower may see it.
-    fn change(&self, target: &str, mut about: Value) -> Option<Value> {
-        let is_below = target.strip_prefix(&self.target)?;
-        if !is_below.is_empty() && !is_below.starts_with(':') {
-            return None;
-        }
-        // [EVT-3] Each is judged as if it had been the target.
-        if !Fqmn::parse_target(target).is_ok_and(|it| self.standing.may(&it)) {
-            return None;
-        }
-        about["changed"] = json!(target);
-        Some(about)
+        let lines = stream::try_unfold(feed, Feed::line).boxed();
+        Ok(beginning::reply(lines, from.is_none().then_some(next)))
     }
 }
 
-fn is_change(entry: &Entry) -> bool {
-    entry.entry_type == EntryType::OUTCOME
-        && [Opcode::SW, Opcode::RW].contains(&entry.opcode)
-        && entry.status < Status::BAD_REQUEST
+impl Feed {
+    /// The next line, once there is one.
+    async fn line(mut self) -> Result<Option<(Bytes, Self)>, Refusal> {
+        let mut charge = self.room.sibling();
+        loop {
+            if self.due.is_empty() {
+                self.find_writes().await?;
+                continue;
+            }
+            let Some(line) = self.first_visible().await? else { continue };
+            // [LIM-10] The line of a batch may be longer than a segment.
+            let line = match line.len() <= SEGMENT {
+                true => line,
+                false => match charge.keep(line.len(), line).await {
+                    Some(line) => Bytes::from_owner(Charged { line, _charge: charge }),
+                    None => continue,
+                },
+            };
+            self.due.pop_front();
+            return Ok(Some((line, self)));
+        }
+    }
+
+    /// Waits for entries that may concern the feed.
+    async fn find_writes(&mut self) -> Result<(), Refusal> {
+        match self.subscription.next(self.next).await {
+            Next::Routed(entries) => {
+                self.next = entries.back().map_or(self.next, |last| last + 1);
+                self.due = entries;
+            }
+            Next::Unrouted { end } => {
+                let _turn = self.room.account().read_turn.lock().await;
+                let (entries, next) = writes(self.recent.journal(), self.next..end).await?;
+                (self.due, self.next) = (entries.into(), next);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops due writes that show the follower nothing, and returns the line of the first that does.
+    async fn first_visible(&mut self) -> Result<Option<Bytes>, Refusal> {
+        let due = self.due.make_contiguous();
+        let writes = self.recent.read_for(&due[..due.len().min(PAGE)], self.room.account()).await?;
+        // [EVT-3] Each change is authorized when it is sent.
+        let Ok(rights) = self.standing.stream_rights(clock::now()) else {
+            // Skip nothing. The pipeline ends the stream, unless a new token arrives first.
+            tokio::time::sleep(RETRY).await;
+            return Ok(None);
+        };
+        for write in writes {
+            let Some(&entry) = self.due.front() else { break };
+            if let Some(line) = write.line(entry, &self.target, &rights) {
+                return Ok(Some(line));
+            }
+            self.due.pop_front();
+        }
+        // A long run of hidden changes must not keep the thread.
+        tokio::task::yield_now().await;
+        Ok(None)
+    }
 }
 
-/// Entries at a time.
-const ENTRIES: usize = 1024;
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.line
+    }
+}
+
+/// Writes that are looked up at a time.
+const PAGE: usize = 64;
+const RETRY: Duration = Duration::from_millis(50);

@@ -1,26 +1,28 @@
 //! Channels: `0xEW:CHANNEL` publishes, `0xE:CHANNEL` follows. `cmtp-spec/spec/29-events.md`.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use cmtp_codec::journal::Record;
-use cmtp_codec::{Digest, Field, Fqmn, Layer};
-use cmtp_spec::{BusAuth, FieldIndex, Opcode, Status};
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
-use serde_json::Value;
+use cmtp_codec::{Digest, Entry, Field, Fqmn, Layer};
+use cmtp_spec::{FieldIndex, Opcode, Status};
+use futures::stream;
 use tokio::sync::watch;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{self, Beginning};
-use crate::services::events::groups::{self, Change, Groups};
-use crate::services::events::line;
+use crate::services::events::beginning::{self, Beginning, FROM};
+use crate::services::events::changes::Feeds;
+use crate::services::events::groups::{self, Change, GROUP, Groups};
+use crate::services::events::implied::is_feed;
+use crate::services::events::lines::{Event, Lines};
 use crate::services::fields::{VERB, text};
+use crate::services::iam::standing::Standing;
 use crate::services::order::{Command, Decision, View, behind, done, key, unreadable};
-use crate::services::service::{Call, Reply, Service};
+use crate::services::service::{Call, Reply};
 use crate::services::state::Rows;
+use crate::share::pot::{Account, Portion};
 use crate::storage::index::Row;
 use crate::storage::journal::Follower;
+use crate::weak_map::WeakMap;
 
 /// The channels of a node: each event has the next number of its channel.
 #[derive(Clone)]
@@ -28,8 +30,10 @@ pub(crate) struct Channels {
     /// They know the numbers of what was erased, too.
     rows: Rows,
     journal: Follower,
-    /// Changes with each event that is durable, and with what a group says of one.
-    published: watch::Sender<()>,
+    lines: Arc<Lines>,
+    feeds: Arc<Feeds>,
+    /// One signal for each channel that has followers, so that a write wakes only those.
+    signals: Arc<WeakMap<String, watch::Sender<()>>>,
     groups: Groups,
 }
 
@@ -39,25 +43,30 @@ struct Publish {
     channel: String,
 }
 
-/// An event as those who follow see it.
-pub(crate) struct Event {
-    pub(crate) sequence: u64,
-    pub(crate) line: Value,
-    /// What those have in common that are to be done one after the other.
-    pub(crate) key: Option<String>,
+/// Tells a follower that its channel has a new event, or that a group's events were settled.
+pub(super) struct Signal {
+    pub(super) changes: watch::Receiver<()>,
+    _sender: Arc<watch::Sender<()>>,
 }
 
-/// Where a follower is.
+/// A follower's position in a channel.
 struct Tail {
     channels: Channels,
     channel: String,
     next: u64,
-    published: watch::Receiver<()>,
+    signal: Signal,
+    account: Arc<Account>,
 }
 
 impl Channels {
     pub(crate) fn new(rows: Rows, journal: Follower) -> Self {
-        Self { rows, journal, published: watch::Sender::new(()), groups: Groups::default() }
+        let lines = Arc::new(Lines::new(journal.clone()));
+        let feeds = Arc::new(Feeds::new(journal.clone()));
+        Self { rows, journal, lines, feeds, signals: Arc::default(), groups: Groups::default() }
+    }
+
+    pub(super) const fn lines(&self) -> &Arc<Lines> {
+        &self.lines
     }
 
     pub(crate) const fn journal(&self) -> &Follower {
@@ -72,13 +81,16 @@ impl Channels {
         &self.groups
     }
 
-    /// Wakes all who follow.
-    pub(crate) fn changed(&self) {
-        self.published.send_replace(());
+    /// Wakes the followers of a channel.
+    pub(super) fn changed(&self, channel: &str) {
+        if let Some(sender) = self.signals.get(channel) {
+            sender.send_replace(());
+        }
     }
 
-    pub(crate) fn watch(&self) -> watch::Receiver<()> {
-        self.published.subscribe()
+    pub(super) fn watch(&self, channel: &str) -> Signal {
+        let sender = self.signals.get_or_insert_with(channel.to_owned(), Default::default);
+        Signal { changes: sender.subscribe(), _sender: sender }
     }
 
     /// What a write is to the order of all.
@@ -93,14 +105,39 @@ impl Channels {
         Ok(Box::new(Publish { channels: self.clone(), channel: key(call.target) }))
     }
 
-    fn follow(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
+    /// Answers a read. A stream charges its memory to the address of `room`.
+    pub(crate) fn read(
+        &self,
+        call: &Call<'_>,
+        standing: &Standing,
+        room: &Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        if is_feed(call.target) {
+            return self.feeds.follow(call, standing.clone(), room);
+        }
+        if let Some(group) = text(call.origin, GROUP)? {
+            return self.group(call, group, room);
+        }
+        match text(call.origin, VERB)? {
+            None => self.follow(call, room),
+            Some("groups") => self.list_groups(call, standing),
+            Some(other) => {
+                let detail =
+                    format!("a channel is read with the verb groups, or none, not {other:?}");
+                Err(Refusal::new(Status::BAD_REQUEST, detail))
+            }
+        }
+    }
+
+    fn follow(&self, call: &Call<'_>, room: &Portion<'_>) -> Result<Reply, Refusal> {
         let channel = key(call.target);
         let last = self.last(&View::durable(self.rows.index()), &channel)?;
         let from = Beginning::read(call.origin, FROM)?;
-        let from = from.map_or(Ok(last + 1), |from| self.begin(&channel, last, from))?;
-        let tail =
-            Tail { channels: self.clone(), channel, next: from.max(1), published: self.watch() };
-        Ok(Reply::lines(futures::stream::unfold(tail, Tail::lines).boxed()))
+        let next = from.map_or(Ok(last + 1), |from| self.begin(&channel, last, from))?.max(1);
+        let (signal, account) = (self.watch(&channel), Arc::clone(room.account()));
+        let tail = Tail { channels: self.clone(), channel, next, signal, account };
+        let lines = self.lines.send(stream::try_unfold(tail, Tail::events), room);
+        Ok(beginning::reply(lines, from.is_none().then_some(next)))
     }
 
     /// The number of the newest event; 0 where there is none.
@@ -135,24 +172,14 @@ impl Channels {
         })
     }
 
-    /// The event with a number that was given already. Where `ahead` lacks it, so many are read from it on, and the others left there.
-    pub(crate) async fn read(
+    /// The next event from `next` on, and those that follow it without a gap, `max` in all at most.
+    pub(super) async fn events(
         &self,
         channel: &str,
-        sequence: u64,
-        (ahead, count): (&mut VecDeque<Event>, usize),
-    ) -> Result<Event, Refusal> {
-        ahead.drain(..ahead.partition_point(|it| it.sequence < sequence));
-        if ahead.front().is_none_or(|it| it.sequence != sequence) {
-            *ahead = self.events(channel, sequence, count).await?.into();
-        }
-        // Its keys were destroyed, and nothing tells when.
-        let gone = || Event { sequence, line: line::erased(sequence, 0), key: None };
-        Ok(ahead.pop_front_if(|it| it.sequence == sequence).unwrap_or_else(gone))
-    }
-
-    /// The next event from `next` on, and those that follow it without a gap, `max` in all at most.
-    async fn events(&self, channel: &str, next: u64, max: usize) -> Result<Vec<Event>, Refusal> {
+        next: u64,
+        max: usize,
+        account: &Account,
+    ) -> Result<Vec<Event>, Refusal> {
         let view = View::durable(self.rows.index());
         let rows = events(channel);
         let from = [&rows[..], &next.to_be_bytes()].concat();
@@ -173,78 +200,33 @@ impl Channels {
         let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
         for sequence in first..end {
             if let Some(entry) = self.rows.erasure(&view, &erased_in(channel), sequence)? {
-                let piece =
-                    self.journal.read_piece(entry).await.map_err(|error| unreadable(&error))?;
-                let line = line::erased(sequence, piece.entry.time);
-                return Ok(vec![Event { sequence, line, key: None }]);
+                let time = self.journal.read(entry, 1).await.map_err(|it| unreadable(&it))?;
+                let time = time.first().and_then(Entry::from_bytes).map_or(0, |it| it.time);
+                return Ok(vec![Event::erased(sequence, time)]);
             }
         }
         let Some(run) = found.chunk_by(|before, next| before.0 + 1 == next.0).next() else {
             return Ok(Vec::new());
         };
-        let pieces = self
-            .journal
-            .read_pieces(run.iter().map(|(_, entry)| *entry).collect(), PAGE_BYTES)
-            .await;
-        let pieces = pieces.map_err(|error| unreadable(&error))?;
-        Ok((end..).zip(&pieces).map(|(sequence, piece)| Event::of(sequence, piece)).collect())
-    }
-}
-
-impl Event {
-    fn of(sequence: u64, piece: &Record) -> Self {
-        let (line, key) = match published(piece) {
-            Some((_, _, origin)) => {
-                // One that is no text is none: it must not hold up all who follow.
-                let key = text(&origin, KEY).ok().flatten().map(str::to_owned);
-                (line::event(sequence, piece.entry.time, &origin, key.as_deref()), key)
-            }
-            // Its keys were destroyed just now.
-            None => (line::erased(sequence, piece.entry.time), None),
-        };
-        Self { sequence, line, key }
+        let entries: Vec<u64> = run.iter().map(|(_, entry)| *entry).collect();
+        self.lines.events(end, &entries, account).await
     }
 }
 
 impl Tail {
-    /// [EVT-2] The next lines, once there are some: rows are of what is durable.
-    async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
+    /// [EVT-2] The next events, once there are some. The index has only durable ones.
+    async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {
-            self.published.mark_unchanged();
-            match self.channels.events(&self.channel, self.next, PAGE).await {
-                Ok(events) if events.is_empty() => self.published.changed().await.ok()?,
-                Ok(events) => {
-                    self.next = events.last()?.sequence + 1;
-                    let lines: Vec<_> = events.iter().map(|it| line::ended(&it.line)).collect();
-                    return Some((Ok(lines.concat().into()), self));
-                }
-                Err(refusal) => return Some((Err(refusal), self)),
+            self.signal.changes.mark_unchanged();
+            let events =
+                self.channels.events(&self.channel, self.next, PAGE, &self.account).await?;
+            if let Some(last) = events.last() {
+                self.next = last.sequence + 1;
+                return Ok(Some((events, self)));
             }
+            // The signal owns its sender.
+            let _never_closed = self.signal.changes.changed().await;
         }
-    }
-}
-
-impl Service for Channels {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        let reply = match text(call.origin, VERB) {
-            Ok(None) => self.follow(call),
-            Ok(Some("groups")) => self.list_groups(call),
-            Ok(Some(other)) => {
-                let detail =
-                    format!("a channel is read with the verb groups, or none, not {other:?}");
-                Err(Refusal::new(Status::BAD_REQUEST, detail))
-            }
-            Err(refusal) => Err(refusal),
-        };
-        async { reply }.boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-
-    fn about(&self) -> &str {
-        "a channel of events"
     }
 }
 
@@ -258,7 +240,7 @@ impl Command for Publish {
     }
 
     fn recorded(&self, _entry: u64) {
-        self.channels.changed();
+        self.channels.changed(&self.channel);
     }
 }
 
@@ -269,7 +251,7 @@ pub(crate) fn replay(kept: &Rows, piece: &Record) -> Vec<Row> {
 }
 
 /// Channel, number and origin of the event that is this piece.
-fn published(piece: &Record) -> Option<(String, u64, Layer)> {
+pub(super) fn published(piece: &Record) -> Option<(String, u64, Layer)> {
     let (origin, serve) = done(piece, Opcode::EW)?;
     let sequence = serve.number(FieldIndex::SEQUENCE)?;
     let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
@@ -326,11 +308,6 @@ fn newest(channel: &str) -> Vec<u8> {
 
 /// Events that are read at a time: each read waits for a turn of a runtime that may be busy.
 const PAGE: usize = 256;
-const PAGE_BYTES: usize = 512 << 10;
 /// First bytes of the rows in the index.
 const EVENTS: u8 = b'v';
 const LAST: u8 = b'w';
-/// The field of an origin that says which number comes first.
-pub(crate) const FROM: &str = "from";
-/// The field that says what events have in common which are to be done one after the other.
-const KEY: &str = "key";

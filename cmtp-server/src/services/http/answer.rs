@@ -18,6 +18,7 @@ use crate::services::http::connections::{Exchange, Held};
 use crate::services::http::failure::Failure;
 use crate::services::http::headers::Passing;
 use crate::services::service::{Reply, Segments};
+use crate::share::pot::Portion;
 
 /// How a route's answers are read.
 pub(super) struct Answers {
@@ -43,6 +44,7 @@ impl Answers {
         Exchange { response, held }: Exchange,
         passing: &Passing,
         asked: Question<'_>,
+        room: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         let failed = |failure: Failure| failure.refusal(asked.is_write);
         let (head, body) = response.into_parts();
@@ -55,7 +57,8 @@ impl Answers {
         let is_refusal = status >= Status::BAD_REQUEST.0;
         let most = if is_refusal { self.body_max.min(REFUSAL_MAX) } else { self.body_max };
         let may_last = !asked.is_write && !is_refusal;
-        let read = Reading { body, held, most }.read(may_last, is_events(&head.headers)).await;
+        let read =
+            Reading { body, held, most }.read(may_last, is_events(&head.headers), room).await;
         if is_refusal {
             // What is too long to be passed on, or broke off, takes nothing from the status.
             let body = match read {
@@ -163,7 +166,12 @@ struct Reading {
 }
 
 impl Reading {
-    async fn read(mut self, may_last: bool, is_events: bool) -> Result<Read, Failure> {
+    async fn read(
+        mut self,
+        may_last: bool,
+        is_events: bool,
+        room: &mut Portion<'_>,
+    ) -> Result<Read, Failure> {
         let length = self.body.size_hint().exact();
         if length.is_some_and(|length| length > self.most) {
             return Err(Failure::TooLarge);
@@ -172,7 +180,10 @@ impl Reading {
         if may_last && is_events {
             return Ok(Read::Stream(self.stream(Bytes::new())));
         }
-        let (mut read, patience) = (BytesMut::new(), Instant::now() + PATIENCE);
+        // [LIM-10] Memory is reserved before the body is read into it.
+        let length = length.and_then(|length| usize::try_from(length).ok()).unwrap_or_default();
+        room.reserve(length).await;
+        let (mut read, patience) = (BytesMut::with_capacity(length), Instant::now() + PATIENCE);
         loop {
             let frame = tokio::select! {
                 frame = self.body.frame() => frame,
@@ -187,6 +198,7 @@ impl Reading {
             if (read.len() + data.len()) as u64 > self.most {
                 return Err(Failure::TooLarge);
             }
+            room.reserve(read.len() + data.len()).await;
             read.extend_from_slice(&data);
         }
         self.held.give_back().await;

@@ -6,14 +6,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_spec::limits;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::services::http::failure::Failure;
 use crate::services::http::server::{Sender, Server};
+use crate::services::service::Call;
+use crate::share::pot::{Account, Kind, Portion, Pot};
 
 /// The connections of a route's service.
 pub(super) struct Connections {
@@ -21,7 +23,7 @@ pub(super) struct Connections {
     /// What the operator calls the route.
     name: String,
     idle: Mutex<Vec<Idle>>,
-    room: Arc<Semaphore>,
+    room: Pot,
     /// Whether the log says that it can't be reached.
     is_missed: AtomicBool,
 }
@@ -43,12 +45,12 @@ pub(super) struct Exchange {
 pub(super) struct Held {
     sender: Sender,
     connections: Arc<Connections>,
-    _room: OwnedSemaphorePermit,
+    _room: Portion<'static>,
 }
 
 impl Connections {
     pub(super) fn new(server: Server, name: String) -> Self {
-        let room = Arc::new(Semaphore::new(UNDER_WAY_MAX));
+        let room = Pot::new(Kind::Service, limits::ROUTE_CONNECTIONS);
         Self { server, name, idle: Mutex::default(), room, is_missed: AtomicBool::new(false) }
     }
 
@@ -56,10 +58,14 @@ impl Connections {
     pub(super) async fn send(
         self: &Arc<Self>,
         mut request: Request<Full<Bytes>>,
-        is_write: bool,
-        time_left: Duration,
+        call: &Call<'_>,
+        account: &Arc<Account>,
     ) -> Result<Exchange, Failure> {
-        let room = Arc::clone(&self.room).try_acquire_owned().map_err(|_full| Failure::Full)?;
+        let (is_write, begun) = (call.target.is_write(), Instant::now());
+        // [LIM-15] An address gets its share of the connections. Giving up early lets the caller know that nothing was sent.
+        let room = timeout(call.time_left / 2, self.room.place(account)).await;
+        let room = room.map_err(|_elapsed| Failure::Full)?;
+        let time_left = call.time_left.saturating_sub(begun.elapsed());
         let exchange = |response, sender| Exchange {
             response,
             held: Held { sender, connections: Arc::clone(self), _room: room },
@@ -124,14 +130,12 @@ impl Held {
         }
         let mut idle = self.connections.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // Answers leave by the batch, so that as many requests come at once as were under way.
-        if idle.len() < UNDER_WAY_MAX {
+        if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
             idle.push(Idle { sender: self.sender, since });
         }
     }
 }
 
-/// Requests of one route that wait for their service, each on a connection of its own.
-const UNDER_WAY_MAX: usize = 256;
 /// Half of what HTP-9 allows: a write is on its way for some time, too, and services close idle connections after a second or later.
 const WRITE_IDLE: Duration = Duration::from_millis(500);
 const READ_IDLE: Duration = Duration::from_secs(30);

@@ -41,20 +41,6 @@ impl Asker {
         let Self { principal, granted, subject, policies } = self;
         policies.decide(&Question { principal: *principal, subject, granted: *granted, target })
     }
-
-    /// Waits until a set is in force that denies one of these.
-    pub(crate) async fn denied(&self, policies: &PoliciesInForce, targets: &[Fqmn]) {
-        let mut in_force = policies.in_force.subscribe();
-        loop {
-            let policies = Arc::clone(&in_force.borrow_and_update());
-            let asker = Self { policies, ..self.clone() };
-            if targets.iter().any(|target| !asker.decide(target).is_allowed) {
-                return;
-            }
-            // The sender outlives what the node does.
-            let _never_closed = in_force.changed().await;
-        }
-    }
 }
 
 /// The refusal for a target that policies deny.

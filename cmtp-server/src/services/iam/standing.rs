@@ -1,52 +1,99 @@
-//! What a caller may, for whoever has to look again after the request was admitted.
+//! A caller's rights after admission, evaluated with the tokens and policies in force now.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cmtp_client::policy::Decider;
 use cmtp_codec::Fqmn;
 use cmtp_spec::Status;
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
-use crate::services::iam::policies::{Asker, denied};
+use crate::services::iam::access::Access;
+use crate::services::iam::policies::Asker;
 use crate::services::iam::sessions::Sessions;
+use crate::services::iam::shown::ShownTokens;
 use crate::services::iam::token::Token;
-use crate::services::iam::{Iam, holds};
+use crate::services::iam::{Iam, asker, holds};
 
-/// A caller who was admitted to one or more targets.
+/// An admitted caller, and every target that its request depends on.
 #[derive(Clone)]
 pub(crate) struct Standing {
     keys: CurrentKeys,
     sessions: Arc<Sessions>,
     policies: watch::Receiver<Arc<Decider>>,
+    /// The token and the policies of the admission.
     token: Arc<Token>,
     asker: Asker,
+    /// The tokens that may take over a stream when that token expires.
+    shown: ShownTokens,
+    /// The requested target, then those that follow from it.
     targets: Vec<Fqmn>,
+    /// Canonical spellings of those targets. Policies apply to them; the scope does not, since it can't exclude anything.
+    aliases: Vec<Fqmn>,
+}
+
+/// The tokens that authorize a stream at one moment. Take a new one for each use.
+pub(crate) struct StreamRights {
+    tokens: Vec<(Arc<Token>, Asker)>,
+    /// When the first of them expires, in microseconds since 1970.
+    until: u64,
+}
+
+/// Why a stream is no longer authorized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unauthorized {
+    /// No valid token covers its targets.
+    NoToken,
+    /// The policies deny one of its targets.
+    Denied,
 }
 
 impl Standing {
-    /// Of a caller whom `asker` judged by `token`.
-    pub(crate) fn new(iam: &Iam, (token, asker): (&Arc<Token>, &Asker), target: &Fqmn) -> Self {
+    /// The standing of a caller that `asker` admitted to `target` with `token`.
+    pub(crate) fn new(
+        iam: &Iam,
+        (token, asker): (&Arc<Token>, &Asker),
+        shown: ShownTokens,
+        target: &Fqmn,
+    ) -> Self {
         Self {
             keys: iam.keys.clone(),
             sessions: Arc::clone(&iam.sessions),
             policies: iam.policies.watch(),
             token: Arc::clone(token),
             asker: asker.clone(),
+            shown,
             targets: vec![target.clone()],
+            aliases: Vec::new(),
         }
     }
 
-    /// The same caller, who was admitted to others, too.
+    /// Adds targets that were authorized for the same request.
     pub(crate) fn with(mut self, targets: &[Fqmn]) -> Self {
         self.targets.extend_from_slice(targets);
         self
     }
 
-    /// Whether the caller may call another target, too, as if it had asked for it.
+    /// Adds the canonical spellings of targets.
+    pub(crate) fn with_aliases(mut self, aliases: impl Iterator<Item = Fqmn>) -> Self {
+        self.aliases.extend(aliases);
+        self
+    }
+
+    /// Whether this request may also use another target.
+    ///
+    /// The policies of the admission must permit it too: the admit layer names them, and an auditor evaluates those.
     pub(crate) fn may(&self, target: &Fqmn) -> bool {
-        self.token.covering(target).is_some() && self.asker.decide(target).is_allowed
+        self.access(&self.asker).check(target).is_ok()
+            && self.newer().is_none_or(|it| self.access(&it).check_policies(target).is_ok())
+    }
+
+    /// Whether a `forbid` in force matches the target.
+    pub(crate) fn is_forbidden(&self, target: &Fqmn) -> bool {
+        self.access(self.newer().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
     }
 
     /// Whether a pattern covers the target that names `code`.
@@ -54,21 +101,87 @@ impl Standing {
         self.token.scope().covering(target).any(|pattern| pattern.names_code())
     }
 
-    /// [SES-17] [POL-8] Refuses what was admitted, and would not be any more: the token lapsed, or other policies are in force.
+    /// [SES-17] [POL-8] Rejects a request whose token has lapsed, or that newer policies deny.
     pub(crate) fn check(&self, now: u64) -> Result<(), Refusal> {
         holds(&self.keys, &self.sessions, &self.token, now).map_err(|_lapse| {
             let detail = "the token does not hold any more; get a new one";
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
-        let policies = Arc::clone(&self.policies.borrow());
-        if Arc::ptr_eq(&policies, &self.asker.policies) {
-            return Ok(());
+        self.newer().map_or(Ok(()), |asker| self.check_policies(self.access(&asker)))
+    }
+
+    /// [QUI-26] The rights of a stream now: those of its own token while that is valid, then those of the connection's others.
+    pub(crate) fn stream_rights(&self, now: u64) -> Result<StreamRights, Unauthorized> {
+        // [SES-17] A revocation ends the streams that the token admitted, whatever else the connection showed.
+        if self.sessions.refuses(&self.token) {
+            return Err(Unauthorized::NoToken);
         }
-        let asker = Asker { policies, ..self.asker.clone() };
-        self.targets.iter().try_for_each(|target| {
-            let decision = asker.decide(target);
-            if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
-        })
+        let is_valid = |token: &Arc<Token>| {
+            // A token that is about to become valid counts too.
+            let expires = holds(&self.keys, &self.sessions, token, now.max(token.valid_from()));
+            expires.is_ok_and(|expires| expires > now)
+        };
+        let tokens = match is_valid(&self.token) {
+            true => vec![Arc::clone(&self.token)],
+            false => self.shown.of(&self.token.holder).into_iter().filter(is_valid).collect(),
+        };
+        let policies = Arc::clone(&self.policies.borrow());
+        let tokens = tokens.into_iter().map(|token| {
+            let asker = asker(&self.sessions, &token, &policies);
+            (token, asker)
+        });
+        let mut tokens: Vec<_> = tokens.collect();
+        tokens.retain(|(token, asker)| Access { token, asker }.covers(&self.targets));
+        if tokens.is_empty() {
+            return Err(Unauthorized::NoToken);
+        }
+        tokens.retain(|(token, asker)| self.check_policies(Access { token, asker }).is_ok());
+        let until = tokens.iter().map(|(token, _)| token.expires_at()).min();
+        Ok(StreamRights { until: until.ok_or(Unauthorized::Denied)?, tokens })
+    }
+
+    /// [POL-12] [QUI-26] Waits until the stream is no longer authorized.
+    pub(crate) async fn lapsed(&self) -> Unauthorized {
+        let (mut revocations, mut keys) = (self.sessions.revocations(), self.keys.watch());
+        let mut policies = self.policies.clone();
+        loop {
+            keys.mark_unchanged();
+            policies.mark_unchanged();
+            let now = clock::now();
+            let left = match self.stream_rights(now) {
+                Ok(rights) => Duration::from_micros(rights.until.saturating_sub(now)),
+                Err(why) => return why,
+            };
+            tokio::select! {
+                () = tokio::time::sleep(left) => {}
+                Ok(()) = revocations.changed() => {}
+                Ok(()) = policies.changed() => {}
+                // [NKY-8] The key that signed a token may have been replaced.
+                Ok(()) = keys.changed() => {}
+            }
+        }
+    }
+
+    fn check_policies(&self, access: Access<'_>) -> Result<(), Refusal> {
+        self.targets.iter().chain(&self.aliases).try_for_each(|it| access.check_policies(it))
+    }
+
+    /// The caller under the policies in force, if they changed since the admission.
+    fn newer(&self) -> Option<Asker> {
+        let policies = self.policies.borrow();
+        let has_changed = !Arc::ptr_eq(&policies, &self.asker.policies);
+        has_changed.then(|| Asker { policies: Arc::clone(&policies), ..self.asker.clone() })
+    }
+
+    fn access<'a>(&'a self, asker: &'a Asker) -> Access<'a> {
+        Access { token: &self.token, asker }
+    }
+}
+
+impl StreamRights {
+    /// Whether the stream may reveal this target.
+    pub(crate) fn may(&self, target: &Fqmn) -> bool {
+        self.tokens.iter().any(|(token, asker)| Access { token, asker }.check(target).is_ok())
     }
 }
 
@@ -76,7 +189,6 @@ impl Standing {
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
-    use std::time::Duration;
 
     use cmtp_codec::{Pattern, Scope};
 
@@ -101,13 +213,16 @@ mod tests {
         let asker = iam.asker(&token, &iam.policies.get());
         let [above, color, size] = ["0xSW:0x001", "0xSW:0x001:color", "0xSW:0x001:size"]
             .map(|it| Fqmn::parse_target(it).unwrap());
-        let alone = Standing::new(iam, (&token, &asker), &above);
-        let batch = alone.clone().with(&[color, size]);
+        let alone = Standing::new(iam, (&token, &asker), ShownTokens::default(), &above);
+        let batch = alone.clone().with(&[color, size.clone()]);
+        assert!(alone.may(&size));
         assert_eq!((alone.check(now()), batch.check(now())), (Ok(()), Ok(())));
         let forbids = "forbid (principal, action, resource == Fqmn::\"0xS:0x001:size\");";
         fs::write(folder.path().join("policies/size.cedar"), forbids).unwrap();
         node.reload_policies().await;
         assert_eq!(alone.check(now()), Ok(()));
+        assert!(!alone.may(&size));
+        assert_eq!(batch.stream_rights(now()).err(), Some(Unauthorized::Denied));
         let refusal = batch.check(now()).unwrap_err();
         assert_eq!(refusal.status, Status::FORBIDDEN);
         assert!(refusal.detail.contains("0xSW:0x001:size"), "{}", refusal.detail);

@@ -55,8 +55,10 @@ impl Batch {
     pub(crate) fn add(&mut self, command: Box<dyn Command>, rows: Vec<Row>) -> Place {
         self.changes.extend(rows.iter().map(|row| (row.key.clone(), row.value.clone())));
         let member = Member { command, rows, handed: None };
-        let noted = member.note().map_or(0, Draft::size);
-        let place = Place { number: self.members.len(), noted, batch: self.places.clone() };
+        // [JRN-21] Rows take disk space too.
+        let rows: usize = member.rows.iter().map(Row::size).sum();
+        let extra_bytes = member.note().map_or(0, Draft::size) + rows;
+        let place = Place { number: self.members.len(), extra_bytes, batch: self.places.clone() };
         self.members.push(member);
         place
     }

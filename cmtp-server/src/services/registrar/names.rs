@@ -35,6 +35,20 @@ impl Names {
         }
     }
 
+    /// The target with its name in lower case, as the Registrar looks it up; `None` if that changes nothing.
+    pub(crate) fn canonical(&self, target: &Fqmn) -> Option<Fqmn> {
+        if target.opcode() != Opcode::R {
+            return None;
+        }
+        let (opcode, rest) = target.target().split_once(':')?;
+        let (name, tail) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
+        let lower = name.to_ascii_lowercase();
+        if lower == name || self.configured.contains_key(name) {
+            return None;
+        }
+        Fqmn::parse_target(&format!("{opcode}:{lower}{tail}")).ok()
+    }
+
     /// What `target` stands for if it is a name, else `None`. `seen` holds the names that the request came through.
     pub(crate) fn resolve(
         &self,

@@ -6,10 +6,11 @@ use serde::Serialize;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::fields::{VERB, number, text};
+use crate::services::fields::{AFTER, VERB, number, text};
 use crate::services::iam::standing::Standing;
 use crate::services::order::{View, behind, key};
 use crate::services::service::{Call, Reply};
+use crate::services::state::cursor;
 use crate::services::state::rows::{Held, Rows, Version, key_of, rows_of};
 
 /// What a read of State asks for, where it is not the value.
@@ -54,70 +55,45 @@ impl Verb {
             }
         }
     }
-
-    /// Answers a call by it. Of what is listed the caller sees what `standing` lets it read.
-    pub(crate) fn answer(
-        self,
-        rows: &Rows,
-        call: &Call<'_>,
-        standing: &Standing,
-    ) -> Result<Reply, Refusal> {
-        let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let page = match self {
-            Self::List => {
-                let after = text(call.origin, AFTER)?.map(str::to_owned);
-                list(rows, (&key(call.target), after), limit, standing)?
-            }
-            Self::History => history(rows, &key(call.target), number(call.origin, AFTER)?, limit)?,
-        };
-        let body = serde_json::to_string(&page).unwrap_or_default();
-        Ok(Reply::ok("application/json", body))
-    }
 }
 
-/// The keys below `above`, from behind the target `after` on.
-fn list(
-    rows: &Rows,
-    (above, after): (&str, Option<String>),
-    limit: usize,
-    standing: &Standing,
-) -> Result<Page, Refusal> {
-    let (view, now) = (View::durable(rows.index()), clock::now());
-    let below = rows_of(&format!("{above}:"));
+/// A page of the keys below the target that the caller may read.
+pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Reply, Refusal> {
+    let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
+    let below = rows_of(&format!("{}:", key(call.target)));
     let below = below.strip_suffix(&[0]).unwrap_or(&below);
     let end = behind(below.to_vec());
-    let after = after.as_deref().map(|it| it.split_once(':').map_or(it, |(_, key)| key));
-    let mut from = after.map_or_else(|| below.to_vec(), |key| behind(rows_of(key)));
+    let after = text(call.origin, AFTER)?.unwrap_or(call.target.target());
+    let mut last = cursor::position(rows, call, after)?;
     let mut page = Page::default();
-    // What may not be seen, or is not there any more, costs as much as what is listed.
+    // Hidden and removed keys cost as much as listed ones.
     for _ in 0..LOOKS {
-        let Some((row, ..)) = view.first(from.as_slice().max(below)..&end)? else {
-            page.next = None;
-            return Ok(page);
-        };
-        let Some(key) = key_of(&row) else { return Ok(page) };
-        from = behind(rows_of(&key));
+        let from = behind(rows_of(&last));
+        let row = view.first(from.as_slice().max(below)..&end)?;
+        let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page.reply()) };
         let target = format!("{}:{key}", Opcode::S);
         // [STT-5] Each is judged as if it had been the target.
-        let is_seen = || Fqmn::parse_target(&target).is_ok_and(|it| standing.may(&it));
         if let Held::Value(version) = rows.held(&view, &key, now)?
-            && is_seen()
+            && Fqmn::parse_target(&target).is_ok_and(|it| standing.may(&it))
         {
             if page.keys.len() == limit {
-                return Ok(page);
+                page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());
+                return Ok(page.reply());
             }
-            page.keys.push(Line::new(target.clone(), version));
+            page.keys.push(Line::new(target, version));
         }
-        page.next = Some(target);
+        last = key;
     }
-    Ok(page)
+    // [STT-5] The last key that was examined may be a hidden one.
+    page.next = Some(cursor::seal(rows, call, &last)?);
+    Ok(page.reply())
 }
 
-/// The versions of `key`, the newest first, from behind the version `after` on.
-fn history(rows: &Rows, key: &str, after: Option<u64>, limit: usize) -> Result<Page, Refusal> {
+/// A page of the key's versions, the newest first.
+pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
+    let (key, limit, after) = (key(call.target), limit(call)?, number(call.origin, AFTER)?);
     let mut page = Page::default();
-    let mut found = rows.versions(&View::durable(rows.index()), key, after, limit + 1)?;
+    let mut found = rows.versions(&View::durable(rows.index()), &key, after, limit + 1)?;
     if found.is_empty() {
         let detail = format!("no version of {}:{key} is kept", Opcode::S);
         return Err(Refusal::new(Status::NOT_FOUND, detail));
@@ -126,7 +102,18 @@ fn history(rows: &Rows, key: &str, after: Option<u64>, limit: usize) -> Result<P
     found.truncate(limit);
     page.next = found.last().filter(|_| !is_all).map(|it| it.version.to_string());
     page.keys = found.into_iter().map(|it| Line::new(format!("{}:{key}", Opcode::S), it)).collect();
-    Ok(page)
+    Ok(page.reply())
+}
+
+fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
+    let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
+    Ok(usize::try_from(limit).unwrap_or(usize::MAX))
+}
+
+impl Page {
+    fn reply(&self) -> Reply {
+        Reply::ok("application/json", serde_json::to_string(self).unwrap_or_default())
+    }
 }
 
 impl Line {
@@ -136,9 +123,8 @@ impl Line {
     }
 }
 
-/// Fields of an origin, which the specification names.
+/// The field of an origin that sets the size of a page.
 const LIMIT: &str = "limit";
-const AFTER: &str = "after";
 /// Rows in an answer at most.
 const PAGE: u64 = 1000;
 /// Keys that are looked at for one.

@@ -179,7 +179,7 @@ impl Made {
         Self { size, time, expires }
     }
 
-    const fn holds_at(&self, now: u64) -> bool {
+    pub(super) const fn holds_at(&self, now: u64) -> bool {
         self.size.is_some()
             && match self.expires {
                 Some(expires) => now < expires,

@@ -57,10 +57,10 @@ impl Values {
         if let Some(value) = self.recent.get(&place) {
             return Ok(Some(value));
         }
-        let piece = self.journal.read_piece(entry).await.map_err(|error| unreadable(&error))?;
+        let all = self.journal.decode(entry, written).await.map_err(|error| unreadable(&error))?;
         let mut wanted = None;
         // Who reads one key of a batch asks for the others next.
-        for Written { key, value, .. } in written(&piece) {
+        for Written { key, value, .. } in all {
             let Some(value) = value else { continue };
             if key == place.1 {
                 wanted = Some(value.clone());

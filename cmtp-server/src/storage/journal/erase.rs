@@ -167,7 +167,9 @@ impl Journal {
         }
         for (first, entries) in files {
             let (segment, _) = self.store.segment(first).ok_or(DestroyError::NotMoved)?;
-            segment.destroy(&entries, degree)?;
+            let destroyed = segment.destroy(&entries, degree);
+            self.store.erased();
+            destroyed?;
         }
         Ok(())
     }

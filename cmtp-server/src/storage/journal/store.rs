@@ -26,6 +26,8 @@ pub(crate) struct Store {
     last_time: AtomicU64,
     /// The number of entries that are known to be durable.
     durable: AtomicU64,
+    /// How often keys were destroyed since the store was opened.
+    erasures: AtomicU64,
     /// Written while a file's records and their places are exchanged.
     exchanging: RwLock<()>,
 }
@@ -105,6 +107,15 @@ impl Store {
     /// So many entries are durable by now.
     pub(crate) fn synced(&self, next: u64) {
         self.durable.store(next, Ordering::Relaxed);
+    }
+
+    /// Counts a destruction of keys, after it happened.
+    pub(crate) fn erased(&self) {
+        self.erasures.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn erasures(&self) -> u64 {
+        self.erasures.load(Ordering::Acquire)
     }
 
     /// Makes the entry `index` durable, and all before it: the writer may do so only in a second.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cmtp_codec::Digest;
+
 /// The members of a group.
 #[derive(Default)]
 pub(crate) struct Members {
@@ -11,8 +13,8 @@ pub(crate) struct Members {
     turn: tokio::sync::Mutex<Keys>,
 }
 
-/// Keys of events by their numbers.
-pub(crate) type Keys = BTreeMap<u64, Option<String>>;
+/// Digests of the events' keys, by event number.
+pub(crate) type Keys = BTreeMap<u64, Option<Digest>>;
 
 /// A member's place, and how many events it takes at once.
 #[derive(Clone, Copy, Debug)]

@@ -7,9 +7,8 @@ use cmtp_codec::journal::{Erasure, Expiry, Record};
 use cmtp_codec::{Digest, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode};
 
-use crate::services::events::groups::progress::{
-    DELAY, GROUPS, Made, POSITION, Place, not_before, sequence_of,
-};
+use crate::services::events::groups::change::{DELAY, not_before};
+use crate::services::events::groups::progress::{GROUPS, GroupId, Made, POSITION, sequence_of};
 use crate::services::fields::{VERB, number, text};
 use crate::services::order::done;
 use crate::services::state::Rows;
@@ -20,10 +19,10 @@ pub(crate) fn replay(rows: &Rows, piece: &Record) -> Vec<Row> {
     written(rows, piece).map(|(place, made, time)| place.changed(&made, time)).unwrap_or_default()
 }
 
-fn written(rows: &Rows, piece: &Record) -> Option<(Place, Made, u64)> {
+fn written(rows: &Rows, piece: &Record) -> Option<(GroupId, Made, u64)> {
     let (origin, serve) = done(piece, Opcode::EW)?;
     text(&origin, VERB).ok()??;
-    let place = Place::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
+    let place = GroupId::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
     let made = serde_json::from_slice(serve.data()?).ok()?;
     let delay = number(&origin, DELAY).ok()?.unwrap_or_default();
     Some((place, made, not_before(serve.time, delay)))
@@ -38,7 +37,7 @@ pub(crate) fn remains(rows: &Rows, piece: &Record) -> Option<(Digest, u64, Strin
 /// What the write that is noted so makes of the index, in its own place.
 pub(crate) fn replay_erased(erasure: &Erasure) -> Option<Vec<Row>> {
     let (hash, not_before, made) = erasure.group.as_ref()?;
-    Some(Place::nameless(*hash).changed(&serde_json::from_str(made).ok()?, *not_before))
+    Some(GroupId::nameless(*hash).changed(&serde_json::from_str(made).ok()?, *not_before))
 }
 
 /// What the note changes: the group has no name until its next write, and the note can be found by the erased one.
@@ -47,7 +46,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
         return Ok(Vec::new());
     };
     let mut rows = vec![Row { key: erased_row(write), value: Some(erasure.to_text().into()) }];
-    let key = Place::nameless(*hash).name_row();
+    let key = GroupId::nameless(*hash).name_row();
     if index.get(&key)?.is_some_and(|name| name.entry <= write) {
         rows.push(Row { key, value: None });
     }
@@ -87,7 +86,7 @@ pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
         let parts: Vec<_> = key[1..].splitn(3, |byte| *byte == 0).collect();
         let [channel, group, rest] = parts[..] else { continue };
         let [channel, name] = [channel, group].map(String::from_utf8_lossy);
-        let place = Place::new(rows, &channel, &name);
+        let place = GroupId::new(rows, &channel, &name);
         let mut moved = vec![Row { key: place.rows(rest), value: Some(kept.value) }];
         if rest == [POSITION] {
             moved.push(Row { key: place.name_row(), value: Some(group.to_vec()) });
@@ -119,8 +118,11 @@ mod tests {
         let dead = row(&[b"x", &three[..]].concat(), &[0, 0, 0, 1]);
         index.merge([(5, dead), (6, row(b"p", &three))], 7);
         take_over(&rows).unwrap();
-        let place = Place::all(&rows, "orders").unwrap().pop().unwrap();
-        assert_eq!((&*place.group, place.position(&View::durable(index), 0)), ("billing", Ok(3)));
+        let place = GroupId::page(&rows, "orders", None, 9).unwrap().pop().unwrap();
+        assert_eq!(
+            (&*place.name, place.progress(&View::durable(index), 0).unwrap().position),
+            ("billing", 3)
+        );
         assert_eq!(place.dead(index, 0, 9).unwrap()[0].entry, 5);
         assert_eq!(index.all(BY_NAME).count(), 0);
     }

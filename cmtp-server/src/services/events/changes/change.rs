@@ -1,0 +1,92 @@
+//! Writes to State and the Registrar, as change feeds report them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cmtp_codec::Fqmn;
+use cmtp_codec::journal::Record;
+use cmtp_spec::Opcode;
+use serde_json::{Value, json};
+
+use crate::clock::text_of;
+use crate::services::events::line;
+use crate::services::events::recent::Decoded;
+use crate::services::iam::standing::StreamRights;
+use crate::services::registrar;
+use crate::services::state::{Writes, Written};
+
+/// The changes of one journal entry, without their values.
+#[derive(Clone)]
+pub(super) struct Write {
+    time: u64,
+    is_batch: bool,
+    changes: Arc<[Change]>,
+}
+
+struct Change {
+    target: String,
+    /// The other members of its JSON object.
+    about: Value,
+}
+
+impl Write {
+    /// The changed targets.
+    pub(super) fn targets(&self) -> impl Iterator<Item = &str> {
+        self.changes.iter().map(|change| change.target.as_str())
+    }
+
+    /// The line for a follower of `followed`; `None` if the write changed nothing there that the follower may read.
+    pub(super) fn line(&self, entry: u64, followed: &str, rights: &StreamRights) -> Option<Bytes> {
+        let is_visible = |Change { target, .. }: &&Change| {
+            let rest = target.strip_prefix(followed);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+                // [EVT-3] Each is authorized as if it had been the target.
+                && Fqmn::parse_target(target).is_ok_and(|it| rights.may(&it))
+        };
+        let mut changes: Vec<_> =
+            self.changes.iter().filter(is_visible).map(Change::json).collect();
+        let mut line = match self.is_batch && !changes.is_empty() {
+            // One line, so that a follower who loses the stream has all of the batch or none.
+            true => json!({ "changes": changes }),
+            false => changes.pop()?,
+        };
+        line["sequence"] = json!(entry);
+        line["time"] = json!(text_of(self.time));
+        Some(line::ended(&line))
+    }
+}
+
+impl Decoded for Write {
+    fn decode(piece: &Record) -> Self {
+        let (is_batch, changes) = match Writes::read(piece) {
+            Some(Writes::One(written)) => (false, vec![Change::of_key(&written)]),
+            Some(Writes::Batch(written)) => (true, written.iter().map(Change::of_key).collect()),
+            None => (false, registrar::name_write(piece).iter().map(Change::of_name).collect()),
+        };
+        Self { time: piece.entry.time, is_batch, changes: changes.into() }
+    }
+
+    fn weight(&self) -> usize {
+        self.targets().map(|target| target.len() + ABOUT).sum()
+    }
+}
+
+impl Change {
+    fn of_key(written: &Written) -> Self {
+        let about = json!({ "version": written.version, "size": written.made.size });
+        Self { target: format!("{}:{}", Opcode::S, written.key), about }
+    }
+
+    fn of_name(record: &registrar::Record) -> Self {
+        Self { target: format!("{}:{}", Opcode::R, record.name), about: record.json() }
+    }
+
+    fn json(&self) -> Value {
+        let mut json = self.about.clone();
+        json["changed"] = json!(self.target);
+        json
+    }
+}
+
+/// Bytes of a change's JSON object in memory, about.
+const ABOUT: usize = 512;

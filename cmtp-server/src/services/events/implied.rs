@@ -1,0 +1,52 @@
+//! The second target that some requests to channels must be authorized for.
+
+use cmtp_codec::{Element, Fqmn};
+use cmtp_spec::{Opcode, Status};
+
+use crate::refusal::Refusal;
+use crate::services::events::groups::GROUP;
+use crate::services::fields::{VERB, text};
+use crate::services::order::key;
+use crate::services::service::Call;
+
+/// A target that the pipeline authorizes like the requested one, for as long as the request lasts.
+pub(crate) struct Implied {
+    pub(crate) target: Fqmn,
+    /// The action that needs it, as the subject of an error message.
+    pub(crate) purpose: &'static str,
+}
+
+/// The implied target of a request to a channel, if it has one.
+pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
+    let (path, is_write) = (key(call.target), call.target.is_write());
+    let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
+    let (target, purpose) = match (is_feed(call.target), is_write) {
+        (true, true) => return Err(bad("a change feed can't be published to".to_owned())),
+        // [EVT-3] A follower of changes MUST be allowed to read their target.
+        (true, false) => (path, "following these changes"),
+        (false, true) => {
+            let group = path.rsplit_once(':');
+            let Some(((channel, _), _verb)) = group.zip(text(call.origin, VERB)?) else {
+                return Ok(None);
+            };
+            // [GRP-1] A group's write has the target of a publication, so the right to publish is not enough.
+            (format!("{}:{channel}", Opcode::E), "writing to a group")
+        }
+        (false, false) => match text(call.origin, GROUP)? {
+            None => return Ok(None),
+            Some(name) if name.contains(':') => {
+                return Err(bad(format!("{name} is no name of a group: it contains a colon")));
+            }
+            // [GRP-1] A member takes events from the others, so it MUST be allowed to acknowledge them.
+            Some(name) => (format!("{}:{path}:{name}", Opcode::EW), "reading as a group member"),
+        },
+    };
+    let target = Fqmn::parse_target(&target)
+        .map_err(|error| bad(format!("{purpose} needs a valid target, not {target}: {error}")))?;
+    Ok(Some(Implied { target, purpose }))
+}
+
+/// Whether a target follows the changes of another service: `0xE:0xS:…`.
+pub(super) fn is_feed(target: &Fqmn) -> bool {
+    matches!(target.elements().nth(1), Some(Element::Opcode(_)))
+}

@@ -1,0 +1,136 @@
+//! Journal entries that were decoded lately, shared by all followers.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use cmtp_codec::journal::Record;
+
+use crate::refusal::Refusal;
+use crate::services::order::unreadable;
+use crate::share::pot::Account;
+use crate::storage::journal::Follower;
+use crate::storage::lock;
+
+/// The form in which followers use an entry. Cloning it must be cheap.
+pub(super) trait Decoded: Clone + Send + 'static {
+    /// Decodes an entry, on a reader thread.
+    fn decode(piece: &Record) -> Self;
+
+    /// Bytes that it keeps in memory.
+    fn weight(&self) -> usize;
+}
+
+/// A cache in front of the journal. However many followers want an entry, it is read and decrypted once.
+pub(super) struct Recent<T> {
+    journal: Follower,
+    cache: Arc<Mutex<Cache<T>>>,
+    /// Held while reading, so that those who wait find the result in the cache.
+    reading: tokio::sync::Mutex<()>,
+}
+
+struct Cache<T> {
+    entries: HashMap<u64, T>,
+    /// Their numbers, the oldest first.
+    order: VecDeque<u64>,
+    bytes: usize,
+    /// [`Follower::erasures`] when they were read.
+    erasures: u64,
+}
+
+impl<T: Decoded> Recent<T> {
+    pub(super) fn new(journal: Follower) -> Self {
+        let cache = Arc::new(Mutex::new(Cache::new(0)));
+        Self { journal, cache, reading: Default::default() }
+    }
+
+    pub(super) const fn journal(&self) -> &Follower {
+        &self.journal
+    }
+
+    /// Decodes the first of these ascending entries, and those after it that are at hand. Addresses take turns at reading.
+    pub(super) async fn read_for(
+        &self,
+        entries: &[u64],
+        account: &Account,
+    ) -> Result<Vec<T>, Refusal> {
+        if let Some(cached) = self.cached(entries) {
+            return Ok(cached);
+        }
+        let _turn = account.read_turn.lock().await;
+        self.read(entries).await
+    }
+
+    /// The same for the node itself.
+    pub(super) async fn read(&self, entries: &[u64]) -> Result<Vec<T>, Refusal> {
+        let _reading = self.reading.lock().await;
+        if let Some(cached) = self.cached(entries) {
+            return Ok(cached);
+        }
+        let erasures = self.journal.erasures();
+        let decoded = self.journal.decode_many(entries.to_vec(), READ_BYTES, T::decode).await;
+        let decoded = decoded.map_err(|error| unreadable(&error))?;
+        let mut cache = self.cache();
+        if cache.erasures == erasures {
+            if cache.order.is_empty() {
+                tokio::spawn(expire(Arc::downgrade(&self.cache)));
+            }
+            entries.iter().zip(&decoded).for_each(|(entry, it)| cache.insert(*entry, it.clone()));
+        }
+        Ok(decoded)
+    }
+
+    fn cached(&self, entries: &[u64]) -> Option<Vec<T>> {
+        let cache = self.cache();
+        let found: Vec<T> = entries.iter().map_while(|it| cache.entries.get(it).cloned()).collect();
+        (!found.is_empty()).then_some(found)
+    }
+
+    /// [ERA-6] The cache, emptied if anything was erased since it was filled.
+    fn cache(&self) -> MutexGuard<'_, Cache<T>> {
+        let mut cache = lock(&self.cache);
+        let erasures = self.journal.erasures();
+        if cache.erasures != erasures {
+            *cache = Cache::new(erasures);
+        }
+        cache
+    }
+}
+
+impl<T: Decoded> Cache<T> {
+    fn new(erasures: u64) -> Self {
+        Self { entries: HashMap::new(), order: VecDeque::new(), bytes: 0, erasures }
+    }
+
+    fn insert(&mut self, entry: u64, decoded: T) {
+        if self.entries.contains_key(&entry) {
+            return;
+        }
+        self.bytes += decoded.weight() + OVERHEAD;
+        self.entries.insert(entry, decoded);
+        self.order.push_back(entry);
+        while self.bytes > CACHE_BYTES
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.bytes -= self.entries.remove(&oldest).map_or(0, |it| it.weight() + OVERHEAD);
+        }
+    }
+}
+
+/// Empties the cache after a while, so that an idle node keeps no plain text in memory.
+async fn expire<T: Decoded>(cache: Weak<Mutex<Cache<T>>>) {
+    tokio::time::sleep(LIFETIME).await;
+    if let Some(cache) = cache.upgrade() {
+        let mut cache = lock(&cache);
+        *cache = Cache::new(cache.erasures);
+    }
+}
+
+/// Bytes of commits that one turn reads, beyond its first commit.
+const READ_BYTES: usize = 512 << 10;
+/// A few seconds of events at full load.
+const CACHE_BYTES: usize = 16 << 20;
+/// Bytes of the tables for each entry, about.
+const OVERHEAD: usize = 128;
+/// Followers that keep up read an event within this time.
+const LIFETIME: Duration = Duration::from_secs(10);

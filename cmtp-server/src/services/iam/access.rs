@@ -1,0 +1,50 @@
+//! The authorization rule for every target after admission: the token's scope covers it, and the policies permit it.
+
+use cmtp_client::policy::for_every_caller;
+use cmtp_codec::Fqmn;
+use cmtp_spec::Status;
+
+use crate::refusal::Refusal;
+use crate::services::iam::policies::{Asker, denied};
+use crate::services::iam::token::Token;
+
+/// One token under one set of policies.
+#[derive(Clone, Copy)]
+pub(crate) struct Access<'a> {
+    pub(crate) token: &'a Token,
+    pub(crate) asker: &'a Asker,
+}
+
+impl Access<'_> {
+    /// Authorizes a target as if the caller had requested it.
+    pub(crate) fn check(self, target: &Fqmn) -> Result<(), Refusal> {
+        self.token.covering(target).ok_or_else(|| not_covered(target))?;
+        self.check_policies(target)
+    }
+
+    /// [POL-1] Asks the policies alone.
+    pub(crate) fn check_policies(self, target: &Fqmn) -> Result<(), Refusal> {
+        let decision = self.asker.decide(target);
+        if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
+    }
+
+    /// Whether a `forbid` policy matches the target.
+    pub(crate) fn is_forbidden(self, target: &Fqmn) -> bool {
+        let decision = self.asker.decide(target);
+        !decision.is_allowed && !decision.policies.is_empty()
+    }
+
+    /// Whether the scope covers a requested target, which comes first, and those that follow from it.
+    pub(crate) fn covers(self, targets: &[Fqmn]) -> bool {
+        targets.iter().enumerate().all(|(number, target)| {
+            // A name gives no authority, so a public target is public only under its own name.
+            self.token.covering(target).is_some()
+                || number == 0 && for_every_caller(target).is_some()
+        })
+    }
+}
+
+/// The refusal for a target that the token does not cover.
+pub(crate) fn not_covered(target: &Fqmn) -> Refusal {
+    Refusal::new(Status::FORBIDDEN, format!("the token does not cover {}", target.target()))
+}

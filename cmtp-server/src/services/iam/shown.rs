@@ -1,0 +1,34 @@
+//! The tokens that one connection has proved.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use cmtp_codec::{Digest, PublicKey};
+use cmtp_spec::limits;
+
+use crate::services::iam::token::Token;
+use crate::storage::lock;
+
+/// Verified tokens by digest. Clones share them, so a stream sees the renewals that its connection shows later.
+#[derive(Clone, Default)]
+pub(crate) struct ShownTokens(Arc<Mutex<BTreeMap<Digest, Arc<Token>>>>);
+
+impl ShownTokens {
+    pub(crate) fn get(&self, digest: &Digest) -> Option<Arc<Token>> {
+        lock(&self.0).get(digest).cloned()
+    }
+
+    pub(crate) fn insert(&self, digest: Digest, token: Arc<Token>) {
+        let mut tokens = lock(&self.0);
+        if tokens.len() as u64 >= limits::KNOWN_TOKENS_MAX {
+            // A client that still uses an older token is told to resend it.
+            tokens.clear();
+        }
+        tokens.insert(digest, token);
+    }
+
+    /// The tokens of one holder, valid or not.
+    pub(crate) fn of(&self, holder: &PublicKey) -> Vec<Arc<Token>> {
+        lock(&self.0).values().filter(|token| token.holder == *holder).cloned().collect()
+    }
+}

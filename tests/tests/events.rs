@@ -1,0 +1,109 @@
+//! Followers of channels and change feeds, and the routes that lead there. `cmtp-spec/spec/29-events.md`.
+
+use std::time::Duration;
+
+use cmtp_client::{Beginning, Channel, Events, Request};
+use cmtp_codec::Fqmn;
+use cmtp_tests::load::{Caller, entries};
+use cmtp_tests::{Node, until};
+use tokio::time::timeout;
+
+const ALL: [&str; 8] =
+    ["--scope", "0xE:**", "--scope", "0xS:**", "--write", "0xE:**", "--write", "0xS:**"];
+
+async fn write(channel: &Channel, target: &str, body: impl Into<Vec<u8>>) {
+    let request = Request::new(Fqmn::parse(target).unwrap()).body(body.into());
+    assert!(channel.call(request).await.unwrap().is_success());
+}
+
+fn follow(caller: &Caller, target: &str, from: Beginning) -> Events {
+    Events::new(caller.channel(), Fqmn::parse(target).unwrap(), from)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_cut_before_its_first_event_misses_none() {
+    // [EVT-4]
+    for (followed, written) in [("0xE:alarms", "0xEW:alarms"), ("0xE:0xS:0x001", "0xSW:0x001:a")] {
+        let mut node = Node::start("");
+        let caller = Caller::allowed(&node, &ALL);
+        write(&caller.channel(), written, "old").await;
+        let mut events = follow(&caller, followed, Beginning::Now);
+        until("the follower has begun", async || {
+            assert!(timeout(Duration::from_millis(100), events.next()).await.is_err());
+            entries(&node).iter().any(|entry| entry["type"] == "segment")
+        })
+        .await;
+        node.signal("TERM");
+        node.wait();
+        node.restart();
+        write(&caller.channel(), written, "fire").await;
+        // The follower has not run since the node stopped. Later writes end the test if it missed that one.
+        let later = async {
+            loop {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                write(&caller.channel(), written, "later").await;
+            }
+        };
+        let event = tokio::select! { event = events.next() => event, never = later => never };
+        let event = event.unwrap().unwrap();
+        assert!(event.data() == b"fire" || event.json()["version"] == 2, "{event:?}");
+    }
+}
+
+#[tokio::test]
+async fn events_of_any_size_arrive_whole_and_in_order() {
+    // [EVT-2] [EVT-5]
+    let node = Node::start("");
+    let caller = Caller::allowed(&node, &ALL);
+    let bodies =
+        [(b'a', 1), (0, 65_000), (b'b', 65_536), (0xff, 9), (0, 1_200_000), (b'"', 70_000)];
+    let bodies = bodies.map(|(byte, length)| vec![byte; length]);
+    for body in &bodies {
+        write(&caller.channel(), "0xEW:mixed", body.clone()).await;
+    }
+    let member = Events::shared(caller.channel(), Fqmn::parse("0xE:mixed").unwrap(), "all", 10);
+    for (mut events, tries) in [(follow(&caller, "0xE:mixed", Beginning::Event(1)), 0), (member, 1)]
+    {
+        for (sequence, body) in (1..).zip(&bodies) {
+            let event = events.next().await.unwrap().unwrap();
+            assert_eq!((event.sequence(), event.tries()), (sequence, tries));
+            assert!(event.data() == *body, "event {sequence}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_erased_write_is_not_served_from_the_cache_of_feeds() {
+    // [ERA-6]
+    let node = Node::start("");
+    let caller = Caller::allowed(&node, &ALL);
+    for key in ["ada", "bob"] {
+        write(&caller.channel(), &format!("0xSW:0x001:{key}"), "x").await;
+    }
+    let first = async || {
+        let change = follow(&caller, "0xE:0xS:0x001", Beginning::Event(0)).next().await;
+        change.unwrap().unwrap().json()["changed"].clone()
+    };
+    assert_eq!(first().await, "0xS:0x001:ada");
+    assert!(node.cmtpd(&["erase", "--forget", "--of", "0xS:0x001:ada", "--yes"]).status.success());
+    assert_eq!(first().await, "0xS:0x001:bob");
+}
+
+#[test]
+fn a_route_that_would_lose_its_writes_is_rejected() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("cmtpd.toml");
+    for (target, service, says) in [
+        ("0xSW:news:*", "channels", Some("only writes with the opcode 0xEW")),
+        ("0xEW:news:*", "registrar", Some("only writes with the opcode 0xRW")),
+        ("0xEW:news:*", "channels", None),
+        ("0xS:news:*", "channels", None),
+    ] {
+        let route = format!("[[route]]\ntarget = \"{target}\"\nto = \"local:{service}\"");
+        std::fs::write(&file, route).unwrap();
+        let mut command = std::process::Command::new(cmtp_tests::binary("cmtpd"));
+        let output = command.arg("check-config").arg(&file).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(says.map_or(output.status.success(), |it| error.contains(it)), "{target}: {error}");
+    }
+}
