@@ -37,6 +37,12 @@ greedy() {
     "$CMTP_BIN/greedy" ${seconds:+--seconds "$seconds"}
 }
 
+named_suite stalled "memory and write rate beside 1,000 stalled subscribers"
+stalled() {
+    build_tool stalled
+    "$CMTP_BIN/stalled"
+}
+
 named_suite unrest "an hour of failures of NATS, clock, disk, log and identity provider"
 unrest() {
     tests/install python system
