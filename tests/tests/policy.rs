@@ -150,7 +150,7 @@ async fn what_nothing_permits_is_denied_and_what_something_forbids_too() {
     // A name gives no authority: what it stands for is judged, too.
     let answer = scene.call("0xR:name").await;
     assert_eq!((answer.status(), answer.last().step), (Status::FORBIDDEN, Step::RESOLVE));
-    assert_eq!(said(answer.last()), "policies of this node deny 0xS:0x001:color: no-color");
+    assert_eq!(said(answer.last()), "policies of this node deny the name's target: no-color");
     let (exit, view) = scene.audit("journal");
     // With the node's own consent, which no policy is asked about.
     assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(7)), "{view:#}");

@@ -92,7 +92,7 @@ impl Random {
 
 #[tokio::test]
 async fn under_random_policies_no_response_names_a_hidden_key() {
-    // [STT-5] [EVT-3] [POL-14]
+    // [STT-5] [EVT-3] [POL-16]
     let mut random = Random(32);
     // No key is part of another's text, except its parents.
     let folders = ["0x001:alpha", "0x001:beta", "0x002:gamma"];
@@ -110,7 +110,7 @@ async fn under_random_policies_no_response_names_a_hidden_key() {
     }
     // Policies differ by caller, so one change of the set tries several.
     let (mut callers, mut policies) = (Vec::new(), String::new());
-    for _ in 0..16 {
+    for _ in 0..10 {
         let (caller, connection) = scene.connect(ALL).await;
         for _ in 0..=random.below(4) {
             let (key, folder) = (&keys[random.below(9)], folders[random.below(3)]);

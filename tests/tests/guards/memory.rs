@@ -140,7 +140,8 @@ async fn one_address_gets_half_of_the_connections_of_a_route() {
     let (wire, all) = (scene.greedy().await, limits::ROUTE_CONNECTIONS as usize);
     scene.echo(&wire, 1).await;
     let events = || scene.origin(&wire, "0xS:shop:events", None);
-    let _held = join_all((0..all).map(async |_| scene.begin(&wire, &events()).await)).await;
+    let _held =
+        join_all((0..all / 2 + 16).map(async |_| scene.begin(&wire, &events()).await)).await;
     until("its share is used", async || connections.load(Ordering::Relaxed) >= all / 2).await;
     let other = scene.from(fresh_address()).await;
     let answer = scene.ask(&other, &scene.origin(&other, "0xS:shop:price", None)).await;

@@ -8,7 +8,7 @@ use cmtp_spec::{Status, Step};
 use cmtp_tests::load::entries;
 use cmtp_tests::until;
 
-use super::scene::{ALL, Scene, call, follow, forbid, json, next, words};
+use super::scene::{ALL, Scene, call, follow, forbid, json, next, request, words};
 
 const FROM_START: &[(&str, &str)] = &[("from", "1")];
 
@@ -82,7 +82,9 @@ async fn a_member_that_stopped_reading_gives_up_its_events_when_it_is_denied() {
     let scene = Scene::new("").await;
     let (member, connection) = scene.connect(ALL).await;
     scene.write("0xEW:orders", &[], &"x".repeat(4 << 20)).await;
-    let stalled = follow(&connection, "0xE:orders", &[("group", "billing")]).await;
+    let mut stalled =
+        connection.open(request("0xE:orders", &[("group", "billing")])).await.unwrap();
+    assert!(stalled.next().await.unwrap().is_some());
     // The member is blocked once the journal stops growing.
     let mut segments = 0;
     until("the member stalls", async || {
@@ -95,7 +97,7 @@ async fn a_member_that_stopped_reading_gives_up_its_events_when_it_is_denied() {
     let mut events = follow(&scene.owner, "0xE:orders", &[("group", "billing")]).await;
     assert_eq!(next(&mut events).await.unwrap()["sequence"], 1);
     // It was not the response timeout that freed the event.
-    assert_denied(stalled).await;
+    assert_denied(Lines::new(stalled)).await;
 }
 
 #[tokio::test]
@@ -137,7 +139,7 @@ async fn a_forbid_on_a_name_holds_in_any_letter_case() {
 
 #[tokio::test]
 async fn a_name_does_not_reveal_a_target_that_policies_deny() {
-    // [POL-14]
+    // [POL-16]
     let scene = Scene::new("[names]\nplan = \"0xS:0x001:merger:acme\"").await;
     let (wide, narrow) = (scene.connect(ALL).await, scene.connect("--scope 0xR:**").await);
     let detail = async |caller| call(caller, "0xR:plan", &[]).await.detail().unwrap().to_owned();

@@ -1,5 +1,7 @@
 //! Writes to a group: `ack`, `nack`, `bury` and `seek`.
 
+use std::collections::BTreeSet;
+
 use cmtp_codec::journal::Record;
 use cmtp_spec::{Opcode, Status};
 
@@ -8,7 +10,7 @@ use crate::services::events::beginning::Beginning;
 use crate::services::events::channels::Channels;
 use crate::services::events::groups::OUT;
 use crate::services::events::groups::progress::{
-    Counts, DEAD, GroupId, Made, SKIPPED, WAITING, first_of,
+    ALL, Counts, DEAD, GroupId, Made, SKIPPED, WAITING, first_of,
 };
 use crate::services::fields::{number, text};
 use crate::services::order::{Command, Decision, View, done};
@@ -102,8 +104,12 @@ impl Said {
         made.waiting.extend((before + 1..=position).map(|sequence| (sequence, 0)));
         made.skipped.extend((position > before).then_some((position, Some(before + 1))));
         counts.waiting += position - before;
+        // After a seek, the position passes dead letters again, which makes them ordinary events.
+        let mut revived = BTreeSet::new();
+        group.each(view, DEAD, before + 1..=position, |sequence, _| revived.extend([sequence]))?;
+        counts.dead = counts.dead.saturating_sub(revived.len() as u64);
         for &sequence in events {
-            let is_new = made.waiting.remove(&sequence).is_some();
+            let has_no_row = made.waiting.remove(&sequence).is_some() && !revived.remove(&sequence);
             let tries = match take(group, view, &mut made, sequence)? {
                 EventState::Done => continue,
                 EventState::Waiting(tries) => {
@@ -125,8 +131,12 @@ impl Said {
                     made.dead.insert(sequence, tries.unwrap_or(1));
                     counts.dead += 1;
                 }
-                _ => made.finished.extend((!is_new).then_some(sequence)),
+                _ => made.finished.extend((!has_no_row).then_some(sequence)),
             }
+        }
+        // An event outside the runs gets a row of its own, which replaces the dead letter's.
+        for sequence in revived {
+            take(group, view, &mut made, sequence)?;
         }
         // Runs after the old position had no rows to remove.
         made.skipped.retain(|last, first| first.is_some() || *last <= before);
@@ -145,8 +155,8 @@ impl Said {
 fn seek(group: &GroupId, view: &View<'_>, to: u64, counts: Counts) -> Result<Made, Refusal> {
     let counts = Some(Counts { waiting: 0, ..counts });
     let mut made = Made { position: to - 1, counts, ..Made::default() };
-    group.each(view, WAITING, |sequence, _| made.finished.push(sequence))?;
-    group.each(view, SKIPPED, |last, value| {
+    group.each(view, WAITING, ALL, |sequence, _| made.finished.push(sequence))?;
+    group.each(view, SKIPPED, ALL, |last, value| {
         made.finished.extend(first_of(value, last)..=last);
         made.skipped.insert(last, None);
     })?;
@@ -154,7 +164,7 @@ fn seek(group: &GroupId, view: &View<'_>, to: u64, counts: Counts) -> Result<Mad
     Ok(made)
 }
 
-/// The state of an event. If it is in a skipped run, this takes it out. Events must be taken in ascending order.
+/// The state of an event. If it is in a skipped run, this takes it out. Each event may be taken only once.
 fn take(
     group: &GroupId,
     view: &View<'_>,

@@ -1,6 +1,7 @@
 //! A group's progress in the index: its position, its unfinished events and its dead letters.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use cmtp_codec::{Digest, Fqmn};
 use cmtp_spec::Status;
@@ -132,20 +133,24 @@ impl GroupId {
     /// Counts row by row, for a group whose [`Progress`] has no counts.
     pub(super) fn count(&self, view: &View<'_>) -> Result<Counts, Refusal> {
         let mut counts = Counts::default();
-        self.each(view, WAITING, |_, _| counts.waiting += 1)?;
-        self.each(view, DEAD, |_, _| counts.dead += 1)?;
-        self.each(view, SKIPPED, |last, value| counts.waiting += last + 1 - first_of(value, last))?;
+        self.each(view, WAITING, ALL, |_, _| counts.waiting += 1)?;
+        self.each(view, DEAD, ALL, |_, _| counts.dead += 1)?;
+        self.each(view, SKIPPED, ALL, |last, value| {
+            counts.waiting += last + 1 - first_of(value, last)
+        })?;
         Ok(counts)
     }
 
-    /// Calls `show` with the event number and the value of each row of one kind.
+    /// Calls `show` with the event number and the value of each row of one kind among `events`.
     pub(super) fn each(
         &self,
         view: &View<'_>,
         kind: u8,
+        events: RangeInclusive<u64>,
         mut show: impl FnMut(u64, &[u8]),
     ) -> Result<(), Refusal> {
-        let (mut from, end) = (self.rows(&[kind]), behind(self.rows(&[kind])));
+        let (mut from, end) =
+            (self.row(kind, *events.start()), behind(self.row(kind, *events.end())));
         while let Some((row, _, value)) = view.first(&from..&end)? {
             show(sequence_of(&row).unwrap_or_default(), &value);
             from = behind(row);
@@ -276,6 +281,8 @@ pub(super) fn first_of(value: &[u8], last: u64) -> u64 {
     value.first_chunk().map_or(last, |first| u64::from_be_bytes(*first))
 }
 
+/// Every event number.
+pub(super) const ALL: RangeInclusive<u64> = 0..=u64::MAX;
 /// Bytes of a group's hash that are its channel's.
 const HALF: usize = 16;
 /// First bytes of the rows in the index, and what follows the hash of the group.
