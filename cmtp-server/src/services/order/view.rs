@@ -47,6 +47,9 @@ impl<'a> View<'a> {
 
     /// The first row whose key is in `keys`.
     pub(crate) fn first(&self, keys: Range<&[u8]>) -> Result<Option<Found>, Refusal> {
+        if keys.is_empty() {
+            return Ok(None);
+        }
         let mut from = keys.start.to_vec();
         loop {
             let kept = self.index.range(&from..keys.end, 1).map_err(|error| unreadable(&error))?;
@@ -103,7 +106,7 @@ mod tests {
         let view = View::new(&index, &pending);
         let first = |from: &[u8], to: &[u8]| view.first(from..to).unwrap();
         assert_eq!(first(b"a", b"z"), Some((b"c".to_vec(), None, b"new".to_vec())));
-        assert_eq!(first(b"a", b"b"), None);
+        assert_eq!((first(b"a", b"b"), first(b"z", b"a")), (None, None));
         let get = |key: &[u8]| view.get(key).unwrap();
         assert_eq!(get(b"a"), None);
         assert_eq!((get(b"c"), get(b"d")), (Some(b"new".to_vec()), Some(b"old".to_vec())));
