@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex};
 
 use cmtp_codec::PublicKey;
 use cmtp_contract::{Request, rows};
-use cmtp_spec::{FieldIndex, Status, limits};
+use cmtp_spec::{FieldIndex, Status};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::refusal::Refusal;
 use crate::services::assembly::programs::Programs;
-use crate::services::assembly::queues::Queues;
+use crate::services::assembly::queues::{Queues, Turns};
 use crate::services::assembly::run::{Run, refusal};
 pub(crate) use crate::services::assembly::store::replay;
 use crate::services::assembly::store::{Pending, Store};
@@ -29,7 +29,7 @@ use crate::services::iam::standing::Standing;
 use crate::services::order::{Decided, Order, Undecided, View};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
-use crate::share::pot::{Account, Kind, Portion, Pot};
+use crate::share::pot::{Account, Portion};
 use crate::storage::journal::{Follower, JournalError};
 
 /// The contracts of a node.
@@ -39,7 +39,6 @@ pub(crate) struct Assembly {
     store: Store,
     programs: Programs,
     queues: Queues,
-    workers: Pot,
     /// What calls changed that are on their way to the journal, the oldest first.
     pending: watch::Sender<Vec<Arc<Pending>>>,
     /// Held so that these stand in the order in which the sequencer gets them.
@@ -79,9 +78,7 @@ impl Assembly {
     ) -> Self {
         let store = Store::new(Arc::clone(state.rows().index()), journal);
         let (queues, pending, handing_in) = Default::default();
-        let programs = Programs::new(compiler);
-        let workers = Pot::new(Kind::Service, limits::CONTRACT_WORKERS);
-        Self { node, state, store, programs, queues, workers, pending, handing_in }
+        Self { node, state, store, programs: Programs::new(compiler), queues, pending, handing_in }
     }
 
     /// Runs a query, and charges its response to `room`.
@@ -108,15 +105,12 @@ impl Assembly {
         let mut held = BTreeSet::new();
         let address = self.store.address(&asked.request.contract)?;
         for _ in 0..RUNS {
-            let turns = (
-                self.queues.read(&address, account).await,
-                self.queues.write(&held, account).await,
-            );
+            let turns = self.queues.enter(Some(&address), &held, account).await;
             let changes = |it: &Arc<Pending>| held.iter().any(|of| it.has(&rows::record(of)));
             let mut pending = self.pending.subscribe();
             // The sender is ours, and does not end.
             drop(pending.wait_for(|all| !all.iter().any(changes)).await);
-            let (run, _turns) = self.run(asked, account, |_| Vec::new(), turns).await?;
+            let (run, _turns) = self.run(asked, Vec::new(), turns).await?;
             if run.stands(&[], &View::durable(self.state.rows().index())) {
                 return run.reply();
             }
@@ -135,8 +129,9 @@ impl Assembly {
     ) -> Result<Result<Decided, JournalError>, Refusal> {
         let mut held = BTreeSet::from([self.store.address(&asked.request.contract)?]);
         for _ in 0..RUNS {
-            let turns = self.queues.write(&held, account).await;
-            let (run, turns) = self.run(&asked, account, <[_]>::to_vec, turns).await?;
+            let turns = self.queues.enter(None, &held, account).await;
+            let pending = self.pending.borrow().clone();
+            let (run, turns) = self.run(&asked, pending, turns).await?;
             held.extend(run.contracts());
             let Some(deciding) = run.hand_in(&asked, order) else { continue };
             drop(turns);
@@ -149,25 +144,15 @@ impl Assembly {
         Err(conflict())
     }
 
-    /// Runs a request on top of the pending changes that `select` picks.
-    ///
     /// The worker holds the turns, so they last until it finishes even if the caller gives up.
-    async fn run<T: Send + 'static>(
+    async fn run(
         self: &Arc<Self>,
         asked: &Arc<Asked>,
-        account: &Arc<Account>,
-        select: fn(&[Arc<Pending>]) -> Vec<Arc<Pending>>,
-        turns: T,
-    ) -> Result<(Run, T), Refusal> {
-        // [LIM-15] An address gets its share of the workers.
-        let worker = self.workers.place(account).await;
-        let pending = select(&self.pending.borrow());
+        pending: Vec<Arc<Pending>>,
+        turns: Turns,
+    ) -> Result<(Run, Turns), Refusal> {
         let (assembly, asked, node) = (Arc::clone(self), Arc::clone(asked), Handle::current());
-        let work = move || {
-            let _worker = worker;
-            (Run::new(assembly, &asked, pending, node), turns)
-        };
-        workers::work(work).await
+        workers::work(move || (Run::new(assembly, &asked, pending, node), turns)).await
     }
 }
 

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use cmtp_spec::limits;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::share::pot::Account;
+use crate::share::pot::{Account, Kind, Portion, Pot};
 use crate::weak_map::WeakMap;
 
-/// The queues that are in use.
-#[derive(Default)]
-pub(super) struct Queues(WeakMap<QueueId, Semaphore>);
+/// The queues that are in use, and the workers that they lead to.
+pub(super) struct Queues {
+    queues: WeakMap<QueueId, Semaphore>,
+    workers: Pot,
+}
 
 #[derive(PartialEq, Eq, Hash)]
 struct QueueId {
@@ -21,30 +25,51 @@ struct QueueId {
     entrance: Option<IpAddr>,
 }
 
-/// Dropping it lets the next request in.
-pub(super) type Turn = [Option<OwnedSemaphorePermit>; 2];
+/// A worker and a turn at each of a request's contracts. Dropping it lets the next requests in.
+pub(super) struct Turns {
+    _worker: Portion<'static>,
+    _turns: Vec<OwnedSemaphorePermit>,
+}
 
 impl Queues {
-    pub(super) async fn read(&self, contract: &str, account: &Account) -> Turn {
-        self.turn(contract, READERS, account).await
+    /// Waits for a worker, a turn to query `read`, and sole use of `written`.
+    ///
+    /// [LIM-15] A request waits for its own address first, and joins a shared queue only when it can run. So addresses take
+    /// turns. All requests take their places in the same order, which rules out a deadlock.
+    pub(super) async fn enter(
+        &self,
+        read: Option<&str>,
+        written: &BTreeSet<String>,
+        account: &Arc<Account>,
+    ) -> Turns {
+        let written = written.iter().map(|contract| (contract.as_str(), 1));
+        let wanted: Vec<_> = read.map(|it| (it, READERS)).into_iter().chain(written).collect();
+        let mut turns = self.take(&wanted, Some(account.address())).await;
+        let worker = self.workers.place(account).await;
+        turns.extend(self.take(&wanted, None).await);
+        Turns { _worker: worker, _turns: turns }
     }
 
-    /// Takes the turns in the order of the contracts' addresses, which rules out a deadlock.
-    pub(super) async fn write(&self, contracts: &BTreeSet<String>, account: &Account) -> Vec<Turn> {
+    async fn take(
+        &self,
+        wanted: &[(&str, usize)],
+        entrance: Option<IpAddr>,
+    ) -> Vec<OwnedSemaphorePermit> {
         let mut turns = Vec::new();
-        for contract in contracts {
-            turns.push(self.turn(contract, 1, account).await);
+        for &(contract, width) in wanted {
+            let id = QueueId { contract: contract.to_owned(), width, entrance };
+            let queue = self.queues.get_or_insert_with(id, || Semaphore::new(width));
+            // The semaphore is never closed.
+            turns.extend(queue.acquire_owned().await.ok());
         }
         turns
     }
+}
 
-    /// [LIM-15] Each address has at most `width` requests in the shared queue, so addresses take turns.
-    async fn turn(&self, contract: &str, width: usize, account: &Account) -> Turn {
-        let enter = async |entrance| {
-            let id = QueueId { contract: contract.to_owned(), width, entrance };
-            self.0.get_or_insert_with(id, || Semaphore::new(width)).acquire_owned().await.ok()
-        };
-        [enter(Some(account.address())).await, enter(None).await]
+impl Default for Queues {
+    fn default() -> Self {
+        let workers = Pot::new(Kind::Service, limits::CONTRACT_WORKERS);
+        Self { queues: WeakMap::default(), workers }
     }
 }
 
@@ -53,24 +78,40 @@ const READERS: usize = 4;
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::FutureExt;
 
     use super::*;
 
+    fn accounts() -> [Arc<Account>; 2] {
+        [1, 2].map(|it| Arc::new(Account::new([192, 0, 2, it].into(), Arc::default())))
+    }
+
     #[test]
     fn a_long_queue_of_one_address_does_not_delay_another() {
         // [LIM-15]
-        let [busy, modest] = [1, 2].map(|it| Account::new([192, 0, 2, it].into(), Arc::default()));
+        let [busy, modest] = accounts();
         let (queues, contract) = (Queues::default(), BTreeSet::from(["0x1".to_owned()]));
-        let running = queues.write(&contract, &busy).now_or_never();
-        let mut backlog: Vec<_> = (0..8).map(|_| queues.write(&contract, &busy).boxed()).collect();
+        let write = |account| queues.enter(None, &contract, account).boxed();
+        let running = write(&busy).now_or_never();
+        let mut backlog: Vec<_> = (0..8).map(|_| write(&busy)).collect();
         assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
-        let mut other = queues.write(&contract, &modest).boxed();
+        let mut other = write(&modest);
         assert!((&mut other).now_or_never().is_none());
         drop(running);
         assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
         assert!(other.now_or_never().is_some());
+    }
+
+    #[test]
+    fn an_address_that_has_its_share_of_workers_blocks_no_contract() {
+        // [LIM-15]
+        let ([busy, modest], queues, none) = (accounts(), Queues::default(), BTreeSet::new());
+        let query = |it: u64| queues.enter(Some(&it.to_string()), &none, &busy).now_or_never();
+        let running: Vec<_> = (0..limits::CONTRACT_WORKERS).filter_map(query).collect();
+        assert_eq!(running.len() as u64, limits::CONTRACT_WORKERS / 2);
+        let shared = BTreeSet::from(["0x1".to_owned()]);
+        let mut waiting = queues.enter(None, &shared, &busy).boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(queues.enter(None, &shared, &modest).now_or_never().is_some());
     }
 }
