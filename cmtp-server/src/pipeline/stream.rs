@@ -1,5 +1,7 @@
 //! Streamed responses: segments, each under an interim seal. `cmtp-spec/spec/09-quic.md`.
 
+use std::convert::Infallible;
+use std::future;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -30,10 +32,15 @@ pub(super) struct Stream<'a, 'p> {
 }
 
 /// A service's bytes, cut into segments.
+///
+/// The service may hold locks that other streams need until it yields a chunk. So it is polled until it does, even while the
+/// caller is not reading.
 struct Source {
     segments: Segments,
     /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to its owner.
     rest: Bytes,
+    /// The end, which follows those bytes.
+    end: Option<End>,
 }
 
 /// Why a stream ends.
@@ -77,7 +84,8 @@ impl Stream<'_, '_> {
         traffic: &Traffic,
     ) -> Result<End, Fault> {
         let Self { standing, segments, seals_head, room } = self;
-        let mut source = Source { segments, rest: Bytes::new() };
+        let mut source = Source { segments, rest: Bytes::new(), end: None };
+        let mut was_full = false;
         // The first bytes wait for nothing.
         let mut sealed = Instant::now().checked_sub(GATHER).unwrap_or_else(Instant::now);
         // The last of `segments-max` says how the stream ended.
@@ -85,25 +93,24 @@ impl Stream<'_, '_> {
             let is_head = seals_head && count == 1;
             // An address with many streams gets no more segments in all than one with a few.
             let crowd = u32::try_from(room.account().waiting() / CROWD).unwrap_or(u32::MAX);
+            let pause = if was_full { Duration::ZERO } else { GATHER * crowd };
             let mut lapsed = pin!(standing.lapsed());
-            let filled = tokio::select! {
+            tokio::select! {
                 // A service that always has more to send must not delay the end.
                 biased;
-                _stopped = answer.outlet.stopped() => Err(End::Cut(GONE)),
+                _stopped = answer.outlet.stopped() => return Ok(End::Cut(GONE)),
                 // [POL-12] [QUI-26] The stream MUST end with `cut` once it is no longer authorized, and when the node stops.
-                why = &mut lapsed => Err(why.into()),
-                () = traffic.draining() => Err(End::Cut(STOPPING)),
-                () = async {}, if is_head => Ok(()),
-                filled = source.fill_from(sealed + GATHER * crowd), if !is_head => filled,
-            };
-            if let Err(end) = filled {
+                why = &mut lapsed => return Ok(why.into()),
+                () = traffic.draining() => return Ok(End::Cut(STOPPING)),
+                () = async {}, if is_head => {}
+                () = source.ready_at(sealed + pause), if !is_head => {}
+            }
+            if let Some(end) = source.take_end() {
                 return Ok(end);
             }
-            let (body, mut end) = match is_head {
-                true => (Bytes::new(), None),
-                false => source.gather(sealed + GATHER).await,
-            };
-            sealed = Instant::now();
+            let body = if is_head { Bytes::new() } else { source.gather(sealed + GATHER).await };
+            (sealed, was_full) = (Instant::now(), body.len() == SEGMENT);
+            let is_drained = source.rest.is_empty();
             append_segment(answer, body)?;
             let sent = {
                 // [QUI-25] Not more than `segment-bytes-max` bytes of segments without an INTERIM.
@@ -113,10 +120,10 @@ impl Stream<'_, '_> {
                     sent = &mut sending => sent,
                     // A caller that has stopped reading must not keep a group's events after it lost the right to them.
                     why = lapsed => {
-                        source.close();
-                        end = Some(why.into());
+                        source.close(why.into());
                         sending.await
                     }
+                    never = source.read_ahead() => match never {},
                 }
             };
             match sent {
@@ -124,11 +131,13 @@ impl Stream<'_, '_> {
                 Err(Fault::Gone | Fault::Timeout) => return Ok(End::Cut(GONE)),
                 sent => sent?,
             }
-            if source.rest.is_empty() {
+            if is_drained {
                 room.clear();
             }
             // [JRN-21] The quota also ends a stream that has begun.
-            if let Some(end) = answer.over_quota().map(|_| End::Cut(OVER_QUOTA)).or(end) {
+            if let Some(end) =
+                answer.over_quota().map(|_| End::Cut(OVER_QUOTA)).or_else(|| source.take_end())
+            {
                 return Ok(end);
             }
         }
@@ -137,44 +146,54 @@ impl Stream<'_, '_> {
 }
 
 impl Source {
-    /// Waits until there are bytes to send. The service is not polled before `from`.
-    async fn fill_from(&mut self, from: Instant) -> Result<(), End> {
-        if self.rest.is_empty() && from > Instant::now() {
-            sleep_until(from).await;
+    /// Waits until there are bytes to send, or the end.
+    async fn fill(&mut self) {
+        while self.rest.is_empty() && self.end.is_none() {
+            match self.segments.next().await {
+                Some(Ok(chunk)) => self.rest = chunk,
+                Some(Err(refusal)) => self.end = Some(End::Refused(refusal)),
+                None => self.end = Some(End::Complete),
+            }
         }
-        self.fill().await
     }
 
-    async fn fill(&mut self) -> Result<(), End> {
-        while self.rest.is_empty() {
-            self.rest = self.segments.next().await.ok_or(End::Complete)?.map_err(End::Refused)?;
+    /// The same, and then until `from`.
+    async fn ready_at(&mut self, from: Instant) {
+        self.fill().await;
+        if from > Instant::now() {
+            sleep_until(from).await;
         }
-        Ok(())
+    }
+
+    /// Lets the service finish its next chunk, and never returns.
+    async fn read_ahead(&mut self) -> Infallible {
+        self.fill().await;
+        future::pending().await
     }
 
     /// Takes up to one segment of the bytes that arrive by `until`.
-    async fn gather(&mut self, until: Instant) -> (Bytes, Option<End>) {
+    async fn gather(&mut self, until: Instant) -> Bytes {
         if self.rest.len() >= SEGMENT {
-            return (self.rest.split_to(SEGMENT), None);
+            return self.rest.split_to(SEGMENT);
         }
         let mut body = BytesMut::new();
-        let end = loop {
+        loop {
             body.extend_from_slice(&self.rest.split_to(self.rest.len().min(SEGMENT - body.len())));
-            if body.len() == SEGMENT {
-                break None;
+            let is_done = body.len() == SEGMENT || self.end.is_some();
+            if is_done || in_time(|| until, self.fill()).await.is_err() {
+                return body.freeze();
             }
-            match in_time(|| until, self.fill()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(end)) => break Some(end),
-                Err(_elapsed) => break None,
-            }
-        };
-        (body.freeze(), end)
+        }
+    }
+
+    /// The end, once all bytes before it were taken.
+    fn take_end(&mut self) -> Option<End> {
+        self.end.take_if(|_| self.rest.is_empty())
     }
 
     /// Drops the service's stream and its unsent bytes.
-    fn close(&mut self) {
-        *self = Self { segments: stream::empty().boxed(), rest: Bytes::new() };
+    fn close(&mut self, end: End) {
+        *self = Self { segments: stream::empty().boxed(), rest: Bytes::new(), end: Some(end) };
     }
 }
 

@@ -57,7 +57,7 @@ impl State {
     /// The bytes of what a key was found to hold.
     pub(crate) async fn data(&self, key: &str, held: Held) -> Result<Option<Bytes>, Refusal> {
         let value = match held {
-            Held::Value(version) => self.values.read(version.entry, key.to_owned()).await?,
+            Held::Value(version) => self.values.read(version.entry, key.to_owned(), None).await?,
             Held::Erased(_) => None,
             Held::Nothing | Held::Removed(_) => return Ok(None),
         };
@@ -99,7 +99,7 @@ impl State {
         // [LIM-10] Memory is reserved before the value is read into it.
         room.reserve(usize::try_from(version.made.size.unwrap_or(0)).unwrap_or(usize::MAX)).await;
         // [ERA-6] Its keys may be destroyed just now.
-        let value = self.values.read(version.entry, key(target)).await?;
+        let value = self.values.read(version.entry, key(target), Some(room.account())).await?;
         let value = value.ok_or_else(|| erased(target.target()))?;
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, version.version)];
         fields.extend(value.content_type.map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));

@@ -14,6 +14,7 @@ mod metrics;
 mod mover;
 mod open;
 mod places;
+mod readers;
 mod reserve;
 mod segment;
 mod signer;
@@ -39,7 +40,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
-use crate::pool::Pool;
+use crate::share::pot::Account;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::clerk::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
@@ -112,10 +113,11 @@ impl Follower {
     pub(crate) async fn decode<T: Send + 'static>(
         &self,
         index: u64,
+        reader: Option<&Arc<Account>>,
         decode: impl FnOnce(&Record) -> T + Send + 'static,
     ) -> io::Result<T> {
         let store = Arc::clone(&self.store);
-        READERS.run(move || store.piece(index).map(|piece| decode(&piece))).await?
+        readers::run(reader, move || store.piece(index).map(|piece| decode(&piece))).await
     }
 
     /// Decodes the first of these ascending entries, and further ones until about `bytes` were read.
@@ -123,10 +125,11 @@ impl Follower {
         &self,
         entries: Vec<u64>,
         bytes: usize,
-        decode: fn(&Record) -> T,
+        decode: impl Fn(&Record) -> T + Send + 'static,
     ) -> io::Result<Vec<T>> {
         let store = Arc::clone(&self.store);
-        READERS.run(move || Ok(store.pieces(&entries, bytes)?.iter().map(decode).collect())).await?
+        let read = move || Ok(store.pieces(&entries, bytes)?.iter().map(decode).collect());
+        readers::run(None, read).await
     }
 
     /// A number that changes whenever keys were destroyed. Content that was decoded under another number may be erased.
@@ -148,12 +151,10 @@ impl Follower {
     /// The same without keeping the thread waiting for the disk.
     pub(crate) async fn read(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let follower = self.clone();
-        READERS.run(move || follower.entries(from, max)).await?
+        let read = tokio::task::spawn_blocking(move || follower.entries(from, max));
+        read.await.map_err(io::Error::other)?
     }
 }
-
-/// [LIM-10] The threads that read for requests. Each holds a whole commit while it works, so their number bounds that memory.
-static READERS: Pool = Pool::new(|it| it.max_blocking_threads(4).thread_name("journal-read"));
 
 /// A piece to be journalled: what its entry says, and what it hides.
 #[derive(Clone, Debug)]

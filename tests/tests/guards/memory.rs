@@ -148,3 +148,30 @@ async fn one_address_gets_half_of_the_connections_of_a_route() {
     assert_eq!(answer.status(), Status::OK);
     assert_eq!(connections.load(Ordering::Relaxed), all / 2 + 1);
 }
+
+#[tokio::test]
+async fn followers_that_stall_in_a_backlog_hold_up_no_other() {
+    // [LIM-10]
+    let scene = Scene::new("[limits]\nconnection-window = 16384\nstranger-window = 16384");
+    // A follower stalls on its first segment, while it fetches its second event.
+    for channel in 0..4 {
+        for is_first in [true, false] {
+            let size = if is_first { 40_000 } else { 900_000 };
+            scene.write(&format!("0xEW:c{channel}"), None, vec![b'x'; size]).await;
+        }
+    }
+    scene.write("0xEW:other", None, vec![b'x'; 10]).await;
+    let mut stalled = Vec::new();
+    for channel in 0..4 {
+        let wire = scene.greedy().await;
+        let origin = scene.origin(&wire, &format!("0xE:c{channel}"), Some(("from", "1")));
+        let (send, mut recv) = scene.begin(&wire, &origin).await;
+        recv.read_chunk(1, true).await.unwrap();
+        stalled.push((wire, send, recv));
+    }
+    let other = scene.from(fresh_address()).await;
+    let origin = scene.origin(&other, "0xE:other", Some(("from", "1")));
+    scene.begin(&other, &origin).await.1.read_chunk(1, true).await.unwrap();
+    // It was not the response timeout that let it through.
+    assert!(!stalled.iter_mut().any(|(_, _, recv)| recv.received_reset().now_or_never().is_some()));
+}

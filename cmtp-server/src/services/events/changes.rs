@@ -86,6 +86,7 @@ impl Feed {
         let mut charge = self.room.sibling();
         loop {
             if self.due.is_empty() {
+                charge.clear();
                 self.find_writes().await?;
                 continue;
             }

@@ -178,7 +178,7 @@ impl Channels {
         channel: &str,
         next: u64,
         max: usize,
-        account: &Account,
+        account: &Arc<Account>,
     ) -> Result<Vec<Event>, Refusal> {
         let view = View::durable(self.rows.index());
         let rows = events(channel);

@@ -158,11 +158,10 @@ impl Channels {
         &self,
         channel: &str,
         dead: Dead,
-        account: &Account,
+        account: &Arc<Account>,
     ) -> Result<Event, Refusal> {
         let event = self.event(channel, dead.sequence, &mut ReadAhead::new(1), account).await?;
-        let _turn = account.read_turn.lock().await;
-        let reason = self.journal().decode(dead.entry, change::reason).await;
+        let reason = self.journal().decode(dead.entry, Some(account), change::reason).await;
         let reason = reason.map_err(|error| unreadable(&error))?;
         Ok(event.with(json!({ "tries": dead.tries, "reason": reason })))
     }
@@ -173,7 +172,7 @@ impl Channels {
         channel: &str,
         sequence: u64,
         ReadAhead { events, count }: &mut ReadAhead,
-        account: &Account,
+        account: &Arc<Account>,
     ) -> Result<Event, Refusal> {
         events.drain(..events.partition_point(|it| it.sequence < sequence));
         if events.front().is_none_or(|it| it.sequence != sequence) {

@@ -81,7 +81,7 @@ impl Lines {
         &self,
         first: u64,
         entries: &[u64],
-        account: &Account,
+        account: &Arc<Account>,
     ) -> Result<Vec<Event>, Refusal> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         let stored = self.recent.read_for(entries, account).await?;
@@ -150,7 +150,9 @@ impl Lines {
             let stored = match size <= CACHED {
                 true => self.recent.read_for(&[entry], room.account()).await?.pop(),
                 false => {
-                    let stored = journal.decode(entry, |piece| Stored::new(piece, usize::MAX));
+                    let stored = journal.decode(entry, Some(room.account()), |piece| {
+                        Stored::new(piece, usize::MAX)
+                    });
                     Some(stored.await.map_err(|error| unreadable(&error))?)
                 }
             };

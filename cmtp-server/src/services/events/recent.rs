@@ -26,7 +26,7 @@ pub(super) struct Recent<T> {
     journal: Follower,
     cache: Arc<Mutex<Cache<T>>>,
     /// Held while reading, so that those who wait find the result in the cache.
-    reading: tokio::sync::Mutex<()>,
+    reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Cache<T> {
@@ -52,7 +52,7 @@ impl<T: Decoded> Recent<T> {
     pub(super) async fn read_for(
         &self,
         entries: &[u64],
-        account: &Account,
+        account: &Arc<Account>,
     ) -> Result<Vec<T>, Refusal> {
         if let Some(cached) = self.cached(entries) {
             return Ok(cached);
@@ -63,12 +63,18 @@ impl<T: Decoded> Recent<T> {
 
     /// The same for the node itself.
     pub(super) async fn read(&self, entries: &[u64]) -> Result<Vec<T>, Refusal> {
-        let _reading = self.reading.lock().await;
+        let reading = Arc::new(Arc::clone(&self.reading).lock_owned().await);
         if let Some(cached) = self.cached(entries) {
             return Ok(cached);
         }
         let erasures = self.journal.erasures();
-        let decoded = self.journal.decode_many(entries.to_vec(), READ_BYTES, T::decode).await;
+        // The reader keeps the lock too, so that cancelled reads can't pile up.
+        let held = Arc::clone(&reading);
+        let decode = move |piece: &Record| {
+            let _held = &held;
+            T::decode(piece)
+        };
+        let decoded = self.journal.decode_many(entries.to_vec(), READ_BYTES, decode).await;
         let decoded = decoded.map_err(|error| unreadable(&error))?;
         let mut cache = self.cache();
         if cache.erasures == erasures {

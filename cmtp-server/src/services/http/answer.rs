@@ -182,7 +182,7 @@ impl Reading {
         }
         // [LIM-10] Memory is reserved before the body is read into it.
         let length = length.and_then(|length| usize::try_from(length).ok()).unwrap_or_default();
-        room.reserve(length).await;
+        reserve(room, length).await;
         let (mut read, patience) = (BytesMut::with_capacity(length), Instant::now() + PATIENCE);
         loop {
             let frame = tokio::select! {
@@ -198,7 +198,7 @@ impl Reading {
             if (read.len() + data.len()) as u64 > self.most {
                 return Err(Failure::TooLarge);
             }
-            room.reserve(read.len() + data.len()).await;
+            reserve(room, read.len() + data.len()).await;
             read.extend_from_slice(&data);
         }
         self.held.give_back().await;
@@ -219,6 +219,15 @@ impl Reading {
             }
         };
         stream::iter([Ok(came)]).chain(stream::unfold(Some(self), next)).boxed()
+    }
+}
+
+/// Reserves memory for a body that is longer than a segment.
+///
+/// The wait counts against the deadline. A short body is charged after it was read, so that the outcome of a write is not lost.
+async fn reserve(room: &mut Portion<'_>, bytes: usize) {
+    if bytes as u64 > limits::SEGMENT_BYTES_MAX {
+        room.reserve(bytes).await;
     }
 }
 

@@ -1,5 +1,7 @@
 //! Values, which the journal has: read from there, and kept for a while.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cmtp_codec::Layer;
 use cmtp_spec::FieldIndex;
@@ -9,6 +11,7 @@ use quick_cache::sync::Cache;
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;
 use crate::services::state::written::{Written, written};
+use crate::share::pot::Account;
 use crate::storage::journal::Follower;
 
 /// A value and what it is.
@@ -52,12 +55,21 @@ impl Values {
     }
 
     /// The value that the message of `entry` brought for `key`; `None` where it was erased.
-    pub(crate) async fn read(&self, entry: u64, key: String) -> Result<Option<Value>, Refusal> {
+    pub(crate) async fn read(
+        &self,
+        entry: u64,
+        key: String,
+        reader: Option<&Arc<Account>>,
+    ) -> Result<Option<Value>, Refusal> {
         let place = (entry, key);
         if let Some(value) = self.recent.get(&place) {
             return Ok(Some(value));
         }
-        let all = self.journal.decode(entry, written).await.map_err(|error| unreadable(&error))?;
+        let all = self
+            .journal
+            .decode(entry, reader, written)
+            .await
+            .map_err(|error| unreadable(&error))?;
         let mut wanted = None;
         // Who reads one key of a batch asks for the others next.
         for Written { key, value, .. } in all {
