@@ -16,6 +16,8 @@
 mod assemble;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod audit;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod batch;
 mod body;
 mod chain;
 mod core;

@@ -25,6 +25,10 @@ mod audit {
     };
 }
 
+mod batch {
+    use cmtp_codec::batch::{BatchError, BatchWrite, parse, parse_recorded};
+}
+
 mod hash {
     use cmtp_codec::hash::{Digest, Salt, body, fields_root, private_leaf, public_leaf};
 }

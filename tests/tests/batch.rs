@@ -210,6 +210,9 @@ async fn what_is_no_batch_is_refused_and_writes_nothing() {
         (String::new(), 400, "can't be read"),
         ("[]".to_owned(), 400, "no keys"),
         (r#"{"a":"x"}"#.to_owned(), 400, "a list of keys"),
+        // [STT-10]
+        (r#"[["a","x",null,false,null,null,null]]"#.to_owned(), 400, "expected an object"),
+        (key(r#","value":"x","k\u0065y":"b""#), 400, "duplicate field"),
         (key(""), 400, "expected one of value"),
         (key(r#","value":null"#), 400, "expected one of value"),
         (key(r#","value":"x","delete":true"#), 400, "expected one of value"),
