@@ -14,6 +14,7 @@ mod decider;
 mod error;
 mod folder;
 mod question;
+mod representatives;
 #[cfg(feature = "cedar")]
 mod spelling;
 mod subject;

@@ -137,6 +137,17 @@ impl Layer {
         field.counts_in(self.step).then_some(&field.value)
     }
 
+    /// Returns the text of the first field with this literal name.
+    pub fn literal(&self, name: &str) -> Option<&str> {
+        std::str::from_utf8(&self.fields().find(|field| field.name.as_str() == name)?.value).ok()
+    }
+
+    /// Whether neither the body nor any field is withheld.
+    pub fn is_complete(&self) -> bool {
+        !matches!(self.body, Body::Withheld(_))
+            && self.private.iter().all(|it| it.field().is_some())
+    }
+
     /// The first of CMTP's own fields that does not count in a layer of this step.
     pub fn misplaced(&self) -> Option<&Field> {
         self.fields().find(|field| !field.counts_in(self.step))

@@ -730,6 +730,8 @@ pub mod binding {
     pub const HTTP_QUERY: &str = "http-query";
     /// Literal private field of an assemble layer: F of its entry `changes`, in hexadecimal.
     pub const CONTRACT_CHANGES: &str = "changes";
+    /// Literal private field of an assemble layer: the edition of chapter 30's rules that the call ran under, in decimal.
+    pub const CONTRACT_EDITION: &str = "edition";
     /// Literal private field of an assemble layer: the node's clock when the contract ran, microseconds since 1970 in decimal.
     pub const CONTRACT_TIME: &str = "block-time";
     /// Literal private field of an assemble layer: what contracts told, as JSON.

@@ -55,7 +55,8 @@ def read_message(method: str | None, args: str | None, body: str | None) -> dict
                 args = args[1:-1].strip()
         body = f"{{{json.dumps(method, ensure_ascii=False)}:{args or '{}'}}}"
     value = read_json(body)
-    named = next(iter(value)) if isinstance(value, dict) and len(value) == 1 else value
+    require(not isinstance(value, dict) or len(value) <= 1, "CON-2", "several members")
+    named = next(iter(value), None) if isinstance(value, dict) else value
     own = named if isinstance(named, str) and named else "_"
     require(method in (None, own), "CON-2", "another method than the target's")
     return {"message": body, "judged": own}
@@ -82,7 +83,10 @@ def make(file: Any) -> Any:
         ("a body", "valid", None, None, ' {"burn": {"amount": 1.50}}\n'),
         ("a body and its method", "valid", "burn", None, '{"\\u0062urn":{}}'),
         ("a text", "valid", None, None, '"reset"'),
-        ("two members", "valid", None, None, '{"burn":{},"mint":{}}'),
+        ("no member", "valid", None, None, "{}"),
+        ("a list that names a method", "valid", None, None, '["burn",{}]'),
+        ("two members", "CON-2", None, None, '{"burn":{},"mint":{}}'),
+        ("two members under the method _", "CON-2", "_", None, '{"burn":{},"":0}'),
         ("a body and another method", "CON-2", "burn", None, '{"mint":{}}'),
         ("a second method beside the target's", "CON-2", "burn", None, '{"burn":{},"mint":{}}'),
         ("arguments and a body", "CON-2", "burn", "[]", '{"burn":{}}'),

@@ -6,6 +6,8 @@ mod host;
 mod hostile;
 mod lifecycle;
 mod load;
+mod messages;
 mod published;
+mod reads;
 mod scene;
 mod tools;

@@ -6,15 +6,17 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cmtp_codec::{Digest, Fqmn, PublicKey, encode_segment};
+use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::{Opcode, Status, limits};
 use serde::Serialize;
 
 use crate::changes::Changes;
 use crate::contract::{Code, Contract, is_address};
+use crate::edition::Edition;
 use crate::engine::Program;
-use crate::message::method_of;
-use crate::request::{Request, Verb};
+use crate::message::Shape;
+use crate::reads::Reader;
+use crate::request::{Request, Verb, method_target};
 use crate::response::Event;
 use crate::rows::{self, Transaction};
 use crate::stop::Stop;
@@ -84,6 +86,8 @@ pub fn run(
         rows: RefCell::new(Transaction::new(Rc::clone(&world))),
         world,
         context,
+        edition: request.edition,
+        readers: RefCell::default(),
         time: Cell::new(context.time),
         fuel: Cell::new(allowance.fuel),
         deadline: Cell::new(Instant::now() + allowance.time),
@@ -111,6 +115,9 @@ pub fn run(
 pub(crate) struct Call {
     pub(crate) world: Rc<dyn World>,
     pub(crate) context: Context,
+    pub(crate) edition: Edition,
+    /// The contracts that wait for a result, outermost first.
+    pub(crate) readers: RefCell<Vec<Reader>>,
     pub(crate) rows: RefCell<Transaction>,
     /// What contracts are told, microseconds since 1970.
     pub(crate) time: Cell<u64>,
@@ -125,7 +132,7 @@ pub(crate) struct Call {
 impl Call {
     fn ask(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
         let contract = self.find(&request.contract)?;
-        self.admit(request.opcode, &contract, &method_of(&request.body)?)?;
+        request.authorized_as(&contract.name)?.iter().try_for_each(|it| self.world.admit(it))?;
         // [CON-4] A contract whose version is not among those asked for MUST NOT run.
         if let Some(asked) = request.version.as_ref().filter(|it| !it.matches(&contract.version)) {
             let detail = format!("{} is at {}, not at {asked}", contract.name, contract.version);
@@ -164,14 +171,13 @@ impl Call {
         self.rows.borrow_mut().set(rows::record(&contract.address), Some(record.into()))
     }
 
-    /// [CON-3] Each message is judged as if the caller had sent it to the contract's name and its method.
-    pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, method: &str) -> Result<(), Stop> {
-        self.admit_target(&format!("{opcode}:{}:{}", to.name, encode_segment(method)))
-    }
-
-    pub(crate) fn admit_target(&self, target: &str) -> Result<(), Stop> {
-        let parsed = Fqmn::parse_target(target).ok();
-        self.world.admit(&parsed.ok_or_else(|| Stop::failed(format!("no target: {target}")))?)
+    /// [CON-3] Authorizes a message from one contract to another as if the caller had sent it.
+    pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, message: &[u8]) -> Result<(), Stop> {
+        // A contract may store the error, so it must not quote a parser whose wording can change.
+        let invalid = |_wording| Stop::failed("the message is no valid JSON");
+        let method = Shape::parse(message).map_err(invalid)?.method(self.edition)?;
+        self.world.admit(&method_target(opcode, &to.name, &method)?)?;
+        self.check_declared(&method_target(Opcode::A, &to.name, &method)?)
     }
 
     /// The program of code that was deployed, or is being deployed.

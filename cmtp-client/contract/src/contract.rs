@@ -9,6 +9,7 @@ use data_encoding::HEXLOWER;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 
+use crate::reads::Reads;
 use crate::stop::Stop;
 
 /// The record of a contract.
@@ -26,6 +27,9 @@ pub(crate) struct Contract {
     pub(crate) used: Size,
     /// Of the last write, microseconds since 1970.
     pub(crate) time: u64,
+    /// `None` for a contract from the first edition, which may read whatever its caller may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reads: Option<Reads>,
 }
 
 /// An upgrade that is to come.
@@ -36,6 +40,9 @@ pub(crate) struct Announcement {
     pub(crate) message: Option<String>,
     /// Microseconds since 1970.
     pub(crate) not_before: u64,
+    /// `None` if it was announced under the first edition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reads: Option<Reads>,
 }
 
 /// An amount of storage.

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use cmtp_codec::Digest;
+use cmtp_codec::object::Object;
 use cmtp_spec::{Status, limits};
 use semver::Version;
 use serde::Deserialize;
@@ -13,9 +14,11 @@ use serde_json::value::RawValue;
 
 use crate::call::{self, Call};
 use crate::contract::{Announcement, Code, Contract, Rule, Size, address, is_address};
+use crate::edition::Edition;
 use crate::engine::Host;
-use crate::message::method_of;
-use crate::request::{CODE, Request, Verb};
+use crate::message::check_message;
+use crate::reads::Reads;
+use crate::request::{CODE, Request, Verb, parse_target};
 use crate::response::info;
 use crate::stop::Stop;
 use crate::world::Direction;
@@ -30,6 +33,9 @@ struct Instantiate {
     upgrade: Option<Rule>,
     rows: Option<u64>,
     bytes: Option<u64>,
+    // Last and with a default, so that the arrays of the first edition still parse.
+    #[serde(default)]
+    reads: Option<Reads>,
 }
 
 #[derive(Deserialize)]
@@ -38,6 +44,8 @@ struct Upgrade {
     code: Code,
     version: Version,
     message: Option<Box<RawValue>>,
+    #[serde(default)]
+    reads: Option<Reads>,
 }
 
 #[derive(Deserialize)]
@@ -57,16 +65,32 @@ impl Call {
         match verb {
             Verb::Deploy => return self.deploy(body),
             Verb::List => return Ok((None, self.list(name)?)),
-            Verb::Instantiate => self.instantiate(name, settings(body)?)?,
-            Verb::Announce => self.announce(self.own(name)?, settings(body)?)?,
-            Verb::Upgrade => self.upgrade(self.own(name)?, settings(body)?)?,
+            Verb::Instantiate => self.instantiate(name, self.settings(body)?)?,
+            Verb::Announce => self.announce(self.own(name)?, self.settings(body)?)?,
+            Verb::Upgrade => self.upgrade(self.own(name)?, self.settings(body)?)?,
             Verb::Pause => self.keep(&Contract { paused: true, ..self.own(name)? })?,
             Verb::Resume => self.keep(&Contract { paused: false, ..self.own(name)? })?,
-            Verb::Forget => self.forget(self.find(name)?, &settings(body)?)?,
+            Verb::Forget => self.forget(self.find(name)?, &self.settings(body)?)?,
             Verb::Info | Verb::Execute | Verb::Query => {}
         }
         let contract = self.find(name)?;
         Ok((Some(contract.code), call::json(&contract).into()))
+    }
+
+    fn settings<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, Stop> {
+        check_message(body)?;
+        let settings = match self.edition {
+            Edition::First => serde_json::from_slice(body),
+            // [CON-2] Settings that are not an object MUST be rejected.
+            Edition::Second => serde_json::from_slice(body).map(|Object(settings)| settings),
+        };
+        settings.map_err(|error| Stop::failed(error.to_string()))
+    }
+
+    /// Returns the declaration to store, after checking it for the owner. Without one, a contract reads nothing.
+    fn declare(&self, reads: Option<Reads>) -> Result<Option<Reads>, Stop> {
+        self.admit_declaration(reads.as_ref())?;
+        Ok(reads.or_else(|| (self.edition != Edition::First).then(Reads::default)))
     }
 
     fn deploy(self: &Rc<Self>, module: &Bytes) -> Result<(Option<Code>, Bytes), Stop> {
@@ -114,6 +138,7 @@ impl Call {
             quota,
             used: Size::default(),
             time: 0,
+            reads: self.declare(asked.reads)?,
         };
         if self.rows.borrow_mut().get(&rows::record(&contract.address))?.is_some() {
             return Err(Stop::new(Status::ID_REUSED, "this id has made a contract before"));
@@ -140,7 +165,7 @@ impl Call {
 
     /// An upgrade that would be announced now.
     fn plan(&self, contract: &Contract, asked: Upgrade) -> Result<Announcement, Stop> {
-        let Upgrade { code, version, message } = asked;
+        let Upgrade { code, version, message, reads } = asked;
         if version.cmp_precedence(&contract.version).is_le() {
             let detail = format!("{} is at {}; name a later one", contract.name, contract.version);
             return Err(Stop::new(Status::VERSION_CONFLICT, detail));
@@ -148,7 +173,9 @@ impl Call {
         self.module(code)?;
         let days = if let Rule::OwnerAfter(days) = contract.upgrade { days } else { 0 };
         let not_before = self.time.get().saturating_add(u64::from(days) * 24 * HOUR);
-        Ok(Announcement { code, version, message: message.map(|it| it.to_string()), not_before })
+        let reads = self.declare(reads.or_else(|| contract.reads.clone()))?;
+        let message = message.map(|it| it.to_string());
+        Ok(Announcement { code, version, message, not_before, reads })
     }
 
     fn announce(&self, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
@@ -159,19 +186,23 @@ impl Call {
     }
 
     fn upgrade(self: &Rc<Self>, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
-        let Announcement { code, version, message, .. } = self.plan(&contract, asked)?;
+        let Announcement { code, version, message, reads, .. } = self.plan(&contract, asked)?;
         if let Rule::OwnerAfter(days) = contract.upgrade {
             let announced = contract.announced.as_ref();
             let same = announced
-                .filter(|it| (it.code, &it.version, &it.message) == (code, &version, &message));
+                .filter(|it| (it.code, &it.version, &it.message) == (code, &version, &message))
+                // An announcement without a declaration allowed any reads.
+                .filter(|it| it.reads.is_none() || it.reads == reads);
             let early = match same.map(|it| it.not_before.saturating_sub(self.time.get())) {
                 Some(0) => None,
                 Some(left) => Some(format!("it is due in {} hours", left.div_ceil(HOUR))),
-                None => Some(format!("announce this code, version and message {days} days before")),
+                None => Some(format!(
+                    "announce this code, version, message and reads {days} days before"
+                )),
             };
             early.map_or(Ok(()), |detail| Err(Stop::new(Status::VERSION_CONFLICT, detail)))?;
         }
-        let contract = Contract { code, version, announced: None, ..contract };
+        let contract = Contract { code, version, announced: None, reads, ..contract };
         self.keep(&contract)?;
         if message.is_none() && !self.program(code)?.exports("migrate") {
             return Ok(());
@@ -199,15 +230,11 @@ impl Call {
             && let Some((key, _)) = self.rows.borrow_mut().next(&mut keys, Direction::Ascending)?
         {
             let name = String::from_utf8_lossy(&key[1..]).into_owned();
-            names.extend(self.admit_target(&format!("0xA:{CODE}:info:{name}")).ok().map(|()| name));
+            let info = parse_target(&format!("0xA:{CODE}:info:{name}"));
+            names.extend(info.and_then(|it| self.world.admit(&it)).ok().map(|()| name));
         }
         Ok(call::json(&names).into())
     }
-}
-
-fn settings<T: DeserializeOwned>(body: &[u8]) -> Result<T, Stop> {
-    method_of(body)?;
-    serde_json::from_slice(body).map_err(|error| Stop::failed(error.to_string()))
 }
 
 /// Bytes of a name.

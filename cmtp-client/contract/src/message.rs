@@ -7,33 +7,63 @@ use cmtp_spec::{Status, limits};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
+use crate::edition::Edition;
 use crate::stop::Stop;
 
-/// What a message asks for: the name of its only member, or its text. `_` for any other message.
+/// Returns the method of a call's message: the name of its only member, or its text. Any other message has the method `_`.
 ///
 /// # Errors
-/// It is too long, no JSON, or names a member twice, which readers differ on.
+/// Those of [`check_message`], and an object with several members, in which a contract could find a second method.
 pub fn method_of(message: &[u8]) -> Result<String, Stop> {
-    if message.len() as u64 > limits::CONTRACT_MESSAGE_MAX {
-        let detail = format!("a message has {} bytes at most", limits::CONTRACT_MESSAGE_MAX);
-        return Err(Stop::new(Status::BODY_TOO_LARGE, detail));
-    }
-    // [CON-2] A message that is no JSON, or names a member twice, MUST be refused.
-    let Method(method) = serde_json::from_slice(message)
-        .map_err(|error| Stop::failed(format!("the message is no valid JSON: {error}")))?;
-    Ok(method.filter(|it| !it.is_empty()).unwrap_or_else(|| NO_METHOD.to_owned()))
+    Shape::parse(message)?.method(Edition::CURRENT)
 }
 
-/// Any value in which no object names a member twice.
-struct Method(Option<String>);
+/// Checks a message that has no method, such as one for `instantiate` or `migrate`.
+///
+/// # Errors
+/// It is too long, is not JSON, or names a member twice, which parsers disagree on.
+pub fn check_message(message: &[u8]) -> Result<(), Stop> {
+    Shape::parse(message).map(drop)
+}
 
-impl<'de> Deserialize<'de> for Method {
+/// The top level of a JSON value in which no object names a member twice.
+pub(crate) enum Shape {
+    /// A string, or an object with one member.
+    Named(String),
+    SeveralMembers,
+    Other,
+}
+
+impl Shape {
+    pub(crate) fn parse(message: &[u8]) -> Result<Self, Stop> {
+        if message.len() as u64 > limits::CONTRACT_MESSAGE_MAX {
+            let detail = format!("a message has {} bytes at most", limits::CONTRACT_MESSAGE_MAX);
+            return Err(Stop::new(Status::BODY_TOO_LARGE, detail));
+        }
+        // [CON-2] A message that is not JSON, or names a member twice, MUST be rejected.
+        serde_json::from_slice(message)
+            .map_err(|error| Stop::failed(format!("the message is no valid JSON: {error}")))
+    }
+
+    pub(crate) fn method(self, edition: Edition) -> Result<String, Stop> {
+        match self {
+            Self::Named(name) if !name.is_empty() => Ok(name),
+            // [CON-2] An object with more than one member MUST be rejected.
+            Self::SeveralMembers if edition != Edition::First => {
+                Err(Stop::failed("the message has several members; send one, which is the method"))
+            }
+            _ => Ok(NO_METHOD.to_owned()),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Shape {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Self(None))
+        deserializer.deserialize_any(Self::Other)
     }
 }
 
-impl<'de> Visitor<'de> for Method {
+impl<'de> Visitor<'de> for Shape {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,21 +72,25 @@ impl<'de> Visitor<'de> for Method {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self, A::Error> {
         let mut names = BTreeSet::new();
-        while let Some((name, Self(_))) = members.next_entry::<String, _>()? {
+        while let Some((name, _)) = members.next_entry::<String, Self>()? {
             if let Some(name) = names.replace(name) {
                 return Err(Error::custom(format_args!("{name:?} stands twice")));
             }
         }
-        Ok(Self(names.pop_first().filter(|_| names.is_empty())))
+        Ok(match names.pop_first() {
+            Some(name) if names.is_empty() => Self::Named(name),
+            Some(_) => Self::SeveralMembers,
+            None => Self::Other,
+        })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
-        while let Some(Self(_)) = items.next_element()? {}
+        while items.next_element::<Self>()?.is_some() {}
         Ok(self)
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Self, E> {
-        Ok(Self(Some(text.to_owned())))
+        Ok(Self::Named(text.to_owned()))
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<Self, E> {

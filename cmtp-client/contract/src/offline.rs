@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use bytes::Bytes;
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_codec::{Digest, Fqmn, Pattern};
 
 use crate::engine::Program;
 use crate::stop::Stop;
@@ -60,6 +60,10 @@ impl World for Offline {
     }
 
     fn admit(&self, _target: &Fqmn) -> Result<(), Stop> {
+        Ok(())
+    }
+
+    fn admit_all(&self, _pattern: &Pattern) -> Result<(), Stop> {
         Ok(())
     }
 

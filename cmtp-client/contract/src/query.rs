@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::call::{self, Call};
 use crate::contract::Contract;
 use crate::host::{Access, Frame};
-use crate::response::{Addressed, Binary, kind, method};
+use crate::request::parse_target;
+use crate::response::{Addressed, Binary, kind};
 use crate::rows;
 use crate::stop::Stop;
 
@@ -29,7 +30,8 @@ impl Frame {
     pub(crate) fn query_chain(&self, request: &[u8]) -> Result<String, Stop> {
         self.call.charge(prices::READ)?;
         let request = serde_json::from_slice(request).ok();
-        let result = match self.answer(&request.ok_or_else(|| Stop::failed("a query is JSON"))?) {
+        let request = request.ok_or_else(|| Stop::failed("a query is JSON"))?;
+        let result = match self.call.read_for(&self.contract.borrow(), || self.answer(&request)) {
             Ok(answer) => json!({ "ok": Binary(answer) }),
             Err(stop) if stop.is_catchable() => json!({ "error": stop.detail }),
             Err(stop) => return Err(stop),
@@ -41,7 +43,7 @@ impl Frame {
         if let Some(smart) = request.pointer("/wasm/smart") {
             let Addressed { contract_addr, msg: Binary(message), .. } = Addressed::read(smart)?;
             let contract = self.call.find(&contract_addr)?;
-            self.call.admit(Opcode::A, &contract, &method(&message)?)?;
+            self.call.admit(Opcode::A, &contract, &message)?;
             return self.call.query(contract, &message, self.depth + 1);
         }
         if let Some(raw) = request.pointer("/wasm/raw") {
@@ -65,9 +67,12 @@ impl Frame {
     }
 
     fn state(&self, key: &str) -> Result<Vec<u8>, Stop> {
+        let target = parse_target(&format!("{}:{key}", Opcode::S))?;
+        // Checked on every read: another contract may have put the value in the cache.
+        self.call.check_declared(&target)?;
         let mut read = self.call.state.borrow_mut();
         if !read.contains_key(key) {
-            self.call.admit_target(&format!("{}:{key}", Opcode::S))?;
+            self.call.world.admit(&target)?;
             let value = self.call.world.state(key)?.map(|it| String::from_utf8(it.into()));
             let binary = |_where| Stop::not_offered("values of State that are no text");
             read.insert(key.to_owned(), value.transpose().map_err(binary)?);

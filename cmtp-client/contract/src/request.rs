@@ -1,19 +1,22 @@
 //! What target, arguments and body ask of Assembly.
 
 use bytes::Bytes;
-use cmtp_codec::{Element, Fqmn};
+use cmtp_codec::{Element, Fqmn, encode_segment};
 use cmtp_spec::{Opcode, Status};
 use semver::VersionReq;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::message::method_of;
+use crate::contract::is_address;
+use crate::edition::Edition;
+use crate::message::Shape;
 use crate::stop::Stop;
 
 /// A request to a contract, or about one.
 #[derive(Clone, Debug)]
 pub struct Request {
-    pub(crate) opcode: Opcode,
+    pub(crate) edition: Edition,
+    opcode: Opcode,
     pub(crate) verb: Verb,
     /// Name or address; empty where it is about none.
     pub contract: String,
@@ -43,15 +46,31 @@ impl Request {
     /// # Errors
     /// The target has none of the chapter's forms, or the message is not one for it.
     pub fn read(target: &Fqmn, args: Option<&str>, body: Option<&Bytes>) -> Result<Self, Stop> {
+        Self::read_under(Edition::CURRENT, target, args, body)
+    }
+
+    pub(crate) fn read_under(
+        edition: Edition,
+        target: &Fqmn,
+        args: Option<&str>,
+        body: Option<&Bytes>,
+    ) -> Result<Self, Stop> {
         let elements: Vec<_> = target.elements().skip(1).map(Element::decoded).collect();
         let elements: Vec<&str> = elements.iter().map(|it| &**it).collect();
         let (opcode, body) = (target.opcode(), body.cloned().unwrap_or_default());
         let (version, elements) = match &elements[..] {
             [CODE, rest @ ..] if matches!(opcode, Opcode::A | Opcode::AW) => {
                 let (verb, contract) = about_code(target.is_write(), rest)?;
+                // [CON-2] Arguments beside a body MUST be rejected: they would be a second set of settings.
+                if args.is_some() && !body.is_empty() && edition != Edition::First {
+                    return Err(Stop::failed(
+                        "the request has arguments and a body; send only one",
+                    ));
+                }
                 let settings = args.and_then(only_object).filter(|_| body.is_empty());
                 let body = settings.map_or(body, |it| it.to_owned().into());
-                return Ok(Self { opcode, verb, contract: contract.into(), body, version: None });
+                let contract = contract.into();
+                return Ok(Self { edition, opcode, verb, contract, body, version: None });
             }
             [version, rest @ ..] if version.starts_with(['~', '^', '=']) => {
                 let bad = |error| Stop::failed(format!("{version} is no version: {error}"));
@@ -63,7 +82,11 @@ impl Request {
             ([contract], None, false) => (contract, body),
             ([contract, method], args, true) => (contract, message(method, args)),
             // [CON-2] The method of a target MUST be that of its message.
-            ([contract, method], None, false) if method_of(&body)? == *method => (contract, body),
+            ([contract, method], None, false)
+                if Shape::parse(&body)?.method(edition)? == *method =>
+            {
+                (contract, body)
+            }
             ([_, method], None, false) => {
                 return Err(Stop::failed(format!("expected a message {{\"{method}\": …}}")));
             }
@@ -73,7 +96,31 @@ impl Request {
             }
         };
         let verb = if target.is_write() { Verb::Execute } else { Verb::Query };
-        Ok(Self { opcode, verb, contract: (*contract).to_owned(), body, version })
+        Ok(Self { edition, opcode, verb, contract: (*contract).to_owned(), body, version })
+    }
+
+    /// Whether [`Request::contract`] is an address rather than a name.
+    pub fn is_by_address(&self) -> bool {
+        is_address(&self.contract)
+    }
+
+    /// Returns the targets that this call to the contract `name` is authorized as. A request under `code` has none.
+    ///
+    /// # Errors
+    /// The message has no method that can be part of a target.
+    pub fn authorized_as(&self, name: &str) -> Result<Vec<Fqmn>, Stop> {
+        let canonical = match self.verb {
+            Verb::Execute => Opcode::AW,
+            Verb::Query => Opcode::A,
+            _ => return Ok(Vec::new()),
+        };
+        let method = Shape::parse(&self.body)?.method(self.edition)?;
+        let mut opcodes = vec![self.opcode];
+        // [CON-3] A call that a route brings from another opcode MUST be authorized under Assembly's, too.
+        if self.opcode != canonical && self.edition != Edition::First {
+            opcodes.push(canonical);
+        }
+        opcodes.into_iter().map(|opcode| method_target(opcode, name, &method)).collect()
     }
 
     /// Whether it brings a module.
@@ -85,6 +132,16 @@ impl Request {
     pub const fn manages_code(&self) -> bool {
         !matches!(self.verb, Verb::Execute | Verb::Query | Verb::Info | Verb::List)
     }
+}
+
+/// Builds `OPCODE:NAME:METHOD`.
+pub(crate) fn method_target(opcode: Opcode, name: &str, method: &str) -> Result<Fqmn, Stop> {
+    parse_target(&format!("{opcode}:{name}:{}", encode_segment(method)))
+}
+
+pub(crate) fn parse_target(target: &str) -> Result<Fqmn, Stop> {
+    // A contract may store the error, so it must not quote a parser whose wording can change.
+    Fqmn::parse_target(target).map_err(|_wording| Stop::failed(format!("no target: {target}")))
 }
 
 fn about_code<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str), Stop> {

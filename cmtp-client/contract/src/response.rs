@@ -12,7 +12,6 @@ use serde_json::Value;
 use crate::call::{Call, json};
 use crate::contract::Contract;
 use crate::host::{Access, Frame};
-use crate::message::method_of;
 use crate::stop::Stop;
 
 #[derive(Default, Deserialize)]
@@ -94,13 +93,13 @@ impl Call {
         arguments: &[&[u8]],
         depth: u64,
     ) -> Result<Option<Vec<u8>>, Stop> {
-        let address = contract.address.clone();
         let frame = Frame::new(self, contract, Access::Write, depth)?;
         let Response { messages, attributes, events, data } = frame.enter(entry, arguments)?;
-        self.keep(&frame.contract.borrow())?;
-        self.tell(&address, attributes, events)?;
+        let sender = frame.contract.borrow();
+        self.keep(&sender)?;
+        self.tell(&sender.address, attributes, events)?;
         messages.into_iter().try_fold(data.map(|Binary(data)| data), |data, message| {
-            Ok(self.submessage(&address, message, depth + 1)?.or(data))
+            Ok(self.submessage(&sender, message, depth + 1)?.or(data))
         })
     }
 
@@ -123,12 +122,18 @@ impl Call {
     /// Gives the `data` of the sender's reply, where it wants one.
     fn submessage(
         self: &Rc<Self>,
-        sender: &str,
+        sender: &Contract,
         Submessage { id, payload, msg, reply_on }: Submessage,
         depth: u64,
     ) -> Result<Option<Vec<u8>>, Stop> {
         let (savepoint, told) = (self.rows.borrow().savepoint(), self.events.borrow().len());
-        let result = match (self.send(sender, &msg, depth), reply_on) {
+        let send = || self.send(&sender.address, &msg, depth);
+        let sent = match reply_on {
+            ReplyOn::Never => send(),
+            // [CON-18] A reply shows the sender data, events or an error, so the message counts as a read.
+            _ => self.read_for(sender, send),
+        };
+        let result = match (sent, reply_on) {
             (Ok(_), ReplyOn::Error | ReplyOn::Never) => return Ok(None),
             (Ok(data), _) => {
                 let events = json(&&self.events.borrow()[told..]);
@@ -149,7 +154,7 @@ impl Call {
         // Fuel is the engine's count, on which no result may rest.
         let payload = json(&payload);
         let reply = format!(r#"{{"id":{id},"payload":{payload},"gas_used":0,"result":{result}}}"#);
-        self.respond(self.find(sender)?, "reply", &[reply.as_bytes()], depth)
+        self.respond(self.find(&sender.address)?, "reply", &[reply.as_bytes()], depth)
     }
 
     fn send(self: &Rc<Self>, from: &str, msg: &Value, depth: u64) -> Result<Option<Vec<u8>>, Stop> {
@@ -161,7 +166,7 @@ impl Call {
             return Err(Stop::not_offered("funds"));
         }
         let contract = self.find(&contract_addr)?;
-        self.admit(Opcode::AW, &contract, &method(&message)?)?;
+        self.admit(Opcode::AW, &contract, &message)?;
         self.execute(contract, from, &message, depth)
     }
 }
@@ -186,11 +191,6 @@ impl From<Binary> for String {
     fn from(Binary(bytes): Binary) -> Self {
         BASE64.encode(&bytes)
     }
-}
-
-/// Of a message that a contract made. It may keep the error, and a library's words may change.
-pub(crate) fn method(message: &[u8]) -> Result<String, Stop> {
-    method_of(message).map_err(|_words| Stop::failed("the message is no valid JSON"))
 }
 
 /// What a contract is told of who calls it.

@@ -26,6 +26,11 @@ pub fn name(name: &str) -> Vec<u8> {
     [b"n", name.as_bytes()].concat()
 }
 
+/// Returns the name, if this is the key of a name.
+pub fn of_name(key: &[u8]) -> Option<&str> {
+    str::from_utf8(key.strip_prefix(b"n")?).ok()
+}
+
 /// The key of a contract's record.
 pub fn record(address: &str) -> Vec<u8> {
     [b"r", address.as_bytes()].concat()

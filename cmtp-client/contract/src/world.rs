@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_codec::{Digest, Fqmn, Pattern};
+use cmtp_spec::Status;
 
 use crate::engine::Program;
 use crate::stop::Stop;
@@ -25,6 +26,11 @@ pub trait World {
 
     /// Refuses what the caller could not have asked for by itself.
     fn admit(&self, target: &Fqmn) -> Result<(), Stop>;
+
+    /// Rejects a pattern unless the caller may read every target that it covers. The default rejects all patterns.
+    fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
+        Err(Stop::new(Status::FORBIDDEN, format!("this host does not authorize {pattern}")))
+    }
 
     /// The program with this digest. Where it is not at hand, `code` gives its module.
     fn program(

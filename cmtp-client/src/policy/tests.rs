@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cmtp_codec::{Digest, Fqmn, PolicyFiles, PublicKey, SigningKey};
+use cmtp_codec::{Digest, Fqmn, Pattern, PolicyFiles, PublicKey, SigningKey};
 use cmtp_spec::limits;
 
 use super::*;
@@ -347,4 +347,48 @@ fn a_byte_order_mark_is_no_part_of_a_policy() {
     std::fs::write(&path, utf16).unwrap();
     let said = Policies::load(folder.path()).unwrap_err().to_string();
     assert!(said.contains("a.cedar: it is text in UTF-16"), "{said}");
+}
+
+#[test]
+fn representatives_decide_as_all_targets_of_their_pattern_do() {
+    // [CON-18]
+    let paths = |words: &[&str], depth: usize| {
+        let longer = |paths: &Vec<String>| {
+            Some(
+                paths
+                    .iter()
+                    .flat_map(|it| words.iter().map(move |w| format!("{it}:{w}")))
+                    .collect(),
+            )
+        };
+        let levels = std::iter::successors(Some(vec!["0xS".to_owned()]), longer);
+        levels.skip(1).take(depth).flatten().collect::<Vec<_>>()
+    };
+    let targets: Vec<_> =
+        paths(&["a", "0", "z"], 4).iter().map(|it| Fqmn::parse(it).unwrap()).collect();
+    let patterns = paths(&["a", "0", "*", "**"], 3);
+    let patterns: Vec<_> = patterns.iter().filter_map(|it| Pattern::parse(it).ok()).collect();
+    let all = "permit (principal, action, resource);";
+    for text in [
+        format!(r#"{all} forbid (principal, action, resource == Fqmn::"0xS:a:0");"#),
+        format!(r#"{all} forbid (principal, action, resource in Fqmn::"0xS:0:a:a");"#),
+        format!(
+            r#"{all} forbid (principal, action, resource in Fqmn::"0xS:a")
+            unless {{ resource == Fqmn::"0xS:a" || resource in Fqmn::"0xS:a:0" }};"#
+        ),
+        r#"permit (principal, action, resource in Fqmn::"0xS:0");"#.to_owned(),
+    ] {
+        let decider = Decider::new(set(&text));
+        let (principal, subject, granted) = (persona(1), &Subject::default(), GrantedBy::Session);
+        let allows = |target: &Fqmn| {
+            decider.decide(&Question { principal, subject, granted, target }).is_allowed
+        };
+        for pattern in &patterns {
+            assert_eq!(
+                decider.policies().representatives(pattern).iter().all(allows),
+                targets.iter().filter(|it| pattern.covers(it)).all(allows),
+                "{pattern} under {text}"
+            );
+        }
+    }
 }

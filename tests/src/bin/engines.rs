@@ -57,7 +57,8 @@ fn call(caller: u8, target: &str, body: impl Into<Vec<u8>>) -> Call {
 }
 
 fn install(name: &str, module: Vec<u8>, message: &Value) -> [Call; 2] {
-    let settings = json!({ "code": Digest::of(&module).to_string(), "message": message });
+    let code = Digest::of(&module).to_string();
+    let settings = json!({ "code": code, "message": message, "reads": ["0xA:**"] });
     [
         call(0, "0xAW:code:deploy", module),
         call(0, &format!("0xAW:code:instantiate:{name}"), settings.to_string()),

@@ -6,12 +6,12 @@ use cmtp_tests::{CONTRACT_PRIORITY, Node};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, executed_again, has, rebuild, said, start, stop};
+use super::scene::{ALL, Person, executed_again, has, reads_all, rebuild, said, start, stop};
 
 async fn probes(node: &Node) -> (Person, String) {
     let ada = Person::new(node, ALL).await;
-    ada.install("b", "probe", json!({})).await;
-    let address = ada.install("a", "probe", json!({})).await;
+    ada.install("b", "probe", reads_all()).await;
+    let address = ada.install("a", "probe", reads_all()).await;
     (ada, address)
 }
 
@@ -142,10 +142,10 @@ async fn a_contract_gets_no_further_than_its_caller() {
         ada.says(&format!("0xSW:0x001:{key}"), "blü").await;
     }
     let grant = format!(
-        "--write 0xA:code:** --write 0xA:eve:* --scope 0xS:0x001:open --scope 0xA:{address} --scope 0xA:*:a --scope 0xA:a"
+        "--write 0xA:code:** --write 0xA:eve:* --write 0xA:b:* --scope 0xS:0x001:open --scope 0xA:{address} --scope 0xA:*:a --scope 0xA:a"
     );
     let eve = Person::new(&node, &grant).await;
-    eve.install("eve", "probe", json!({})).await;
+    eve.install("eve", "probe", json!({ "reads": ["0xS:0x001:open"] })).await;
     let raw = json!({ "wasm": { "raw": { "contract_addr": address, "key": "Ymlk" } } }).to_string();
     let get = steps(json!([["get", "bid"]]));
     for (step, for_ada) in [
@@ -156,6 +156,10 @@ async fn a_contract_gets_no_further_than_its_caller() {
     ] {
         assert_eq!(ada.does("0xAW:b", json!([step])).await, for_ada);
         has(&eve.does("0xAW:eve:do", json!([step])).await, "403 ");
+        // A declaration gives the caller nothing. Raw storage depends on the owners alone.
+        if step[0] != "chain" {
+            has(&eve.does("0xAW:b:do", json!([step])).await, "403 the caller has to be allowed");
+        }
     }
     for target in [&*format!("0xA:{address}"), "0xA:~1:a", "0xA:a"] {
         assert_eq!(eve.says(target, &get).await, "403 the caller has to be allowed 0xA:a:do, too");

@@ -7,7 +7,7 @@ use cmtp_tests::until;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, has, rebuild, said, start};
+use super::scene::{ALL, Person, has, reads_all, rebuild, said, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
@@ -23,7 +23,7 @@ async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
         people.iter().map(|it| json!({ "address": it.did, "amount": "100" })).collect();
     let mut bank = Person::new(&node, ALL).await;
     bank.install("coin", "token", json!({ "message": { "initial_balances": first } })).await;
-    bank.install("sum", "probe", json!({})).await;
+    bank.install("sum", "probe", reads_all()).await;
     let (expected, done, is_over) = (RefCell::new([100_i64; 64]), Cell::new(0), Cell::new(false));
     let pay = async |from: usize| {
         let caller = &people[from].caller;
@@ -111,7 +111,7 @@ async fn a_write_rests_on_state_as_it_is_at_its_place_in_the_journal() {
     // [CON-12]
     let node = start("");
     let ada = Person::new(&node, ALL).await;
-    ada.install("a", "probe", json!({})).await;
+    ada.install("a", "probe", reads_all()).await;
     let index = |answer: &cmtp_client::Answer| cmtp_tests::load::Receipt::of(answer).index;
     ada.says("0xSW:0x001:rate", 0).await;
     for rate in 1..=30 {

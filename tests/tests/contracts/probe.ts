@@ -42,6 +42,7 @@ function step(env: Region, words: string[]): string {
   if (verb == "get") return sdk.load(a, "none");
   if (verb == "scan") return scan(a, b, I32.parseInt(c));
   if (verb == "env") return env.text();
+  if (verb == "method") return sdk.readCall(region(a)).names[0];
   if (verb == "sender") return caller;
   if (verb == "state") return sdk.state(a, "none");
   if (verb == "query") return sdk.queryOther(a, b);

@@ -50,7 +50,8 @@ async fn a_token_a_stake_a_group_and_a_multisig_work_together() {
         .await;
     let founded = cmtp_tests::wire::now() / 1_000_000;
     let message = json!({ "group_addr": group, "threshold": { "absolute_count": { "weight": 2 } }, "max_voting_period": { "time": 3600 } });
-    let board = ada.install("board", "cw3_flex_multisig", json!({ "message": message })).await;
+    let settings = json!({ "message": message, "reads": ["0xA:group:*"] });
+    let board = ada.install("board", "cw3_flex_multisig", settings).await;
     ada.json("0xAW:coin", transfer(&board, "100")).await;
     until("the next block", async || cmtp_tests::wire::now() / 1_000_000 > founded).await;
     let pay = json!({ "wasm": { "execute": { "contract_addr": coin, "msg": binary(&transfer(&bob.did, "70")), "funds": [] } } });

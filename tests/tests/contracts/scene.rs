@@ -13,6 +13,11 @@ use serde_json::{Value, json};
 
 pub const ALL: &str = "--scope 0xA:** --write 0xA:** --write 0xA:code:** --scope 0xS:** --write 0xS:** --scope 0xR:** --write 0xR:**";
 
+/// Settings for a contract that may read everything.
+pub fn reads_all() -> Value {
+    json!({ "reads": ["0xS:**", "0xA:**"] })
+}
+
 pub fn start(config: &str) -> Node {
     Node::start_wrapped(config, &CONTRACT_PRIORITY)
 }
@@ -57,7 +62,7 @@ impl Person {
         self.says(target, json!({ "do": steps })).await
     }
 
-    /// Gives the contract's address.
+    /// Returns the contract's address. Unless `settings` has `reads`, the contract declares none.
     pub async fn install(&self, name: &str, module: &str, mut settings: Value) -> String {
         settings["code"] = code(module).into();
         assert_eq!(

@@ -1,5 +1,5 @@
 // A register of what people consented to. Each gives and withdraws their own.
-import { Region, address, answer, fail, keys, load, now, quote, read, remove, reply, save, sender } from "./sdk";
+import { Region, address, answer, fail, keys, load, now, quote, read, readCall, remove, reply, save, sender } from "./sdk";
 export { allocate, deallocate, interface_version_8 } from "./sdk";
 
 export function instantiate(env: Region, info: Region, message: Region): Region {
@@ -8,7 +8,7 @@ export function instantiate(env: Region, info: Region, message: Region): Region 
 
 /** `{"give":["newsletter"]}` or `{"withdraw":["newsletter"]}` */
 export function execute(env: Region, info: Region, message: Region): Region {
-  const asked = read(message);
+  const asked = readCall(message);
   const own = sender(info) + " ";
   if (asked.has("withdraw")) {
     const purpose = asked.get("withdraw").at(0).text;
@@ -25,7 +25,7 @@ export function execute(env: Region, info: Region, message: Region): Region {
 
 /** `{"of":["did:key:…"]}` gives each purpose, and since when in seconds. */
 export function query(env: Region, message: Region): Region {
-  const own = address(read(message).get("of").at(0).text) + " ";
+  const own = address(readCall(message).get("of").at(0).text) + " ";
   const purposes = keys(own);
   const members: string[] = [];
   for (let i = 0; i < purposes.length; i++) {

@@ -1,5 +1,5 @@
 // A coin that its owners send to each other. It takes the messages of cw20.
-import { Region, add, address, amount, answer, emit, fail, load, read, remove, reply, save, sender, subtract } from "./sdk";
+import { Region, add, address, amount, answer, emit, fail, load, read, readCall, remove, reply, save, sender, subtract } from "./sdk";
 export { allocate, deallocate, interface_version_8 } from "./sdk";
 
 /** `{"initial_balances":[{"address":"did:key:…","amount":"1000"}]}` */
@@ -13,7 +13,7 @@ export function instantiate(env: Region, info: Region, message: Region): Region 
 
 /** `{"transfer":{"recipient":"did:key:…","amount":"40"}}` */
 export function execute(env: Region, info: Region, message: Region): Region {
-  const transfer = read(message).get("transfer");
+  const transfer = readCall(message).get("transfer");
   const coins = amount(transfer.get("amount").text);
   take(sender(info), coins);
   give(address(transfer.get("recipient").text), coins);
@@ -23,7 +23,7 @@ export function execute(env: Region, info: Region, message: Region): Region {
 
 /** `{"balance":{"address":"did:key:…"}}` */
 export function query(env: Region, message: Region): Region {
-  const owner = read(message).get("balance").get("address").text;
+  const owner = readCall(message).get("balance").get("address").text;
   return answer(`{"balance":"${balance(owner)}"}`);
 }
 

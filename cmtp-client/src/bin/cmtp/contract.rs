@@ -44,7 +44,7 @@ pub(crate) enum Contract {
     /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
     #[command(verbatim_doc_comment)]
     Query(call::Call),
-    /// Show a contract's address, owner, code, version and storage, and an upgrade that is announced.
+    /// Show a contract's address, owner, code, version, storage and declared reads, and any announced upgrade.
     ///
     ///   cmtp contract info cmtp://127.0.0.1/greeter
     ///

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cmtp_client::entropy;
 use cmtp_codec::Field;
-use cmtp_contract::{Allowance, Context, Outcome, Stop, rows};
+use cmtp_contract::{Allowance, Context, EDITION, Outcome, Stop, rows};
 use cmtp_spec::{EntryType, FieldIndex, Status, binding};
 use serde::de::IgnoredAny;
 use tokio::runtime::Handle;
@@ -151,6 +151,8 @@ fn fields(outcome: &Outcome, time: u64, entry: Option<&Draft>) -> Vec<Field> {
     fields.extend(outcome.code.map(|it| Field::digest(FieldIndex::CODE_DIGEST, it)));
     fields.extend(content_type(&outcome.body).map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));
     let literals = [
+        // [CON-19] The assemble layer MUST name the edition that the call ran under.
+        (binding::CONTRACT_EDITION, Some(EDITION.to_owned())),
         (binding::CONTRACT_TIME, Some(time.to_string())),
         (binding::CONTRACT_CHANGES, entry.map(|it| it.seal.to_string())),
         (binding::CONTRACT_EVENTS, outcome.events.clone()),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_codec::{Digest, Fqmn, Pattern};
 use cmtp_contract::{Direction, Program, Stop, World, rows};
 use cmtp_spec::Status;
 use tokio::runtime::Handle;
@@ -71,6 +71,16 @@ impl World for Snapshot {
         }
         self.seen.borrow_mut().targets.push(target.clone());
         Ok(())
+    }
+
+    fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
+        if self.asked.standing.may_read_all(pattern) {
+            return Ok(());
+        }
+        let detail = format!(
+            "the owner may not read all of {pattern}; declare a narrower pattern, or get access"
+        );
+        Err(Stop::new(Status::FORBIDDEN, detail))
     }
 
     fn program(

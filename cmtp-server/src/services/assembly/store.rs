@@ -118,9 +118,8 @@ impl Pending {
 
     /// What it changes in the index. A name has its address there, by which a request finds its queue without the disk.
     pub(super) fn rows(&self) -> Vec<Row> {
-        let names = rows::name("");
         let rows = self.written.iter().map(|(key, value)| {
-            let address = |value| if key.starts_with(&names) { value } else { &[][..] };
+            let address = |value| if rows::of_name(key).is_some() { value } else { &[][..] };
             Row {
                 key: row(key),
                 value: value.as_deref().map(|it| [&self.stamp, address(it)].concat()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_client::policy::Decider;
-use cmtp_codec::Fqmn;
+use cmtp_codec::{Fqmn, Pattern};
 use cmtp_spec::Status;
 use tokio::sync::watch;
 
@@ -94,6 +94,13 @@ impl Standing {
     /// Whether a `forbid` in force matches the target.
     pub(crate) fn is_forbidden(&self, target: &Fqmn) -> bool {
         self.access(self.newer().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
+    }
+
+    /// Whether the caller may read every target that `pattern` covers.
+    pub(crate) fn may_read_all(&self, pattern: &Pattern) -> bool {
+        let decider = Arc::clone(&self.policies.borrow());
+        self.token.scope().read().iter().any(|granted| granted.includes(pattern))
+            && decider.policies().representatives(pattern).iter().all(|target| self.may(target))
     }
 
     /// Whether a pattern covers the target that names `code`.

@@ -6,7 +6,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use cmtp_client::{Existing, NodeUrl, Request, text, write_whole};
 use cmtp_codec::Fqmn;
-use cmtp_contract::method_of;
+use cmtp_contract::{check_message, method_of};
 use cmtp_spec::limits;
 
 use crate::ask::{ask, target};
@@ -77,6 +77,6 @@ pub(super) fn message(typed: &str) -> anyhow::Result<String> {
         Some(path) => text::read(&text::path(Path::new(path))?, limits::CONTRACT_MESSAGE_MAX)?,
         None => typed.to_owned(),
     };
-    method_of(message.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
+    check_message(message.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
     Ok(message.trim().to_owned())
 }

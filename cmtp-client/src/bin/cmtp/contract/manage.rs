@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use cmtp_client::{Answer, NodeUrl, Request};
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_codec::{Digest, Fqmn, Pattern};
 use cmtp_contract::{Rule, Version};
 use serde::Serialize;
 use serde_json::Value;
@@ -23,6 +23,7 @@ use crate::terminal::{self, printable};
 ///
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter greeter
 ///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable
+///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' --reads 0xA:coin:balance
 ///
 /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
 #[derive(Args)]
@@ -44,7 +45,7 @@ pub(crate) struct Deploy {
     bytes: Option<u64>,
 }
 
-/// Replace the code of a contract of yours. Its address and what it keeps stay.
+/// Replace the code of a contract of yours. Its address and storage stay, and so do its declared reads unless you replace them.
 ///
 ///   cmtp contract upgrade cmtp://127.0.0.1/greeter greeter --version 1.1.0
 ///
@@ -60,6 +61,9 @@ pub(crate) struct Upgrade {
     /// Only announce it, as the rule "owner after N days" wants. Then run the same command without this.
     #[arg(long)]
     announce: bool,
+    /// Remove all declared reads.
+    #[arg(long, conflicts_with = "reads")]
+    no_reads: bool,
 }
 
 /// List the contracts of a node, a name on each line.
@@ -87,6 +91,9 @@ struct Code {
     /// For its entry point instantiate, or migrate at an upgrade: JSON or @FILE [default: {}]
     #[arg(long, value_name = "JSON")]
     message: Option<String>,
+    /// State keys (0xS:…) or contract methods (0xA:NAME:METHOD) that it may read. You need access to all of them. Up to 64
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
+    reads: Vec<Pattern>,
 }
 
 #[derive(Args)]
@@ -105,6 +112,8 @@ struct Settings {
     code: String,
     version: Version,
     message: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reads: Vec<String>,
     #[serde(flatten)]
     more: Option<Value>,
 }
@@ -120,7 +129,8 @@ impl Deploy {
 impl Upgrade {
     pub(super) fn run(self) -> Outcome {
         let verb = if self.announce { "0xAW:code:announce" } else { "0xAW:code:upgrade" };
-        self.code.send(verb, self.version, None)
+        let more = self.no_reads.then(|| serde_json::json!({ "reads": [] }));
+        self.code.send(verb, self.version, more)
     }
 }
 
@@ -141,7 +151,9 @@ impl Code {
             self.message.map(|it| anyhow::Ok(RawValue::from_string(call::message(&it)?)?));
         let message = message.transpose().context("--message")?;
         let module = build::module(&self.contract)?;
-        let settings = Settings { code: Digest::of(&module).to_string(), version, message, more };
+        let reads = self.reads.iter().map(Pattern::to_string).collect();
+        let settings =
+            Settings { code: Digest::of(&module).to_string(), version, message, reads, more };
         self.named.ask(verb, Some((module, serde_json::to_vec(&settings).context("settings")?)))
     }
 }
@@ -159,7 +171,11 @@ impl Named {
             }
             let contract: Value = read(&written(&target, channel.call(request).await)?)?;
             let shown = if self.json { format!("{contract:#}") } else { shown(&contract) };
-            Ok(terminal::write_line(&shown)?)
+            terminal::write_line(&shown)?;
+            if contract["reads"].is_null() {
+                terminal::write_error(format_args!("warning: {UNDECLARED}"));
+            }
+            Ok(())
         })
     }
 }
@@ -183,10 +199,25 @@ fn shown(contract: &Value) -> String {
     lines.extend(["rows", "bytes"].map(|it| {
         format!("{it:9} {} of {}", of(&format!("used/{it}")), of(&format!("quota/{it}")))
     }));
+    lines.push(format!("{:9} {}", "reads", reads(&contract["reads"])));
     let due = contract["announced"]["not_before"].as_i64().map(jiff::Timestamp::from_microsecond);
     if let Some(Ok(due)) = due {
         lines.push(format!("announced {}, not before {due:.0}", of("announced/version")));
         lines.push(format!("{:9} {}", "", of("announced/code")));
+        lines.push(format!("{:9} reads {}", "", reads(&contract["announced"]["reads"])));
     }
     lines.join("\n  ")
 }
+
+fn reads(declared: &Value) -> String {
+    match declared.as_array().map(Vec::as_slice) {
+        None => "not declared".to_owned(),
+        Some([]) => "nothing".to_owned(),
+        Some(patterns) => {
+            printable(&Vec::from_iter(patterns.iter().filter_map(Value::as_str)).join(" "))
+        }
+    }
+}
+
+const UNDECLARED: &str = "this contract does not declare its reads, so it can read and store anything that its caller \
+    may read. Its owner can limit that with `cmtp contract upgrade --reads`";

@@ -29,7 +29,7 @@ use crate::terminal::{self, printable};
 ///   state 0x001:color blue
 ///
 /// With `forget` the operator erases her. `wait` takes seconds, and the clock begins at 1800000000. `state` says what the
-/// State of the node holds. A line that begins with # is a comment.
+/// State of the node holds. The contract may read all of it, whereas on a node it needs `deploy --reads`. A line that begins with # is a comment.
 ///
 /// Exit codes: 0; 1 where a call does not come to what is expected; 2 for usage.
 #[derive(Args)]
@@ -108,7 +108,8 @@ impl Rehearsal {
                 return Ok(None);
             }
             (_, "instantiate") => {
-                let body = format!(r#"{{"code":"{}","message":{message}}}"#, self.code);
+                let (code, reads) = (self.code, r#"["0xS:**","0xA:**"]"#);
+                let body = format!(r#"{{"code":"{code}","reads":{reads},"message":{message}}}"#);
                 (caller, "0xAW:code:instantiate:contract", body)
             }
             (_, "execute") => (caller, "0xAW:contract", message.to_owned()),
@@ -120,7 +121,7 @@ impl Rehearsal {
             _ => bail!("expected a person, and then instantiate, execute, query or forget"),
         };
         // Else a typing error would pass for the failure that is expected.
-        cmtp_contract::method_of(body.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
+        cmtp_contract::check_message(body.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
         self.send(caller, target, body.into()).map(Some)
     }
 

@@ -1,0 +1,33 @@
+//! Evaluation of policies for a whole pattern.
+
+use std::collections::{BTreeSet, HashSet};
+
+use cmtp_codec::{Fqmn, Pattern};
+
+use crate::policy::Policies;
+
+impl Policies {
+    /// Returns a few targets under `pattern`. These policies allow all of the pattern if they allow each of them.
+    ///
+    /// A policy can only ask whether a target equals, or is below, a resource that it names. So one target for each named
+    /// resource, one below it, and one below none of them cover every possible decision.
+    pub fn representatives(&self, pattern: &Pattern) -> Vec<Fqmn> {
+        let named: HashSet<&str> = self.resources().flat_map(|it| it.split(':')).collect();
+        let mut numbers = (0..=named.len()).map(|number| number.to_string());
+        let unnamed = numbers.find(|it| !named.contains(it.as_str())).unwrap_or_default();
+        let text = pattern.to_string();
+        let filled: Vec<&str> = text
+            .split(':')
+            .map(|it| if matches!(it, "*" | "**") { &unnamed } else { it })
+            .collect();
+        let mut candidates = BTreeSet::from([filled.join(":")]);
+        for resource in self.resources() {
+            // A resource that is as long as the pattern has something below it only through `**`.
+            let rest = filled.get(resource.split(':').count()..).filter(|rest| !rest.is_empty());
+            let rest = rest.map_or_else(|| unnamed.clone(), |rest| rest.join(":"));
+            candidates.extend([resource.to_owned(), format!("{resource}:{rest}")]);
+        }
+        let targets = candidates.iter().filter_map(|it| Fqmn::parse_target(it).ok());
+        targets.filter(|target| pattern.covers(target)).collect()
+    }
+}
