@@ -11,6 +11,7 @@ mod journal;
 mod kept;
 mod log;
 mod order;
+mod reached;
 mod rows;
 mod served;
 mod subjects;
@@ -19,7 +20,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cmtp_codec::audit::{Auditor, Finding, Summary, TreeHead, What};
+use cmtp_codec::audit::{Auditor, Finding, Summary, TreeHead, Unchecked, What};
 use cmtp_codec::journal::Commit;
 use cmtp_codec::log::{
     Checkpoint, Policy, SignedCheckpoint, Tile, VerifierKey, parse_log_origin, read_bundle,
@@ -209,6 +210,19 @@ impl Audit {
     /// # Errors
     /// [`AuditError`] where a file can't be read.
     pub fn step(&mut self) -> Result<bool, AuditError> {
+        self.step_with(|_, _| {})
+    }
+
+    /// Like [`Audit::step`], and passes each commit to `check` after the audit's own checks.
+    ///
+    /// `check` sees the bytes that were verified, even if the files change meanwhile.
+    ///
+    /// # Errors
+    /// [`AuditError`] if a file can't be read.
+    pub fn step_with(
+        &mut self,
+        mut check: impl FnMut(&Commit, &mut Auditor),
+    ) -> Result<bool, AuditError> {
         while !self.is_ended {
             let next = match &mut self.journal {
                 Some(journal) => journal.read()?,
@@ -220,7 +234,10 @@ impl Audit {
                         commit.pieces.iter().map(|piece| piece.entry.to_bytes()).collect();
                     self.take_entries(&entries)?;
                 }
-                Next::Commit(commit) => self.commit(&commit)?,
+                Next::Commit(commit) => {
+                    self.commit(&commit)?;
+                    check(&commit, &mut self.auditor);
+                }
                 Next::Entries(entries) => {
                     self.take_entries(&entries)?;
                     if self.journal.is_none() {
@@ -242,6 +259,11 @@ impl Audit {
     /// What was found since this was last asked.
     pub fn findings(&mut self) -> Vec<Finding> {
         self.auditor.findings()
+    }
+
+    /// Takes the completed writes that could not be checked since the last call.
+    pub fn unchecked(&mut self) -> Vec<Unchecked> {
+        self.auditor.unchecked()
     }
 
     /// Ends the audit; `now` is in microseconds since 1970.

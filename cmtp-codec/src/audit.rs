@@ -6,6 +6,7 @@
 //!
 //! Start from [`Auditor`].
 
+mod changes;
 mod erased;
 mod finding;
 mod messages;
@@ -13,6 +14,7 @@ mod promises;
 mod report;
 mod summary;
 mod tree;
+mod unchecked;
 
 use std::sync::Arc;
 
@@ -26,6 +28,7 @@ pub use crate::audit::report::{read_report, sign_report};
 pub use crate::audit::summary::{Grades, Summary};
 use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
+pub use crate::audit::unchecked::{Unchecked, UncheckedReason};
 use crate::hash::Digest;
 use crate::journal::{Commit, EncryptionKeys, Record, noted_list, receipt};
 use crate::key::PublicKey;
@@ -75,6 +78,7 @@ pub struct Auditor {
     known: Arc<KnownStatements>,
     summary: Summary,
     findings: Vec<Finding>,
+    unchecked: Vec<Unchecked>,
     /// Whether the journal's files could not be read to their end.
     is_broken: bool,
     /// Whether they were set aside once.
@@ -103,6 +107,7 @@ impl Auditor {
             known: Arc::default(),
             summary: Summary::default(),
             findings: Vec::new(),
+            unchecked: Vec::new(),
             is_broken: false,
             is_copy: false,
         }
@@ -185,6 +190,23 @@ impl Auditor {
     pub const fn decided(&mut self, judged: u64, not_judged: u64) {
         self.summary.decisions += judged;
         self.summary.decisions_not_checked += not_judged;
+    }
+
+    /// Counts contract writes that were executed again, and those that could not be.
+    pub const fn executed(&mut self, executed: u64, not_executed: u64) {
+        self.summary.executed += executed;
+        self.summary.not_executed += not_executed;
+    }
+
+    /// [AUD-16] Records that the completed write at `index` could not be checked.
+    pub fn skip(&mut self, index: u64, reason: UncheckedReason) {
+        self.summary.writes_not_checked += 1;
+        self.unchecked.push(Unchecked { index, reason });
+    }
+
+    /// Takes the writes that were skipped since the last call.
+    pub fn unchecked(&mut self) -> Vec<Unchecked> {
+        std::mem::take(&mut self.unchecked)
     }
 
     /// Whether something is found at the entry `index` that was not asked for yet: what follows from it is not told again.
@@ -273,13 +295,26 @@ impl Auditor {
         }
         // It was judged here: its messages need not say again what was found.
         self.known.add(self.sealer, commit.signature, &statement);
+        // If an entry is not the log's, or the commit is not the node's, its neighbours prove nothing.
+        let is_intact = self.findings.len() == found && !foreign.contains(&true);
         for (offset, (record, is_foreign)) in commit.pieces.iter().zip(foreign).enumerate() {
             let index = first + offset as u64;
             if record.entry.is_of_message() {
                 let receipt = receipt(&statement, commit.signature, &tree, offset, &record.entry);
-                self.message(&Placed { index, record, receipt, is_foreign, excused_before });
+                let changes = changes::preceding(commit, offset);
+                self.message(&Placed {
+                    index,
+                    record,
+                    receipt,
+                    is_foreign,
+                    excused_before,
+                    changes,
+                });
             } else if !is_foreign {
                 self.note(index, record);
+                if is_intact && changes::is_orphaned(commit, offset) {
+                    self.findings.push(Finding::at(index, What::ChangesWithoutCall));
+                }
             }
         }
     }

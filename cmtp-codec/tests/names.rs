@@ -20,8 +20,8 @@ use cmtp_codec::{
 
 mod audit {
     use cmtp_codec::audit::{
-        Auditor, Finding, Grades, RootOf, Summary, TileName, TreeHead, What, read_report,
-        sign_report,
+        Auditor, Finding, Grades, RootOf, Summary, TileName, TreeHead, Unchecked, UncheckedReason,
+        What, read_report, sign_report,
     };
 }
 

@@ -264,6 +264,36 @@ impl Maker {
         message.piece(self, EntryType::OUTCOME);
     }
 
+    /// Returns an origin for [`Maker::outcome`], with a new message id.
+    pub fn origin(&mut self, target: &str) -> Layer {
+        self.serial += 1;
+        origin(self, target)
+    }
+
+    /// Returns a layer of the node for [`Maker::outcome`].
+    pub fn layer(&self, step: Step) -> Layer {
+        Layer::new(step, self.node.public(), self.time, Salt([5; 16]))
+    }
+
+    /// Commits a successful write, after an entry `changes` with this content if there is one.
+    ///
+    /// The caller signs `origin`. The node's `layers` follow it, and then a commit layer.
+    ///
+    /// # Panics
+    /// If a layer is invalid, or a file can't be written.
+    pub fn outcome(&mut self, origin: Layer, layers: Vec<Layer>, changes: Option<&[u8]>) {
+        self.commit();
+        if let Some(changes) = changes {
+            let entry = Entry { seal: Digest::of(changes), ..Self::entry(EntryType::CHANGES) };
+            self.push(entry, None, &[], changes);
+        }
+        let mut message = Begun::with_origin(self, origin);
+        layers.into_iter().for_each(|layer| message.append(layer));
+        message.layer(self, Step::COMMIT, Status::NONE);
+        message.piece(self, EntryType::OUTCOME);
+        self.commit();
+    }
+
     /// Adds a streamed answer.
     pub fn stream(&mut self) {
         let mut message = Begun::new(self, "0xS:clock");
@@ -391,6 +421,15 @@ impl Maker {
 
     /// Hides a piece, and commits once there are enough; the index that it has.
     fn add(&mut self, entry: Entry, begin: Option<u64>, cores: &[u8], content: &[u8]) -> u64 {
+        let index = self.push(entry, begin, cores, content);
+        // Commits of many sizes.
+        if self.pieces.len() as u64 > self.serial * 7 % self.plan.commit_entries {
+            self.commit();
+        }
+        index
+    }
+
+    fn push(&mut self, entry: Entry, begin: Option<u64>, cores: &[u8], content: &[u8]) -> u64 {
         let index = self.next_index();
         self.last = entry;
         let mut keys = [0; EncryptionKeys::LENGTH];
@@ -399,10 +438,6 @@ impl Maker {
         let hidden = Hidden::hide(EncryptionKeys(keys), cores, content, &entry.seal);
         let hidden = hidden.expect("a short text");
         self.pieces.push(Record { entry, begin: begin.unwrap_or(index), hidden });
-        // Commits of many sizes.
-        if self.pieces.len() as u64 > self.serial * 7 % self.plan.commit_entries {
-            self.commit();
-        }
         index
     }
 }
@@ -424,28 +459,23 @@ impl Begun {
     }
 
     fn with_body(maker: &Maker, target: &str, body: Option<&[u8]>) -> Self {
-        let mut id = [7; 16];
-        // A UUID of version 7.
-        id[..6].copy_from_slice(&(maker.time / 1000).to_be_bytes()[2..]);
-        id[6] = 0x70;
-        id[8..].copy_from_slice(&(maker.serial | 1 << 63).to_be_bytes());
+        let mut origin = origin(maker, target);
+        if let Some(body) = body {
+            origin = origin.with_body(Salt([8; 16]), body.to_vec());
+        }
+        Self::with_origin(maker, origin)
+    }
+
+    fn with_origin(maker: &Maker, mut origin: Layer) -> Self {
         let mut message = Self {
             chain: Chain::default(),
-            target: target.to_owned(),
-            id,
+            target: origin.text(FieldIndex::TARGET).expect("a target").to_owned(),
+            id: origin.fixed(FieldIndex::MESSAGE_ID).expect("an id"),
             begin: None,
             status: Status::NONE,
             content: BytesMut::new(),
             cores: BytesMut::new(),
         };
-        let mut origin = Layer::new(Step::ORIGIN, maker.caller.public(), maker.time, Salt(id))
-            .with_public(Field::bytes(FieldIndex::MESSAGE_ID, id.to_vec()))
-            .with_public(Field::key(FieldIndex::AUDIENCE, maker.node.public()))
-            .with_public(Field::bytes(FieldIndex::TARGET, target.to_owned()))
-            .with_public(Field::number(FieldIndex::NOT_AFTER, maker.time + 20_000_000));
-        if let Some(body) = body {
-            origin = origin.with_body(Salt([8; 16]), body.to_vec());
-        }
         message.chain.append_signed(&mut origin, &maker.caller).expect("a good origin");
         message.encode(origin);
         message
@@ -457,10 +487,13 @@ impl Begun {
 
     fn layer_with(&mut self, maker: &Maker, step: Step, status: Status, fields: Vec<Field>) {
         let layer = Layer::new(step, maker.node.public(), maker.time, Salt(self.id));
-        let layer = fields.into_iter().fold(layer.with_status(status), Layer::with_public);
+        self.append(fields.into_iter().fold(layer.with_status(status), Layer::with_public));
+    }
+
+    fn append(&mut self, layer: Layer) {
         self.chain.append(&layer).expect("a good layer");
-        if status != Status::NONE {
-            self.status = status;
+        if layer.status != Status::NONE {
+            self.status = layer.status;
         }
         self.encode(layer);
     }
@@ -527,6 +560,19 @@ impl Files {
             file.map_or(Ok(()), Write::flush).expect("a file is written");
         }
     }
+}
+
+fn origin(maker: &Maker, target: &str) -> Layer {
+    let mut id = [7; 16];
+    // A UUID of version 7.
+    id[..6].copy_from_slice(&(maker.time / 1000).to_be_bytes()[2..]);
+    id[6] = 0x70;
+    id[8..].copy_from_slice(&(maker.serial | 1 << 63).to_be_bytes());
+    Layer::new(Step::ORIGIN, maker.caller.public(), maker.time, Salt(id))
+        .with_public(Field::bytes(FieldIndex::MESSAGE_ID, id.to_vec()))
+        .with_public(Field::key(FieldIndex::AUDIENCE, maker.node.public()))
+        .with_public(Field::bytes(FieldIndex::TARGET, target.to_owned()))
+        .with_public(Field::number(FieldIndex::NOT_AFTER, maker.time + 20_000_000))
 }
 
 fn create(path: &Path) -> BufWriter<File> {

@@ -16,6 +16,7 @@ pub mod notes;
 mod port;
 pub mod session;
 mod typing;
+mod verdict;
 mod volume;
 pub mod wire;
 pub mod witness;
@@ -32,6 +33,7 @@ use tokio::time::sleep;
 
 pub use crate::kill_point::KillPoint;
 pub use crate::port::reserve_port;
+pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};
 
 /// A `cmtpd serve`, on a free loopback port, with a data directory of its own.

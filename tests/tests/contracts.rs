@@ -1,7 +1,9 @@
 //! Contracts on a real node, over QUIC. `cmtp-spec/spec/30-contracts.md`.
 
+mod editions;
 mod engines;
 mod evidence;
+mod execute;
 mod host;
 mod hostile;
 mod lifecycle;

@@ -11,6 +11,7 @@ use cmtp_codec::{Digest, Fqmn, Layer, Link};
 use cmtp_spec::{EntryType, FieldIndex, Status, Step, binding};
 
 use crate::audit::error::AuditError;
+use crate::audit::reached::Reached;
 use crate::audit::subjects::Subjects;
 use crate::policy::{Decider, Decision, Policies, Question, is_judged, is_policy_file};
 
@@ -23,6 +24,7 @@ pub struct Decisions {
     /// What the journal noted last.
     last: Option<Digest>,
     subjects: Subjects,
+    reached: Reached,
 }
 
 impl Decisions {
@@ -64,6 +66,8 @@ impl Decisions {
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             if piece.entry.entry_type == EntryType::POLICY {
                 self.note(piece);
+            } else if piece.entry.entry_type == EntryType::CHANGES {
+                self.reached.learn(piece);
             } else if piece.entry.is_of_message() && piece.begin == index {
                 // What was decided stands in the first piece: origin, admit and resolve layers.
                 self.message(index, piece, auditor);
@@ -97,6 +101,7 @@ impl Decisions {
         self.subjects.learn(&links);
         match self.judge(&links) {
             Judged::Nothing => {}
+            Judged::Incomplete => auditor.decided(0, 1),
             Judged::Unknown(what) => {
                 auditor.find(Finding { index: Some(index), layer: Some(ADMIT), what });
                 auditor.decided(0, 1);
@@ -112,11 +117,18 @@ impl Decisions {
 
     /// [POL-13] Judges again what passed, or was refused by policies.
     fn judge(&self, links: &[Link]) -> Judged {
-        let [Link::Layer(origin), Link::Layer(admit), ..] = links else { return Judged::Nothing };
+        let [origin, admit, ..] = links else { return Judged::Nothing };
+        let (Some(origin), Some(admit)) = (origin.layer(), admit.layer()) else {
+            return Judged::Incomplete;
+        };
         let Some(recorded) = Recorded::of(admit) else { return Judged::Nothing };
         let target = origin.text(FieldIndex::TARGET).and_then(|it| Fqmn::parse_target(it).ok());
-        let (Some(target), Some(digest)) = (target, admit.digest(FieldIndex::POLICY_DIGEST)) else {
-            return Judged::Nothing;
+        let digest = admit.digest(FieldIndex::POLICY_DIGEST);
+        let (target, digest) = match (target, digest) {
+            (Some(target), Some(digest)) => (target, digest),
+            (Some(target), None) if !is_judged(&target) => return Judged::Nothing,
+            // A node must not escape the audit by leaving out which policies it used.
+            _ => return Judged::Incomplete,
         };
         let decider = match self.set(digest) {
             Ok(decider) => decider,
@@ -150,7 +162,20 @@ impl Decisions {
             let (target, judged) = (target.to_string(), decision.to_string());
             (!decision.is_allowed).then_some((number, What::DeniedName { target, judged }))
         });
-        Judged::Decision(found)
+        if found.is_some() {
+            return Judged::Decision(found);
+        }
+        let Some(reached) = self.reached.targets(&target, origin, links) else {
+            return Judged::Incomplete;
+        };
+        // [POL-13] Batch keys, contract methods and a contract's reads MUST be judged by the same set.
+        Judged::Decision(reached.iter().find_map(|target| {
+            let decision = decide(target);
+            (!decision.is_allowed).then(|| {
+                let (target, judged) = (target.to_string(), decision.to_string());
+                (ADMIT, What::DeniedTarget { target, judged })
+            })
+        }))
     }
 
     fn set(&self, digest: Digest) -> Result<Arc<Decider>, What> {
@@ -171,6 +196,8 @@ impl Decisions {
 enum Judged {
     /// Policies did not decide it, or what they decided is not told.
     Nothing,
+    /// The message lacks something that the decision depends on.
+    Incomplete,
     /// It can't be judged.
     Unknown(What),
     /// It was judged; what is wrong with it, and in which layer.

@@ -237,6 +237,29 @@ pub enum What {
         /// What the auditor comes to.
         decided: String,
     },
+    /// A batch key, a contract's method or a contract's read that policies deny.
+    #[error("the node let the request reach {target:?}, and its policies say {judged:?} of that")]
+    DeniedTarget {
+        /// The target that the request reached.
+        target: String,
+        /// The decision of the policies.
+        judged: String,
+    },
+    /// A `changes` entry that belongs to no call.
+    #[error("it changes contracts, but the next entry of its commit is not the call that did so")]
+    ChangesWithoutCall,
+    /// A completed contract write without its `changes` entry.
+    #[error("it is a contract call, but the entry before it does not hold the call's changes")]
+    CallWithoutChanges,
+    /// A contract write whose execution gives another result. The text describes the first difference.
+    #[error("{0}")]
+    OtherExecution(String),
+    /// A signed contract call that the node applied twice.
+    #[error("it repeats the signed call of entry {first}")]
+    RepeatedCall {
+        /// Index of the call's first outcome.
+        first: u64,
+    },
     /// Policies that nobody has.
     #[error(
         "it was decided by policies that neither the journal notes nor the auditor was given: {0}"
@@ -296,6 +319,11 @@ impl What {
             Self::OtherLog { .. } => "other-log",
             Self::OtherDecision { .. } => "other-decision",
             Self::DeniedName { .. } => "denied-name",
+            Self::DeniedTarget { .. } => "denied-target",
+            Self::ChangesWithoutCall => "changes-without-call",
+            Self::CallWithoutChanges => "call-without-changes",
+            Self::OtherExecution(_) => "other-execution",
+            Self::RepeatedCall { .. } => "repeated-call",
             Self::UnknownPolicies(_) => "unknown-policies",
             Self::NoPolicies => "no-policies",
             Self::Checkpoint(_) => "checkpoint",

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cmtp_spec::{EntryType, Opcode, limits};
 
+use crate::audit::changes;
 use crate::audit::erased::Erased;
 use crate::audit::finding::{Finding, What};
 use crate::audit::summary::{Grades, Summary};
 use crate::chain::Link;
+use crate::hash::Digest;
 use crate::journal::{EncryptionKeys, Record, RecordError, read_links, redacted};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
@@ -66,6 +68,8 @@ pub(crate) struct Placed<'a> {
     pub(crate) is_foreign: bool,
     /// Layers that are older than this may be much older than the entry, too.
     pub(crate) excused_before: u64,
+    /// F of the `changes` entry that it follows.
+    pub(crate) changes: Option<Digest>,
 }
 
 impl Messages {
@@ -211,6 +215,7 @@ impl Reading {
         }
         let before = self.verifier.layers();
         let (links, cores) = links(placed, before)?;
+        let unpaired = changes::check_named(index, placed.record, &links, placed.changes);
         let more = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
         for (place, link) in links.into_iter().enumerate() {
             let number = self.verifier.layers();
@@ -244,7 +249,8 @@ impl Reading {
                 self.verifier.interim(seal(placed, sealer)).map_err(|invalid| blame(index, invalid))
             }
             _ => Ok(()),
-        }
+        }?;
+        unpaired.map_or(Ok(()), Err)
     }
 
     fn seal(self, placed: &Placed<'_>, sealer: Sealer<'_>) -> Result<Grades, Finding> {

@@ -35,6 +35,12 @@ pub struct Summary {
     pub decisions: u64,
     /// Messages whose decision could not be judged again: they can't be read, nobody has their policies, or they may rest on what was erased.
     pub decisions_not_checked: u64,
+    /// Contract writes that were executed again.
+    pub executed: u64,
+    /// Contract writes that were to be executed again and could not be.
+    pub not_executed: u64,
+    /// Completed writes that could not be decided or executed again. Each is reported as an [`Unchecked`](super::Unchecked).
+    pub writes_not_checked: u64,
     /// Callers' receipts whose entry is where they say.
     pub receipts: u64,
     /// Callers' receipts that can't be checked yet, their merge delay not being over.
@@ -83,7 +89,7 @@ impl Grades {
 /// Names and counts, a line each: what a report holds.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, count) in self.counts() {
+        for (name, count) in self.all_counts() {
             writeln!(f, "{name} {count}")?;
         }
         if let Some(root) = &self.root {
@@ -94,7 +100,18 @@ impl fmt::Display for Summary {
 }
 
 impl Summary {
-    /// All counts by name.
+    /// Returns all counts by name, in the order of a report.
+    pub fn all_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let [counts @ .., findings] = self.counts();
+        counts.into_iter().chain([
+            ("executed", self.executed),
+            ("not-executed", self.not_executed),
+            ("writes-not-checked", self.writes_not_checked),
+            findings,
+        ])
+    }
+
+    /// Returns a fixed subset of [`Summary::all_counts`].
     pub fn counts(&self) -> [(&'static str, u64); 19] {
         [
             ("entries", self.entries),

@@ -7,7 +7,7 @@ use cmtp_codec::journal::Record;
 use cmtp_contract::Changes;
 use cmtp_spec::EntryType;
 use cmtp_tests::archive::{Maker, Plan};
-use cmtp_tests::{Node, until};
+use cmtp_tests::{Node, Verdict, until};
 use serde_json::json;
 
 use super::scene::{ALL, Person, Shell, executed_again, has, rebuild, start, stop};
@@ -127,5 +127,10 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
         );
     }
     shell.ok("cmtp audit verify $CMTPD_DATA --decide; cmtpd journal check");
+    // [AUD-17] The ten writes before the erasure can't run, and the last call can.
+    let audit = Verdict::of(shell.node.data(), &shell.node.did, "--execute");
+    audit.assert_sound();
+    assert!(audit.count("executed") > 0 && audit.count("not-executed") >= 10, "{audit:?}");
+    assert_eq!(audit.unchecked().len() as u64, audit.count("not-executed"));
     shell.node.read_by_peer();
 }

@@ -47,12 +47,13 @@ fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
     assert_eq!(shell.ok("cmtp contract list $NODE"), "consents\ngreeter\ntoken");
     stop(&mut shell.node);
     shell.node.read_by_peer();
-    shell.ok("cmtp audit export $CMTPD_DATA archive --with-keys keys; cmtp audit verify archive --keys keys --decide");
+    shell.ok("cmtp audit export $CMTPD_DATA archive --with-keys keys; cmtp audit verify archive --keys keys --decide --execute");
     let again = |file: &str| {
         shell.run(&format!("cmtp audit replay {file} --execute --archive archive --keys keys"))
     };
     for file in examples.iter().flat_map(|it| [1, 2].map(|version| format!("{}.{version}", it.0))) {
         has(&again(&file), "0: executed again: the same answer and the same changes");
+        has(&again(&file), "earlier entries were trusted");
     }
     has(&again("asked"), "it changed nothing");
 }

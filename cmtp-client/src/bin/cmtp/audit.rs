@@ -1,10 +1,14 @@
 //! `cmtp audit`.
 
 mod accept;
+mod difference;
 mod entries;
 mod execute;
+mod executor;
 mod export;
+mod history;
 mod replay;
+mod skipped;
 mod verify;
 
 use clap::{ColorChoice, Subcommand};

@@ -26,7 +26,7 @@ use crate::{terminal, verify};
 ///   cmtpd journal export 17 > message.cmtp && cmtp audit replay message.cmtp
 ///
 /// With --execute a contract's write is run again, on the code and rows that the node's archive has, and the first difference
-/// is named. That the archive is the node's, `cmtp audit verify` shows.
+/// is named. The archive's earlier entries are trusted; `cmtp audit verify --execute` checks all of them.
 ///
 ///   cmtp audit replay transfer.cmtp --execute --archive audit --keys audit.keys
 ///

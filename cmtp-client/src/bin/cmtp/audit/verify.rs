@@ -20,7 +20,10 @@ use cmtp_codec::log::{SignedCheckpoint, VerifierKey};
 use cmtp_spec::limits;
 use serde_json::json;
 
+use crate::audit::executor::Executor;
+use crate::audit::skipped::Skipped;
 use crate::caller::PersonaArgs;
+use crate::contract::with_stack;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::{terminal, verify};
 
@@ -42,7 +45,7 @@ use crate::{terminal, verify};
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
 ///   cmtp audit verify archive --keys archive.keys --receipt answer.cmtp --report audit.txt
 ///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --policy policy.txt
-///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide
+///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide --execute
 ///   cmtp audit verify archive --json | jq .first
 ///
 /// What can't be read ends with 2, a log that can't be reached with 3. Whether there are other nodes, or messages that
@@ -75,9 +78,15 @@ pub(crate) struct Verify {
     /// that nobody has.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
-    /// Decide each write to State, to a name and to a channel again, and compare: versions, conditions, owners, numbers.
+    /// Decide each write to State, to a name and to a channel again, and compare: versions, conditions, lifetimes, owners, targets, numbers.
     #[arg(long, conflicts_with = "log_only")]
     decide: bool,
+    /// Execute all contract writes again, in order, and report changes that no call made.
+    ///
+    /// Writes that can't be executed, such as erased ones, are counted and listed. The code and storage of all contracts
+    /// are held in memory.
+    #[arg(long, conflicts_with = "log_only")]
+    execute: bool,
     /// Leave the records alone: check entries, log and checkpoint.
     #[arg(long)]
     log_only: bool,
@@ -96,6 +105,15 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+        if self.is_url() && (self.decide || self.execute || self.policies.is_some()) {
+            return Err(Failure::usage(anyhow!(
+                "a served log has no records, which --decide, --execute and --policies need; name a data folder or an archive"
+            )));
+        }
+        if self.execute { with_stack(|| self.audit(color)) } else { self.audit(color) }
+    }
+
+    fn audit(self, color: ColorChoice) -> Outcome {
         verify::check_known_nodes(self.pin.as_ref())?;
         let mut options = self.options()?;
         let signer = match &self.report {
@@ -114,7 +132,18 @@ impl Verify {
         let is_trusted = options.pin.is_some()
             || checkpoint.as_ref().is_some_and(|checkpoint| options.trusts_log(checkpoint));
         let mut found = Found::default();
-        while audit.step().map_err(failure)? {
+        let (mut skipped, mut executor) =
+            (Skipped::default(), self.execute.then(Executor::default));
+        loop {
+            let has_more = audit.step_with(|commit, auditor| {
+                if let Some(executor) = &mut executor {
+                    executor.take(commit, auditor);
+                }
+            });
+            skipped.add(audit.unchecked());
+            if !has_more.map_err(failure)? {
+                break;
+            }
             found.add(audit.findings());
             progress(audit.entries(), &found);
         }
@@ -128,7 +157,8 @@ impl Verify {
             _ => Exit::Invalid,
         };
         let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
-        let result = Audited { node, checkpoint, exit, summary, found, time: now, has_keys };
+        let result =
+            Audited { node, checkpoint, exit, summary, found, skipped, time: now, has_keys };
         if let (Some(path), Some(signer)) = (&self.report, signer) {
             let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
             let written = write_whole(path, note.as_bytes(), Existing::Replace);
@@ -233,6 +263,7 @@ struct Audited {
     exit: Exit,
     summary: Summary,
     found: Found,
+    skipped: Skipped,
     time: u64,
     /// Whether what was audited holds what the node signs with.
     has_keys: bool,
@@ -261,6 +292,9 @@ impl Audited {
         let more = self.summary.findings.saturating_sub(FINDINGS_ON_A_SCREEN as u64);
         if more > 0 {
             out.push_str(&format!("  and {more} more\n"));
+        }
+        for line in self.skipped.lines() {
+            out.push_str(&format!("  {}\n", style.paint(Paint::Yellow, &line)));
         }
         let Summary { entries, known, lost, .. } = self.summary;
         if known > 0 {
@@ -317,8 +351,7 @@ impl Audited {
             })
         };
         let findings: Vec<_> = self.found.shown.iter().map(finding).collect();
-        let counts = self.summary.counts();
-        let counts = counts.iter().map(|(name, count)| ((*name).to_owned(), json!(count)));
+        let counts = self.summary.all_counts().map(|(name, count)| (name.to_owned(), json!(count)));
         json!({
             "verdict": self.verdict().1,
             "node": self.node.to_string(),
@@ -332,6 +365,7 @@ impl Audited {
             "first": self.found.first().map(finding),
             "findings": findings,
             "findings_not_shown": self.found.more,
+            "unchecked": self.skipped.json(),
         })
     }
 }

@@ -1,0 +1,54 @@
+//! Writes that an auditor was asked to check and could not.
+
+use std::fmt;
+
+/// A completed write that was not checked. It does not change the verdict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unchecked {
+    /// Index of its entry.
+    pub index: u64,
+    /// Why it was not checked.
+    pub reason: UncheckedReason,
+}
+
+/// Why a write was not checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum UncheckedReason {
+    /// Its content was erased, has expired or is withheld, or the auditor lacks its key.
+    Unreadable,
+    /// It is readable, but not a write that the auditor knows.
+    NotUnderstood,
+    /// Its result depends on an earlier write that is unknown.
+    AfterGap,
+    /// It records a consumer group's progress.
+    Group,
+    /// The auditor's engine hit a limit that differs between engines.
+    EngineLimit,
+}
+
+impl UncheckedReason {
+    /// A stable name for programs.
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Self::Unreadable => "unreadable",
+            Self::NotUnderstood => "not-understood",
+            Self::AfterGap => "after-gap",
+            Self::Group => "group",
+            Self::EngineLimit => "engine-limit",
+        }
+    }
+}
+
+impl fmt::Display for UncheckedReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unreadable => "the content is erased, expired or withheld, or its key is missing",
+            Self::NotUnderstood => "the auditor does not understand the request or the response",
+            Self::AfterGap => "the result depends on an earlier write that is unknown",
+            Self::Group => "the auditor does not track consumer groups",
+            Self::EngineLimit => "the auditor's engine ran out of fuel, stack or time",
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! A data folder from a node that ran the first edition of the rules. `make.sh` in the archive lists its contents.
+
+use std::process::Command;
+
+use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, Verdict, copy, root, stdout_of};
+
+use super::scene::{ALL, has, printed, stop};
+
+#[test]
+fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
+    // [CON-18] [CON-19] [STT-10]
+    let folder = tempfile::tempdir().unwrap();
+    let archive = root().join("tests/compat/edition-1.tar.gz");
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(&folder));
+    let home = Home::empty();
+    copy(&folder.path().join("home"), &home.file(""));
+    let mut node = Node::start_in(&folder.path().join("node"), "", &CONTRACT_PRIORITY);
+    let owner = stdout_of(home.command().args(["id", "show"]));
+    let token = node.grant(owner.trim(), &Vec::from_iter(ALL.split(' ')));
+    let url = node.url("");
+    let cmtp = |line: &str| {
+        let line = line.replace('~', &url);
+        printed(home.command().args(line.split(' ')).env("CMTP_TOKEN", &token).current_dir(&folder))
+    };
+
+    has(&cmtp("get ~0x001:size"), "0: large");
+    let read = r#"contract call ~probe {"do":[["state","0x001:color"]]}"#;
+    has(&cmtp(read), "0: red");
+    let info = cmtp("contract info ~probe");
+    has(&info, "reads     not declared");
+    has(&info, "warning: this contract does not declare its reads");
+    let upgraded = cmtp("contract upgrade ~probe probe.wasm --version 2.0.0");
+    assert!(upgraded.ends_with("reads     nothing"), "{upgraded}");
+    has(&cmtp(read), "probe has not declared that it reads 0xS:0x001:color");
+    has(&cmtp("contract upgrade ~probe probe.wasm --version 3.0.0 --reads 0xS:0x001:*"), "0: ");
+    has(&cmtp(read), "0: red");
+    stop(&mut node);
+
+    for saved in ["two-members", "sends-two-members", "array", "reads-state", "behind-state"] {
+        let line = format!("audit replay {saved}.cmtp --execute --archive node --pin {}", node.did);
+        has(&cmtp(&line), "0: executed again");
+    }
+    let audit = Verdict::of(node.data(), &node.did, "--decide --policies journal --execute");
+    audit.assert_sound();
+    assert_eq!((audit.count("executed"), audit.unchecked()), (18, Vec::new()));
+}
