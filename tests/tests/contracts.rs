@@ -1,5 +1,6 @@
 //! Contracts on a real node, over QUIC. `cmtp-spec/spec/30-contracts.md`.
 
+mod accepted;
 mod editions;
 mod engines;
 mod evidence;
