@@ -131,6 +131,8 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     let audit = Verdict::of(shell.node.data(), &shell.node.did, "--execute");
     audit.assert_sound();
     assert!(audit.count("executed") > 0 && audit.count("not-executed") >= 10, "{audit:?}");
+    // [AUD-17] A call on rows from an expired entry is the node's word.
+    assert!(audit.unchecked().iter().any(|it| it.ends_with("after-gap")), "{audit:?}");
     assert_eq!(audit.unchecked().len() as u64, audit.count("not-executed"));
     shell.node.read_by_peer();
 }

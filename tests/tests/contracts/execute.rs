@@ -31,7 +31,7 @@ struct Call {
     /// The layers between the admit and assemble layers.
     resolved: Vec<Layer>,
     time: u64,
-    edition: &'static str,
+    edition: Option<&'static str>,
     outcome: cmtp_contract::Outcome,
     names_changes: bool,
     has_changes: bool,
@@ -74,7 +74,7 @@ impl Operator {
         let (node, message_id) = (self.maker.node().public(), origin.fixed(FieldIndex::MESSAGE_ID));
         let context = Context { node, caller: origin.actor, message_id: message_id.unwrap(), time };
         let outcome = cmtp_contract::run(self.world.clone(), &request, context, Allowance::AUDITOR);
-        let (outcome, resolved, edition) = (outcome.unwrap(), Vec::new(), EDITION);
+        let (outcome, resolved, edition) = (outcome.unwrap(), Vec::new(), Some(EDITION));
         Call { origin, resolved, time, edition, outcome, names_changes: true, has_changes: true }
     }
 
@@ -89,7 +89,7 @@ impl Operator {
         let mut assemble = (self.maker.layer(Step::ASSEMBLE).with_status(Status::OK))
             .with_public(Field::digest(FieldIndex::CODE_DIGEST, outcome.code.unwrap()));
         for (name, value) in [
-            (binding::CONTRACT_EDITION, Some(edition.to_owned())),
+            (binding::CONTRACT_EDITION, edition.map(str::to_owned)),
             (binding::CONTRACT_TIME, Some(time.to_string())),
             (binding::CONTRACT_CHANGES, names_changes.then(|| Digest::of(&changes).to_string())),
             (binding::CONTRACT_STATE, outcome.state),
@@ -219,16 +219,28 @@ fn a_clock_that_only_the_contract_sees_is_found() {
 }
 
 #[test]
-fn a_call_of_an_unknown_edition_is_reported_as_not_executed() {
-    // [AUD-16] [CON-19]
+fn a_signed_call_that_is_applied_after_its_time_is_found() {
+    // [CON-17]
     let mut operator = Operator::new();
-    let call = operator.run("0xAW:a", COUNT);
-    let index = operator.record(Call { edition: "9", ..call });
-    operator.call("0xAW:a", COUNT);
-    let audit = operator.audit("--execute");
-    audit.assert_sound();
-    assert_eq!(audit.unchecked(), [format!("{index} not-understood")]);
-    assert_eq!((audit.count("executed"), audit.count("not-executed")), (4, 1));
+    let origin = operator.maker.origin("0xAW:a").with_body(SALT, COUNT);
+    operator.maker.time += 60_000_000;
+    let index = operator.record(operator.run_as(origin, "0xAW:a", operator.maker.time));
+    operator.audit("--execute").assert_finds(&format!("{index} other-execution"), "not-after");
+}
+
+#[test]
+fn a_call_of_an_unknown_or_earlier_edition_is_reported_as_not_executed() {
+    // [AUD-16] [CON-19]
+    for edition in [Some("9"), None] {
+        let mut operator = Operator::new();
+        let call = operator.run("0xAW:a", COUNT);
+        let index = operator.record(Call { edition, ..call });
+        operator.call("0xAW:a", COUNT);
+        let audit = operator.audit("--execute");
+        audit.assert_sound();
+        assert_eq!(audit.unchecked(), [format!("{index} not-understood")]);
+        assert_eq!((audit.count("executed"), audit.count("not-executed")), (4, 1));
+    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub(super) fn execute(message: &Message, journal: Journal) -> Outcome {
     let (index, changes) = find(journal.clone(), named, message.seal.hash)?;
     let history = history(journal, index, &changes)?;
     match history.execute(&message.links, &call, &changes) {
-        Execution::Same => {}
+        Execution::Same | Execution::SameAfterGap => {}
         Execution::Differs(text) => return Err(Failure::invalid(anyhow!("entry {index}: {text}"))),
         Execution::Limit(stop) => {
             return Err(Failure::usage(anyhow!("not judged: this engine stops at {stop}")));

@@ -1,6 +1,6 @@
 //! The rows of all contracts as a journal's `changes` entries leave them, and the execution of recorded calls on them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use cmtp_codec::{Digest, Fqmn, Link, Pattern};
 use cmtp_contract::{
     Allowance, Changes, Direction, Program, Recorded, Stop, World, interpreted, rows,
 };
-use cmtp_spec::{Status, Step};
+use cmtp_spec::{FieldIndex, Status, Step, limits};
 
 use crate::audit::difference;
 use crate::terminal::printable;
@@ -22,6 +22,8 @@ pub(super) struct History(Rc<Tables>);
 /// The result of executing a recorded call.
 pub(super) enum Execution {
     Same,
+    /// The same, on rows that only the node vouches for because an earlier entry is gone.
+    SameAfterGap,
     /// The first difference, safe to print.
     Differs(String),
     /// The auditor's engine hit a limit that the node's may not have.
@@ -35,6 +37,8 @@ struct Tables {
     rows: RefCell<BTreeMap<Vec<u8>, Bytes>>,
     /// After a gap, the rows that are known to be absent. Any other row that `rows` lacks is unknown.
     removed: RefCell<Option<HashSet<Vec<u8>>>>,
+    /// Whether the running call depends on an unknown row.
+    has_assumed: Cell<bool>,
     /// Modules never change, so they outlast a gap.
     modules: RefCell<HashMap<Digest, Bytes>>,
     programs: RefCell<HashMap<Digest, Program>>,
@@ -86,6 +90,14 @@ impl History {
             let text = "block-time is not between the times of the admit and assemble layers";
             return Execution::Differs(text.to_owned());
         }
+        // [CON-17] A call that was rejected stays in the journal with its signature, and must not be usable later.
+        let origin = links.first().and_then(Link::layer);
+        let not_after = origin.and_then(|it| it.number(FieldIndex::NOT_AFTER)).unwrap_or_default();
+        let latest_start = not_after.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);
+        if admitted > not_after || call.context.time > latest_start {
+            return Execution::Differs("the call ran after its not-after".to_owned());
+        }
+        self.0.has_assumed.set(false);
         self.adopt_unknown_rows(changes);
         self.0.state.replace(call.state.clone());
         let again =
@@ -93,12 +105,18 @@ impl History {
         let difference = match again {
             Ok(again) => difference::first(call.assemble, changes, &again),
             Err(stop) if stop.is_limit() => return Execution::Limit(stop),
+            // A deployment reports a limit at its start as rejected code.
+            Err(stop) if stop.status == Status::CODE_REFUSED => return Execution::Limit(stop),
             Err(stop) if stop.status == Status::ERASED => return Execution::MissingCode,
             Err(stop) => {
                 Some(format!("the node says that it was done, and run again it is {stop}"))
             }
         };
-        difference.map_or(Execution::Same, |text| Execution::Differs(printable(&text)))
+        match difference {
+            Some(text) => Execution::Differs(printable(&text)),
+            None if self.0.has_assumed.get() => Execution::SameAfterGap,
+            None => Execution::Same,
+        }
     }
 
     /// After a gap, takes the node's word for a row the first time that a call reads it.
@@ -106,7 +124,10 @@ impl History {
         let Some(removed) = &*self.0.removed.borrow() else { return };
         let mut rows = self.0.rows.borrow_mut();
         for (key, value) in changes.read.iter().filter(|(key, _)| !removed.contains(*key)) {
-            rows.entry(key.clone()).or_insert_with(|| value.clone());
+            rows.entry(key.clone()).or_insert_with(|| {
+                self.0.has_assumed.set(true);
+                value.clone()
+            });
         }
     }
 }
@@ -114,7 +135,12 @@ impl History {
 impl World for Tables {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
         let Some(digest) = rows::of_code(key) else {
-            return Ok(self.rows.borrow().get(key).cloned());
+            let value = self.rows.borrow().get(key).cloned();
+            if value.is_none() && self.removed.borrow().as_ref().is_some_and(|it| !it.contains(key))
+            {
+                self.has_assumed.set(true);
+            }
+            return Ok(value);
         };
         match self.modules.borrow().get(&digest) {
             None if self.removed.borrow().is_some() => Err(Stop::new(Status::ERASED, "no module")),
@@ -123,6 +149,10 @@ impl World for Tables {
     }
 
     fn first(&self, keys: Range<&[u8]>, direction: Direction) -> Result<Option<Vec<u8>>, Stop> {
+        // After a gap, a scan may pass over rows that the auditor does not know.
+        if self.removed.borrow().is_some() {
+            self.has_assumed.set(true);
+        }
         let (rows, keys) = (self.rows.borrow(), keys.start.to_vec()..keys.end.to_vec());
         Ok(direction.first(rows.range(keys)).map(|(key, _)| key.clone()))
     }
