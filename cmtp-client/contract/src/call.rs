@@ -132,7 +132,13 @@ pub(crate) struct Call {
 impl Call {
     fn ask(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
         let contract = self.find(&request.contract)?;
-        request.authorized_as(&contract.name)?.iter().try_for_each(|it| self.world.admit(it))?;
+        Shape::parse(&request.body)?.check_for(&contract, self.edition)?;
+        for target in request.authorized_as(&contract.name)? {
+            match target.opcode() == request.opcode {
+                true => self.world.admit(&target)?,
+                false => self.world.admit_alias(&target)?,
+            }
+        }
         // [CON-4] A contract whose version is not among those asked for MUST NOT run.
         if let Some(asked) = request.version.as_ref().filter(|it| !it.matches(&contract.version)) {
             let detail = format!("{} is at {}, not at {asked}", contract.name, contract.version);
@@ -175,9 +181,12 @@ impl Call {
     pub(crate) fn admit(&self, opcode: Opcode, to: &Contract, message: &[u8]) -> Result<(), Stop> {
         // A contract may store the error, so it must not quote a parser whose wording can change.
         let invalid = |_wording| Stop::failed("the message is no valid JSON");
-        let method = Shape::parse(message).map_err(invalid)?.method(self.edition)?;
-        self.world.admit(&method_target(opcode, &to.name, &method)?)?;
-        self.check_declared(&method_target(Opcode::A, &to.name, &method)?)
+        let shape = Shape::parse(message).map_err(invalid)?;
+        shape.check_for(to, self.edition)?;
+        shape.methods(self.edition).try_for_each(|method| {
+            self.world.admit(&method_target(opcode, &to.name, method)?)?;
+            self.check_declared(&method_target(Opcode::A, &to.name, method)?)
+        })
     }
 
     /// The program of code that was deployed, or is being deployed.

@@ -73,6 +73,11 @@ pub enum Rule {
 }
 
 impl Contract {
+    /// Whether its code was installed before contracts declared their reads.
+    pub(crate) const fn is_first_edition(&self) -> bool {
+        self.reads.is_none()
+    }
+
     /// Counts that a row which had `before` bytes has `after`; `None` where there is none.
     pub(crate) fn resize(&mut self, before: Option<u64>, after: Option<u64>) -> Result<(), Stop> {
         let Self { used, quota, name, .. } = self;

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use serde_json::value::RawValue;
+use wasmparser::{Parser, Payload};
 
 use crate::call::{self, Call};
 use crate::contract::{Announcement, Code, Contract, Rule, Size, address, is_address};
@@ -170,7 +171,15 @@ impl Call {
             let detail = format!("{} is at {}; name a later one", contract.name, contract.version);
             return Err(Stop::new(Status::VERSION_CONFLICT, detail));
         }
-        self.module(code)?;
+        let module = self.module(code)?;
+        // [CON-18] An empty declaration would break such a contract without a word, and a repair may take days.
+        let is_undeclared = reads.is_none() && contract.is_first_edition();
+        if is_undeclared && self.edition != Edition::First && can_read(&module) {
+            let name = &contract.name;
+            return Err(Stop::failed(format!(
+                "{name} has not declared its reads yet; pass --reads PATTERN, or --no-reads if it reads nothing"
+            )));
+        }
         let days = if let Rule::OwnerAfter(days) = contract.upgrade { days } else { 0 };
         let not_before = self.time.get().saturating_add(u64::from(days) * 24 * HOUR);
         let reads = self.declare(reads.or_else(|| contract.reads.clone()))?;
@@ -235,6 +244,15 @@ impl Call {
         }
         Ok(call::json(&names).into())
     }
+}
+
+/// Whether a valid module imports `query_chain` or exports `reply`, through which a contract reads.
+fn can_read(module: &[u8]) -> bool {
+    Parser::new(0).parse_all(module).flatten().any(|payload| match payload {
+        Payload::ImportSection(all) => all.into_iter().flatten().any(|it| it.name == "query_chain"),
+        Payload::ExportSection(all) => all.into_iter().flatten().any(|it| it.name == "reply"),
+        _ => false,
+    })
 }
 
 /// Bytes of a name.

@@ -7,6 +7,7 @@ use cmtp_spec::{Status, limits};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
+use crate::contract::Contract;
 use crate::edition::Edition;
 use crate::stop::Stop;
 
@@ -15,7 +16,9 @@ use crate::stop::Stop;
 /// # Errors
 /// Those of [`check_message`], and an object with several members, in which a contract could find a second method.
 pub fn method_of(message: &[u8]) -> Result<String, Stop> {
-    Shape::parse(message)?.method(Edition::CURRENT)
+    let shape = Shape::parse(message)?;
+    shape.check_one_member()?;
+    Ok(shape.method().to_owned())
 }
 
 /// Checks a message that has no method, such as one for `instantiate` or `migrate`.
@@ -30,7 +33,8 @@ pub fn check_message(message: &[u8]) -> Result<(), Stop> {
 pub(crate) enum Shape {
     /// A string, or an object with one member.
     Named(String),
-    SeveralMembers,
+    /// An object with these members.
+    SeveralMembers(BTreeSet<String>),
     Other,
 }
 
@@ -45,15 +49,40 @@ impl Shape {
             .map_err(|error| Stop::failed(format!("the message is no valid JSON: {error}")))
     }
 
-    pub(crate) fn method(self, edition: Edition) -> Result<String, Stop> {
+    pub(crate) fn method(&self) -> &str {
         match self {
-            Self::Named(name) if !name.is_empty() => Ok(name),
-            // [CON-2] An object with more than one member MUST be rejected.
-            Self::SeveralMembers if edition != Edition::First => {
-                Err(Stop::failed("the message has several members; send one, which is the method"))
-            }
-            _ => Ok(NO_METHOD.to_owned()),
+            Self::Named(name) if !name.is_empty() => name,
+            _ => NO_METHOD,
         }
+    }
+
+    /// [CON-2] Rejects several members, unless the call or the contract is from the first edition.
+    pub(crate) fn check_for(&self, contract: &Contract, edition: Edition) -> Result<(), Stop> {
+        match self {
+            _ if edition == Edition::First => Ok(()),
+            Self::SeveralMembers(names) if contract.is_first_edition() => {
+                Stop::within(names.len(), MEMBERS_MAX, "members in a message")
+            }
+            _ => self.check_one_member(),
+        }
+    }
+
+    /// [CON-3] The methods to authorize. A contract may take any of several members for its method.
+    pub(crate) fn methods(&self, edition: Edition) -> impl Iterator<Item = &str> {
+        let members = match self {
+            Self::SeveralMembers(names) if edition != Edition::First => Some(names),
+            _ => None,
+        };
+        let members = members.into_iter().flatten().filter(|name| !name.is_empty());
+        [self.method()].into_iter().chain(members.map(String::as_str))
+    }
+
+    fn check_one_member(&self) -> Result<(), Stop> {
+        if matches!(self, Self::SeveralMembers(_)) {
+            let detail = "the message has several members; send one, which is the method";
+            return Err(Stop::failed(detail));
+        }
+        Ok(())
     }
 }
 
@@ -79,7 +108,7 @@ impl<'de> Visitor<'de> for Shape {
         }
         Ok(match names.pop_first() {
             Some(name) if names.is_empty() => Self::Named(name),
-            Some(_) => Self::SeveralMembers,
+            Some(name) => Self::SeveralMembers(names.into_iter().chain([name]).collect()),
             None => Self::Other,
         })
     }
@@ -116,3 +145,5 @@ impl<'de> Visitor<'de> for Shape {
 
 /// What stands in a target for a message that has no method.
 const NO_METHOD: &str = "_";
+/// Members of one message that are authorized, at most.
+const MEMBERS_MAX: u64 = 256;

@@ -16,7 +16,7 @@ use crate::stop::Stop;
 #[derive(Clone, Debug)]
 pub struct Request {
     pub(crate) edition: Edition,
-    opcode: Opcode,
+    pub(crate) opcode: Opcode,
     pub(crate) verb: Verb,
     /// Name or address; empty where it is about none.
     pub contract: String,
@@ -82,9 +82,7 @@ impl Request {
             ([contract], None, false) => (contract, body),
             ([contract, method], args, true) => (contract, message(method, args)),
             // [CON-2] The method of a target MUST be that of its message.
-            ([contract, method], None, false)
-                if Shape::parse(&body)?.method(edition)? == *method =>
-            {
+            ([contract, method], None, false) if Shape::parse(&body)?.method() == *method => {
                 (contract, body)
             }
             ([_, method], None, false) => {
@@ -114,13 +112,15 @@ impl Request {
             Verb::Query => Opcode::A,
             _ => return Ok(Vec::new()),
         };
-        let method = Shape::parse(&self.body)?.method(self.edition)?;
+        let shape = Shape::parse(&self.body)?;
         let mut opcodes = vec![self.opcode];
         // [CON-3] A call that a route brings from another opcode MUST be authorized under Assembly's, too.
         if self.opcode != canonical && self.edition != Edition::First {
             opcodes.push(canonical);
         }
-        opcodes.into_iter().map(|opcode| method_target(opcode, name, &method)).collect()
+        let targets =
+            |opcode| shape.methods(self.edition).map(move |it| method_target(opcode, name, it));
+        opcodes.into_iter().flat_map(targets).collect()
     }
 
     /// Whether it brings a module.

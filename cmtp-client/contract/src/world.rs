@@ -27,6 +27,11 @@ pub trait World {
     /// Refuses what the caller could not have asked for by itself.
     fn admit(&self, target: &Fqmn) -> Result<(), Stop>;
 
+    /// Rejects the canonical form of an admitted target if policies deny it. The default is [`World::admit`].
+    fn admit_alias(&self, target: &Fqmn) -> Result<(), Stop> {
+        self.admit(target)
+    }
+
     /// Rejects a pattern unless the caller may read every target that it covers. The default rejects all patterns.
     fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
         Err(Stop::new(Status::FORBIDDEN, format!("this host does not authorize {pattern}")))

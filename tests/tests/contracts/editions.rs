@@ -29,7 +29,17 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     let info = cmtp("contract info ~probe");
     has(&info, "reads     not declared");
     has(&info, "warning: this contract does not declare its reads");
-    let upgraded = cmtp("contract upgrade ~probe probe.wasm --version 2.0.0");
+    // It still takes several members, and each of them is authorized as a method.
+    let several = r#"{"do":[["get","absent"]],"other":0}"#;
+    has(&cmtp(&format!("contract call ~probe {several}")), "0: none");
+    let narrow =
+        node.grant(owner.trim(), &["--write", "0xA:probe:_", "--write", "0xA:probe:other"]);
+    let denied = cmtp(&format!("contract call ~probe {several} --token {narrow}"));
+    has(&denied, "has to be allowed 0xAW:probe:do");
+    let upgrade = "contract upgrade ~probe probe.wasm --version 2.0.0";
+    has(&cmtp(upgrade), "probe has not declared its reads yet");
+    let upgraded = cmtp(&format!("{upgrade} --no-reads"));
+    has(&cmtp(&format!("contract call ~probe {several}")), "several members");
     assert!(upgraded.ends_with("reads     nothing"), "{upgraded}");
     has(&cmtp(read), "probe has not declared that it reads 0xS:0x001:color");
     has(&cmtp("contract upgrade ~probe probe.wasm --version 3.0.0 --reads 0xS:0x001:*"), "0: ");
@@ -42,5 +52,5 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     }
     let audit = Verdict::of(node.data(), &node.did, "--decide --policies journal --execute");
     audit.assert_sound();
-    assert_eq!((audit.count("executed"), audit.unchecked()), (18, Vec::new()));
+    assert_eq!((audit.count("executed"), audit.unchecked()), (20, Vec::new()));
 }

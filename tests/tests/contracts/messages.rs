@@ -52,7 +52,7 @@ async fn no_spelling_of_a_call_gets_past_a_policy_on_its_method() {
     }
     assert_eq!(ada.says("0xS:greeter:count", "").await, "0");
     let state_only = Person::new(&node, "--scope 0xS:**").await;
-    has(&state_only.says("0xS:greeter:count", "").await, "403 ");
+    assert_eq!(state_only.says("0xS:greeter:count", "").await, "0");
     // The SDK does not rely on the host for this.
     assert_eq!(ada.does("0xA:proxy", json!([["method", r#"{"greet":[]}"#]])).await, "greet");
     assert_eq!(ada.does("0xA:proxy", json!([["method", greet]])).await, several);

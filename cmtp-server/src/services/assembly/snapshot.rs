@@ -37,6 +37,18 @@ pub(super) struct Seen {
     pub(super) targets: Vec<Fqmn>,
 }
 
+impl Snapshot {
+    /// Notes a target that the call depends on, or stops the call.
+    fn require(&self, target: &Fqmn, is_allowed: bool) -> Result<(), Stop> {
+        if !is_allowed {
+            let detail = format!("the caller has to be allowed {}, too", target.target());
+            return Err(Stop::new(Status::FORBIDDEN, detail));
+        }
+        self.seen.borrow_mut().targets.push(target.clone());
+        Ok(())
+    }
+}
+
 impl World for Snapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop> {
         let pending = self.pending.iter().rev().find_map(|it| it.get(key));
@@ -65,12 +77,11 @@ impl World for Snapshot {
     }
 
     fn admit(&self, target: &Fqmn) -> Result<(), Stop> {
-        if !self.asked.standing.may(target) {
-            let detail = format!("the caller has to be allowed {}, too", target.target());
-            return Err(Stop::new(Status::FORBIDDEN, detail));
-        }
-        self.seen.borrow_mut().targets.push(target.clone());
-        Ok(())
+        self.require(target, self.asked.standing.may(target))
+    }
+
+    fn admit_alias(&self, target: &Fqmn) -> Result<(), Stop> {
+        self.require(target, self.asked.standing.is_permitted(target))
     }
 
     fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {

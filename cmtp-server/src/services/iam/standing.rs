@@ -84,11 +84,16 @@ impl Standing {
     }
 
     /// Whether this request may also use another target.
-    ///
-    /// The policies of the admission must permit it too: the admit layer names them, and an auditor evaluates those.
     pub(crate) fn may(&self, target: &Fqmn) -> bool {
-        self.access(&self.asker).check(target).is_ok()
-            && self.newer().is_none_or(|it| self.access(&it).check_policies(target).is_ok())
+        self.token.covering(target).is_some() && self.is_permitted(target)
+    }
+
+    /// Whether the policies in force permit a target.
+    ///
+    /// Those of the admission must permit it too: the admit layer names them, and an auditor evaluates those.
+    pub(crate) fn is_permitted(&self, target: &Fqmn) -> bool {
+        let permits = |asker: &Asker| self.access(asker).check_policies(target).is_ok();
+        permits(&self.asker) && self.newer().as_ref().is_none_or(permits)
     }
 
     /// Whether a `forbid` in force matches the target.

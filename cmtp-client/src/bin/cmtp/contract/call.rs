@@ -58,7 +58,9 @@ impl Call {
         if self.message.trim_start().starts_with(['{', '[', '"', '@']) {
             ensure!(self.arguments.is_empty(), "a message in JSON is one argument: put it in ' '");
             let message = message(&self.message)?;
-            let target = of(&method_of(message.as_bytes())?)?;
+            check_message(message.as_bytes())?;
+            // Only the node knows whether the contract still takes several members.
+            let target = of(method_of(message.as_bytes()).as_deref().unwrap_or("_"))?;
             return Ok((target.clone(), Request::new(target).body(message)));
         }
         let target = of(&self.message)?;
