@@ -115,6 +115,10 @@ impl Answers {
             }
         };
         let path = place.split(['?', '#']).next().unwrap_or_default();
+        // Browsers read `//host` and `/\host` as another host, take a backslash for a slash, and skip tabs.
+        if path.starts_with("//") || path.contains(['\\', '\t']) {
+            return None;
+        }
         let climbs = path.to_ascii_lowercase().replace("%2e", ".").split('/').any(|it| it == "..");
         let rest = path.strip_prefix(self.path.trim_end_matches('/'))?;
         (!climbs && (rest.is_empty() || rest.starts_with('/'))).then_some(place)
@@ -280,6 +284,11 @@ mod tests {
             ("/v1/orders", "/v1/orders/%2E%2e/admin", None),
             ("/", "http://elsewhere/", None),
             ("/", "//elsewhere/", None),
+            ("/", "http://orders:80//elsewhere/", None),
+            ("/", "/\\elsewhere/", None),
+            ("/", "/\t/elsewhere/", None),
+            ("/v1/orders", "/v1/orders/..\\admin", None),
+            ("/", "/search?path=a\\b//c", Some("/search?path=a\\b//c")),
             ("/", "http://orders:80@elsewhere/", None),
         ];
         for (path, location, place) in table {
