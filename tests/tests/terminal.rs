@@ -122,3 +122,32 @@ fn a_terminal_gets_what_fits_it() {
     assert!(String::from_utf8(shown).unwrap().contains("9 bytes that are no text"));
     assert_eq!(scene.home.cmtp(call).stdout, fs::read(&picture).unwrap());
 }
+
+#[test]
+fn control_characters_of_others_do_not_reach_the_terminal() {
+    let (node, home) = (Node::start(""), Home::new());
+    let all = ["0xS:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]).concat();
+    let token = node.grant(&home.did, &all);
+    let raw = home.file("raw");
+    fs::write(&raw, b"\x9b2J").unwrap();
+    let shown = |line: &str| {
+        let line = format!("{line} --token {token}").replace('~', &node.url(""));
+        let mut command = python();
+        command.args(["-c", ON_A_TERMINAL]).arg(cmtp_tests::binary("cmtp")).args(line.split(' '));
+        let output = command.env("CMTP_HOME", home.file("")).output().unwrap();
+        assert!(output.status.success() && !output.stdout.contains(&0x9b), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    shown(&format!("put ~0x001:raw @{}", raw.display()));
+    assert!(shown("get ~0x001:raw").contains("3 bytes that are no text"));
+    shown("pub ~news \u{9b}2J");
+    shown("put ~0x001:\u{9b}2J \u{9b}2J");
+    for line in [
+        "sub ~news --from 1 --count 1 --json",
+        "get ~0x001:\u{9b}2J --json",
+        "list ~0x001 --json",
+        "call ~0xS:0x001:\u{9b}2J --json",
+    ] {
+        assert!(shown(line).contains("\\u009b2J"), "{line}");
+    }
+}

@@ -167,7 +167,11 @@ impl Sub {
 
     pub(crate) fn print(&self, event: &Event) -> anyhow::Result<()> {
         let event = event.json();
-        terminal::write_line(&if self.json { event.to_string() } else { shown(event) })
+        terminal::write_line(&if self.json {
+            terminal::Json(event).to_string()
+        } else {
+            shown(event)
+        })
     }
 }
 

@@ -134,7 +134,7 @@ impl ChannelArgs {
                 groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
             }
             if json {
-                terminal::write_line(&format!("{list:#}"))?;
+                terminal::write_line(&format!("{:#}", terminal::Json(&list)))?;
                 return Ok(());
             }
             for group in list["groups"].as_array().into_iter().flatten() {
@@ -161,7 +161,7 @@ impl GroupArgs {
                 let letter = letter.json();
                 let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
                 terminal::write_line(&match json {
-                    true => letter.to_string(),
+                    true => terminal::Json(letter).to_string(),
                     false => format!("{} {} ({reason})", letter["sequence"], shown(letter)),
                 })?;
             }

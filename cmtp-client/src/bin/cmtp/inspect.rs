@@ -51,7 +51,7 @@ impl Inspect {
         match verify::replay(&bytes, self.pin, None) {
             Ok(replay) => {
                 let shown = if self.json {
-                    format!("{:#}\n", cmtp_client::json(&replay))
+                    format!("{:#}\n", terminal::Json(&cmtp_client::json(&replay)))
                 } else {
                     terminal::fitted(&io::stdout(), cmtp_client::tree(&replay, style))
                 };
@@ -63,7 +63,9 @@ impl Inspect {
                 let shown = if self.json {
                     format!(
                         "{:#}\n",
-                        json!({ "verdict": "invalid", "fault": format!("{fault:#}") })
+                        terminal::Json(
+                            &json!({ "verdict": "invalid", "fault": format!("{fault:#}") })
+                        )
                     )
                 } else {
                     terminal::fitted(&io::stdout(), salvaged(&bytes, style))

@@ -171,7 +171,7 @@ impl Login {
                 "grant": session.grant, "ends": session.ends, "scope": offer.scope,
                 "groups": offer.groups, "attributes": offer.attributes,
             });
-            return Ok(terminal::write_line(&value.to_string())?);
+            return Ok(terminal::write_line(&terminal::Json(&value).to_string())?);
         }
         eprintln!("cmtp: a session at {}, until {}", offer.node, date(session.ends));
         Ok(())
@@ -243,10 +243,10 @@ impl List {
         let kept = caller.sessions.all().map_err(Failure::usage)?;
         for (node, session) in kept {
             let line = if self.json {
-                json!({
+                terminal::Json(&json!({
                     "node": node.to_string(), "grant": session.grant, "ends": session.ends,
                     "over": session.is_over(),
-                })
+                }))
                 .to_string()
             } else {
                 let over = if session.is_over() { ", over" } else { "" };
@@ -267,7 +267,7 @@ impl List {
             serde_json::from_slice(&body).context("what the node lists can't be read")?;
         for grant in list["grants"].as_array().into_iter().flatten() {
             let line = if self.json {
-                grant.to_string()
+                terminal::Json(grant).to_string()
             } else {
                 let name = terminal::printable(grant["grant"].as_str().unwrap_or_default());
                 let time = |key: &str| date(grant[key].as_u64().unwrap_or_default());

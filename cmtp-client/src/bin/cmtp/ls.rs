@@ -72,7 +72,7 @@ impl Ls {
 
     fn show(&self, targets: Value) -> anyhow::Result<()> {
         if self.json {
-            return terminal::write_line(&format!("{targets:#}"));
+            return terminal::write_line(&format!("{:#}", terminal::Json(&targets)));
         }
         let listed: Vec<Listed> =
             serde_json::from_value(targets).context("what the node lists can't be read")?;

@@ -133,7 +133,7 @@ fn show(of: (&CallerArgs, &NodeUrl), target: &str, json: bool) -> Outcome {
     let target = target.map_err(Failure::usage)?;
     ask_pages(of, &target, Request::new(target.clone()), "names", |said| {
         if json {
-            terminal::write_line(&format!("{said:#}"))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&said)))?;
             return Ok(());
         }
         let names =

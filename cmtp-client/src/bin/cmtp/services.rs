@@ -66,7 +66,7 @@ impl Services {
         let Some(found) = found.map_err(Failure::no_node)? else { return Ok(Exit::Interrupted) };
         if self.json {
             let all: Vec<_> = found.iter().map(Found::to_json).collect();
-            terminal::write_line(&format!("{:#}", Value::from(all)))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&Value::from(all))))?;
         } else if found.is_empty() {
             eprintln!("no service answers on this bus; --wait waits for slower ones");
         } else {

@@ -170,7 +170,7 @@ impl Get {
                 if let (Some(shown), Some(value)) = (shown.as_object_mut(), value.as_object()) {
                     shown.extend(value.clone());
                 }
-                terminal::write_line(&format!("{shown:#}"))?;
+                terminal::write_line(&format!("{:#}", terminal::Json(&shown)))?;
                 return Ok(None);
             }
             let mut out = BodyOut::new();
@@ -239,7 +239,7 @@ fn say_version(version: u64) -> Result<(), Stopped> {
 
 fn show(rows: &[KeptRow], json: bool, name: impl Fn(&KeptRow) -> String) -> Result<(), Stopped> {
     if json {
-        terminal::write_line(&format!("{:#}", json!(rows)))?;
+        terminal::write_line(&format!("{:#}", terminal::Json(&json!(rows))))?;
         return Ok(());
     }
     let name_width = rows.iter().map(|row| name(row).chars().count()).max().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! What goes to the terminal, and what comes from standard input.
 
 use std::env;
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -10,6 +10,7 @@ use anyhow::Context;
 use clap::ColorChoice;
 use cmtp_client::Style;
 pub(crate) use cmtp_client::printable;
+use serde_json::Value;
 use terminal_size::{Width, terminal_size_of};
 
 /// Whether what goes to `stream` has colours: as was asked for, else where it is a terminal that shows them and nobody set
@@ -60,47 +61,83 @@ pub(crate) fn write_error(line: fmt::Arguments<'_>) {
     let _nobody_reads = writeln!(io::stderr().lock(), "{line}");
 }
 
+/// JSON that is safe to print on a terminal. `{:#}` indents it.
+///
+/// Every character that [`printable`] escapes is written as `\uXXXX`, so a JSON parser reads the same value.
+pub(crate) struct Json<'a>(pub(crate) &'a Value);
+
+impl fmt::Display for Json<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = if f.alternate() { format!("{:#}", self.0) } else { self.0.to_string() };
+        // `serde_json` escapes the controls below 0x20. Characters above `~` occur only inside strings.
+        text.chars().try_for_each(|character| {
+            if character <= '~' || character.escape_debug().len() == 1 {
+                return f.write_char(character);
+            }
+            character
+                .encode_utf16(&mut [0; 2])
+                .iter()
+                .try_for_each(|unit| write!(f, "\\u{unit:04x}"))
+        })
+    }
+}
+
 /// A body on its way to standard output, perhaps in parts.
 ///
-/// On a terminal it ends with its line, and what is no text is only spoken of: it could draw there what it liked.
+/// A terminal gets only text, ended by a newline. Other bytes could control the terminal, so it gets a notice instead.
 pub(crate) struct BodyOut {
     is_terminal: bool,
     ends_line: bool,
+    /// The start of a character that the next part has to complete.
+    incomplete: Vec<u8>,
 }
 
 impl BodyOut {
     pub(crate) fn new() -> Self {
-        Self { is_terminal: io::stdout().is_terminal(), ends_line: true }
+        Self { is_terminal: io::stdout().is_terminal(), ends_line: true, incomplete: Vec::new() }
     }
 
-    /// Writes a part. Whether somebody still reads it.
+    /// Writes a part. Returns whether the reader is still there.
     pub(crate) fn write(&mut self, part: &[u8]) -> anyhow::Result<bool> {
-        if self.is_terminal {
-            if !is_text(part) {
-                say!("cmtp: {} bytes that are no text; to have them: cmtp … > FILE", part.len());
-                self.ends_line = true;
-                return Ok(true);
-            }
-            self.ends_line = part.ends_with(b"\n");
+        if !self.is_terminal {
+            return write_on(part);
         }
-        write_on(part)
+        let bytes = [&std::mem::take(&mut self.incomplete), part].concat();
+        let Some((text, incomplete)) = split_text(&bytes) else {
+            self.skip(bytes.len());
+            return Ok(true);
+        };
+        self.incomplete = incomplete.to_vec();
+        if !text.is_empty() {
+            self.ends_line = text.ends_with('\n');
+        }
+        write_on(text.as_bytes())
     }
 
     /// Ends the line that the last part left open.
-    pub(crate) fn end(self) -> anyhow::Result<()> {
+    pub(crate) fn end(mut self) -> anyhow::Result<()> {
+        if !self.incomplete.is_empty() {
+            self.skip(self.incomplete.len());
+        }
         if self.ends_line { Ok(()) } else { write_out(b"\n") }
+    }
+
+    fn skip(&mut self, bytes: usize) {
+        say!("cmtp: {bytes} bytes that are no text; to have them: cmtp … > FILE");
+        self.ends_line = true;
     }
 }
 
-/// Whether a terminal shows this as it is meant. A character may be cut at either end, where it is a part of a stream.
-fn is_text(bytes: &[u8]) -> bool {
-    let cut = bytes.iter().take(3).take_while(|&&byte| byte & 0xC0 == 0x80).count();
-    let text = match std::str::from_utf8(&bytes[cut..]) {
-        Ok(text) => text,
-        Err(error) if error.error_len().is_some() => return false,
-        Err(error) => str::from_utf8(&bytes[cut..cut + error.valid_up_to()]).unwrap_or_default(),
+/// Splits `bytes` into text and an incomplete last character. Returns `None` for invalid UTF-8 or a control character.
+fn split_text(bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let complete = match str::from_utf8(bytes) {
+        Ok(text) => text.len(),
+        Err(error) if error.error_len().is_some() => return None,
+        Err(error) => error.valid_up_to(),
     };
-    !text.chars().any(|character| character.is_control() && !"\t\r\n".contains(character))
+    let (text, incomplete) = bytes.split_at(complete);
+    let is_control = |character: char| character.is_control() && !"\t\r\n".contains(character);
+    Some((str::from_utf8(text).ok().filter(|text| !text.contains(is_control))?, incomplete))
 }
 
 /// Writes a line to standard output.
@@ -165,15 +202,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_draw_on_a_terminal_is_no_text() {
+    fn only_complete_characters_without_controls_are_text() {
         let euro = "€".as_bytes();
-        for text in [b"" as &[u8], b"a\tb\r\n", euro, &euro[1..], &euro[..2], "π\n".as_bytes()] {
-            assert!(is_text(text), "{text:?}");
+        for text in ["", "a\tb\r\n", "€", "π\n"] {
+            assert_eq!(split_text(text.as_bytes()), Some((text, &[][..])));
         }
-        for other in
-            [b"\x1b[2J" as &[u8], b"\0", b"a\xff b", b"\x89PNG\r\n\x1a\n", "\u{9b}".as_bytes()]
-        {
-            assert!(!is_text(other), "{other:?}");
+        assert_eq!(split_text(b"a\xe2\x82"), Some(("a", &euro[..2])));
+        let binary = [b"\x1b[2J" as &[u8], b"\0", b"a\xff b", b"\x89PNG", b"\x9b2J", &euro[1..]];
+        for bytes in binary.into_iter().chain(["\u{9b}".as_bytes()]) {
+            assert_eq!(split_text(bytes), None, "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn json_escapes_what_printable_escapes() {
+        let value = serde_json::json!({ "\u{9b}": "é\u{7f}\u{202e}\u{e0001}\n\"王" });
+        let text = Json(&value).to_string();
+        assert_eq!(text, r#"{"\u009b":"é\u007f\u202e\udb40\udc01\n\"王"}"#);
+        assert_eq!(serde_json::from_str(&format!("{:#}", Json(&value))).ok(), Some(value));
     }
 }

@@ -114,7 +114,7 @@ impl Verify {
             if self.files.len() > 1 {
                 view["file"] = json!(file);
             }
-            terminal::write_line(&format!("{view:#}"))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
         }
         let replay =
             judged.map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;

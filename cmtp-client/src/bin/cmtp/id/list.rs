@@ -45,7 +45,9 @@ impl Show {
         let name = self.name.as_deref().filter(|name| !name.is_empty());
         let persona = keys.persona(name).map_err(Failure::usage)?;
         match self.json {
-            true => terminal::write_line(&format!("{:#}", to_json(&keys, persona)))?,
+            true => {
+                terminal::write_line(&format!("{:#}", terminal::Json(&to_json(&keys, persona))))?
+            }
             false => terminal::write_line(&persona.did().to_string())?,
         }
         Ok(Exit::Success)
@@ -58,7 +60,7 @@ impl List {
         let personas = keys.personas();
         if self.json {
             let all: Vec<_> = personas.iter().map(|it| to_json(&keys, it)).collect();
-            terminal::write_line(&format!("{:#}", json!(all)))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&json!(all))))?;
             return Ok(Exit::Success);
         }
         let width = personas.iter().map(|it| it.name().as_str().len()).max().unwrap_or_default();

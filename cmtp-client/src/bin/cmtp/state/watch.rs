@@ -82,7 +82,7 @@ impl Watch {
             }
         }
         if self.json {
-            return Ok(line.to_string());
+            return Ok(terminal::Json(&line).to_string());
         }
         let line =
             format!("{kind} {}  version {version}  {}", terminal::printable(&target), shown(&line));
