@@ -63,3 +63,50 @@ fn only_the_answer_to_this_question_passes() {
         assert!(said.contains(says), "{file} {question:?}: {said}");
     }
 }
+
+#[test]
+fn every_field_of_the_request_is_compared() {
+    let node = Node::start("");
+    let door = Door::open(&node, &["--write", "0xS:**"]);
+    let file = door.home.file("saved.cmtp");
+    let file = file.to_str().unwrap();
+    let call = |line: &str| {
+        let line = format!("call {} --token {} --save {file}", node.url(line), door.token);
+        let output = door.home.cmtp(line.split(' '));
+        assert!(output.status.success(), "{output:?}");
+    };
+    let check = |asked: &str, exit: i32, says: &str| {
+        let line = format!("{file} --pin {} --asked {asked}", node.did);
+        let output = verify(&door, &Vec::from_iter(line.split(' ')));
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.code() == Some(exit) && said.contains(says), "{asked}: {said}");
+    };
+    call("0xSW:0x001:k -d 1000 -H if-state-version:0");
+    check("0xSW:0x001:k -d 1000", 4, "-H 'if-state-version: 0'");
+    check("0xSW:0x001:k -d 1000 -H if-state-version:0", 0, "authentic");
+    call("0xS:0x001:k -H version:1 -H accept:text/plain");
+    check("0xS:0x001:k", 4, "-H 'version: 1'");
+    check("0xS:0x001:k -H version:1", 0, "authentic");
+    check("0xS:0x001:k -H version:1 -H accept:text/html", 4, "accept");
+    // A service may read the second of two fields with one name.
+    call("0xS:echo -H x-account:mine -H x-account:theirs");
+    check("0xS:echo -H x-account:mine", 4, "x-account");
+    check("0xS:echo -H x-account:theirs -H x-account:mine", 4, "x-account");
+    check("0xS:echo -H x-account:mine -H x-account:theirs", 0, "authentic");
+    for withheld in ["0xS:echo other words", "0xS:echo -H x-account:other"] {
+        call(withheld);
+        assert!(door.home.cmtp(["disclose", file, "--body", "-o", file]).status.success());
+        check("0xS:echo", 4, "withholds a field");
+    }
+
+    let curl = |line: &str| {
+        let options = ["-H", "accept: application/cmtp", "-o", file];
+        door.curl(&Vec::from_iter(line.split(' ').chain(options)));
+    };
+    curl("http://d/0xSW:0x001:k -d 0 -H content-type:application/json");
+    check("0xSW:0x001:k -d 0", 4, "-H 'content-type: application/json'");
+    curl("http://d/0xS:0x001:k");
+    check("0xS:0x001:k", 0, "authentic");
+    curl("http://d/0xSW:0x001:k -X DELETE");
+    check("0xSW:0x001:k", 4, "-H 'http-method: DELETE'");
+}

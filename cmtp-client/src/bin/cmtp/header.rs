@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, ensure};
 use cmtp_client::text;
-use cmtp_codec::{Digest, Field, Name};
+use cmtp_codec::{Digest, Field, Name, PublicKey};
 use cmtp_spec::{FieldIndex, FieldKind, JournalMode};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
@@ -35,9 +35,27 @@ fn check_spelling(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn encode(name: &Name, value: &str) -> anyhow::Result<Vec<u8>> {
+/// Formats a field as [`field`] reads it.
+pub(crate) fn typed(field: &Field) -> String {
+    let value = &field.value[..];
+    let value = match kind(&field.name) {
+        FieldKind::Number | FieldKind::Time => {
+            value.try_into().map(u64::from_be_bytes).unwrap_or_default().to_string()
+        }
+        FieldKind::Key => PublicKey(value.try_into().unwrap_or_default()).to_string(),
+        FieldKind::Digest => HEXLOWER_PERMISSIVE.encode(value),
+        _ => String::from_utf8_lossy(value).into_owned(),
+    };
+    format!("{}: {value}", field.name)
+}
+
+fn kind(name: &Name) -> FieldKind {
     let own = name.index().and_then(FieldIndex::field).filter(cmtp_spec::Field::is_own);
-    Ok(match own.map_or(FieldKind::Bytes, |own| own.kind) {
+    own.map_or(FieldKind::Bytes, |own| own.kind)
+}
+
+fn encode(name: &Name, value: &str) -> anyhow::Result<Vec<u8>> {
+    Ok(match kind(name) {
         FieldKind::Number | FieldKind::Time => text::number(value)?.to_be_bytes().to_vec(),
         FieldKind::Key => text::did(value)?.0.to_vec(),
         FieldKind::Digest => {

@@ -1,10 +1,12 @@
 //! Whether an exchange answers the question that somebody has.
 
+use std::collections::BTreeMap;
+
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use cmtp_client::{Home, HomeError, text};
 use cmtp_codec::{Body, Field, Fqmn, Layer, Link, Private, PublicKey, Replay};
-use cmtp_spec::{FieldIndex, binding, limits};
+use cmtp_spec::{FieldIndex, LayerFlags, binding, limits};
 use uuid::Uuid;
 
 use crate::{header, terminal, unlocked};
@@ -12,7 +14,7 @@ use crate::{header, terminal, unlocked};
 /// The question, as far as it is known.
 #[derive(Args)]
 pub(super) struct Question {
-    /// What you asked for, such as 0xS:echo: an authentic answer to another question ends with 4.
+    /// The target that you called, such as 0xS:echo. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = Fqmn::from_sugar)]
     asked: Option<Fqmn>,
     /// The body that you sent: text, @file, or @- for standard input; without this there was none.
@@ -21,7 +23,8 @@ pub(super) struct Question {
     /// The request's message id, or Idempotency-Key: an older answer to the same question ends with 4.
     #[arg(long, value_name = "UUID", requires = "asked")]
     id: Option<Uuid>,
-    /// A field that the request had, such as 'http-query: page=2'; may be repeated.
+    /// A field of the request, such as 'http-query: page=2'; may be repeated. Name every field except accept, journal,
+    /// trace-parent, the default http-method (GET or POST) and the content-type that curl -d adds.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", requires = "asked", value_parser = header::field)]
     fields: Vec<Field>,
     /// The DID of who asked; without this it has to be one of your personas, where you have any.
@@ -62,8 +65,11 @@ impl Asked<'_> {
         let shown = |text: &str| terminal::printable(text);
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
         ensure!(target == self.target.target(), "it was asked for {}", shown(target));
+        // A withheld field has no name, so it could be any field.
+        let is_withheld = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
+        ensure!(!is_withheld, "the file withholds a field of the request");
+        ensure!(!origin.has(LayerFlags::BODY_UNREAD), "the node did not read the request's body");
         if origin.text(FieldIndex::ARGS) != self.target.args() {
-            withheld(origin)?;
             let args = origin.text(FieldIndex::ARGS).map(shown);
             bail!("its arguments were {}", args.as_deref().unwrap_or("none"));
         }
@@ -76,18 +82,7 @@ impl Asked<'_> {
                 bail!("another body was sent, of {} bytes", data.len())
             }
         }
-        let said = |name: &str| origin.fields().find(|field| field.name.as_str() == name);
-        for field in &self.question.fields {
-            if said(field.name.as_str()) != Some(field) {
-                withheld(origin)?;
-                bail!("the field {} was another", field.name);
-            }
-        }
-        let is_named = |name: &str| self.question.fields.iter().any(|it| it.name.as_str() == name);
-        if let Some(query) = said(binding::HTTP_QUERY).filter(|_| !is_named(binding::HTTP_QUERY)) {
-            let query = shown(&String::from_utf8_lossy(&query.value));
-            bail!("it was asked with a query; if that is yours, say: -H 'http-query: {query}'");
-        }
+        self.check_fields(origin)?;
         let id = Uuid::from_bytes(origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default());
         if self.question.id.is_some_and(|asked| asked != id) {
             bail!("it is an answer of another time, to the request {id}");
@@ -99,13 +94,43 @@ impl Asked<'_> {
         );
         Ok(())
     }
+
+    /// Compares the request's fields with those given by `-H`, in both directions.
+    fn check_fields(&self, origin: &Layer) -> anyhow::Result<()> {
+        let (named, sent) = (by_name(&self.question.fields), by_name(origin.fields()));
+        if let Some((name, _)) = named.iter().find(|(name, fields)| sent.get(*name) != Some(fields))
+        {
+            bail!("the field {name} was another");
+        }
+        let unnamed = sent.iter().filter(|(name, _)| !named.contains_key(*name));
+        let unnamed = unnamed.flat_map(|(_, fields)| fields).filter(|it| !self.is_implied(it));
+        let options: Vec<_> = unnamed.map(|it| format!("-H '{}'", header::typed(it))).collect();
+        ensure!(
+            options.is_empty(),
+            "the request had more fields; if they are yours, add: {}",
+            terminal::printable(&options.join(" "))
+        );
+        Ok(())
+    }
+
+    /// Whether a request may have this field without `-H` naming it.
+    fn is_implied(&self, field: &Field) -> bool {
+        let method = if self.target.is_write() { "POST" } else { "GET" };
+        match field.name.index() {
+            Some(FieldIndex::CONTENT_TYPE) => self.body.is_some() && field.value == CURL_DATA,
+            Some(index) => IMPLIED.contains(&index),
+            None => field.name.as_str() == binding::HTTP_METHOD && field.value == method,
+        }
+    }
 }
 
-/// Fails where something is not shown that may be what was looked for.
-fn withheld(origin: &Layer) -> anyhow::Result<()> {
-    let is_withheld = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
-    ensure!(!is_withheld, "the file does not show all that was asked");
-    Ok(())
+/// Groups fields by name. Those of one name keep their order.
+fn by_name<'a>(fields: impl IntoIterator<Item = &'a Field>) -> BTreeMap<&'a str, Vec<&'a Field>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for field in fields {
+        groups.entry(field.name.as_str()).or_default().push(field);
+    }
+    groups
 }
 
 fn own_personas() -> anyhow::Result<Vec<PublicKey>> {
@@ -116,3 +141,17 @@ fn own_personas() -> anyhow::Result<Vec<PublicKey>> {
     let keys = unlocked::persona_keys(&home)?;
     Ok(keys.iter().flat_map(|keys| keys.personas()).map(|persona| persona.did()).collect())
 }
+
+/// Fields that do not change what is asked, or that [`Asked::check`] compares by itself.
+const IMPLIED: [FieldIndex; 8] = [
+    FieldIndex::TARGET,
+    FieldIndex::ARGS,
+    FieldIndex::MESSAGE_ID,
+    FieldIndex::AUDIENCE,
+    FieldIndex::NOT_AFTER,
+    FieldIndex::JOURNAL,
+    FieldIndex::ACCEPT,
+    FieldIndex::TRACE_PARENT,
+];
+/// The type that `curl --data` gives a body unless it is told another.
+const CURL_DATA: &str = "application/x-www-form-urlencoded";
