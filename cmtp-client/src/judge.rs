@@ -74,6 +74,8 @@ pub(crate) struct Judge {
     deciding: Option<Layer>,
     /// Whether the node signed for the deciding layer.
     is_decided: bool,
+    /// The `resolved` field of each resolve layer.
+    resolved: Vec<String>,
     provisional: Vec<Chunk>,
     ready: VecDeque<Chunk>,
 }
@@ -99,6 +101,7 @@ impl Judge {
             layers: 1,
             deciding: None,
             is_decided: false,
+            resolved: Vec::new(),
             provisional: Vec::new(),
             ready: VecDeque::new(),
         }
@@ -140,6 +143,11 @@ impl Judge {
     /// The layer that decided the status so far, once the node signed for it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
         self.deciding.as_ref().filter(|_| self.is_decided)
+    }
+
+    /// The targets that names resolved to so far.
+    pub(crate) fn resolved(&self) -> &[String] {
+        &self.resolved
     }
 
     pub(crate) fn link(&mut self, link: Link) -> Result<(), BadAnswer> {
@@ -241,6 +249,7 @@ impl Judge {
             self.provisional.push(chunk.clone());
             self.ready.push_back(chunk);
         }
+        self.resolved.extend(layer.text(FieldIndex::RESOLVED).map(str::to_owned));
         if layer.status != Status::NONE {
             self.deciding = Some(layer.clone());
             self.is_decided = false;

@@ -103,6 +103,11 @@ impl Reading {
         self.judge.deciding()
     }
 
+    /// The targets that names resolved to so far.
+    pub(crate) fn resolved(&self) -> &[String] {
+        self.judge.resolved()
+    }
+
     pub(crate) const fn request(&self) -> &PreparedRequest {
         &self.request
     }

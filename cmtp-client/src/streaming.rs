@@ -143,6 +143,13 @@ impl Streaming {
         self.ending.as_ref().map_or_else(|| self.deciding(), Ending::deciding)
     }
 
+    /// The targets that the node resolved the request's name to, in order. Empty if the request's target is not a name.
+    ///
+    /// The list is complete and verified once the first sealed chunk has arrived.
+    pub fn resolved(&self) -> &[String] {
+        self.reading.resolved()
+    }
+
     /// The request that is answered.
     pub const fn request(&self) -> &PreparedRequest {
         self.reading.request()

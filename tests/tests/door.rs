@@ -4,5 +4,6 @@ mod attacks;
 mod calls;
 mod languages;
 mod scene;
+mod scope;
 mod services;
 mod verified;

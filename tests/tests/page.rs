@@ -1,13 +1,15 @@
 //! The page of `cmtp door --open`: what it verifies by, and a browser that uses it.
 
+use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use cmtp_client::{SavedFile, page};
 use cmtp_codec::{Digest, ProcessVerdict, PublicKey, Unverified};
 use cmtp_tests::witness::{Site, Witness};
-use cmtp_tests::{Home, Node, copy, root};
+use cmtp_tests::{Home, Node, Running, copy, root, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
@@ -26,7 +28,7 @@ fn a_rebuilt_verifier_judges_each_vector_as_the_codec_does() {
 }
 
 fn agrees_with_the_codec(verifier: &Path) {
-    let vectors = std::fs::read(root().join("cmtp-spec/vectors/stored.json")).unwrap();
+    let vectors = fs::read(root().join("cmtp-spec/vectors/stored.json")).unwrap();
     let vectors: Value = serde_json::from_slice(&vectors).unwrap();
     let cases = vectors["testGroups"].as_array().unwrap().iter();
     let cases: Vec<_> = cases
@@ -111,11 +113,31 @@ fn a_log_that_lost_entries_raises_an_alarm_on_every_view() {
     let mut browsing = Browsing::begin("alarm.mjs", &home, &node, &[]);
     browsing.wait_for("grown");
     node.kill();
-    std::fs::remove_dir_all(data.path()).unwrap();
+    fs::remove_dir_all(data.path()).unwrap();
     copy(backup.path(), data.path());
     node.restart();
     browsing.go_on();
     browsing.end();
+}
+
+#[tokio::test]
+async fn the_browser_gets_the_link_from_a_private_file() {
+    let (node, home) = (Node::start(""), Home::new());
+    log_in(&node, &home);
+    let (opener, arguments) = (home.file("xdg-open"), home.file("xdg-open.arguments"));
+    fs::write(&opener, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\n").unwrap();
+    fs::set_permissions(&opener, fs::Permissions::from_mode(0o700)).unwrap();
+    let mut door = home.command();
+    door.args(["door", &node.url(""), "--open"]).env("PATH", home.file(""));
+    let mut door = Running::start(door.stdout(Stdio::null()));
+    let opened = || fs::read_to_string(&arguments).unwrap_or_default();
+    until("the browser is started", async || opened().ends_with('\n')).await;
+    let file = home.file("door/socket.html");
+    assert_eq!(Path::new(opened().trim()), file);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let browser = Command::new("node").arg(script("launch.mjs")).arg(&file).status();
+    assert!(browser.unwrap().success());
+    assert!(door.interrupt().success() && !file.exists());
 }
 
 fn log_in(node: &Node, home: &Home) {

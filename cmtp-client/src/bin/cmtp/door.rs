@@ -9,6 +9,7 @@ mod page;
 mod problem;
 mod question;
 mod recent;
+mod scope;
 mod target;
 
 use std::path::PathBuf;
@@ -21,9 +22,10 @@ use cmtp_codec::Pattern;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::caller::CallerArgs;
-use crate::door::gateway::{Gateway, Scope};
+use crate::door::gateway::Gateway;
 use crate::door::listener::{Socket, serve};
 use crate::door::page::Page;
+use crate::door::scope::Scope;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::login::at_node;
 use crate::terminal;
@@ -56,6 +58,7 @@ pub(crate) struct Door {
     #[arg(long)]
     open: bool,
     /// A pattern of what programs may read, such as '0xS:**'; may be repeated. Without this, all that you may.
+    /// A name needs a pattern for itself and one for its target.
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
     scope: Vec<Pattern>,
     /// A pattern of what programs may write, such as '0xS:0x001:**'; may be repeated. Without this, nothing.
@@ -79,9 +82,12 @@ impl Door {
             let gateway = Gateway::new(channel.clone(), scope, self.open);
             let place = terminal::printable(&socket.display().to_string());
             terminal::write_line(&format!("door to {} listens on {place}", self.url.authority()))?;
-            if self.open {
-                Page::open(&gateway, channel, &caller, self.url.authority()).await?;
-            }
+            let _launcher = match self.open {
+                true => Some(
+                    Page::open(&gateway, channel, &caller, self.url.authority(), &socket).await?,
+                ),
+                false => None,
+            };
             tokio::select! {
                 never = serve(listener, gateway.router()) => match never {},
                 _ = tokio::signal::ctrl_c() => {}

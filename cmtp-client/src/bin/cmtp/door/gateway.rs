@@ -13,9 +13,8 @@ use axum::response::{IntoResponse, Response};
 use cmtp_client::{
     Answer, CallError, Channel, ChannelError, LogBroken, LogSeen, PreparedRequest, Streaming,
 };
-use cmtp_codec::session::SessionTarget;
-use cmtp_codec::{Fqmn, Layer, Pattern};
-use cmtp_spec::limits;
+use cmtp_codec::{Layer, Link};
+use cmtp_spec::{FieldIndex, limits};
 use futures::{FutureExt, stream};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -23,6 +22,7 @@ use uuid::Uuid;
 use crate::door::problem::Problem;
 use crate::door::question::{Question, allowed};
 use crate::door::recent::{Exchange, ONE_MAX, Recent};
+use crate::door::scope::Scope;
 use crate::door::{answer, guard, target};
 
 /// The way to one node.
@@ -35,18 +35,23 @@ pub(crate) struct Gateway {
     broken: OnceLock<Arc<LogBroken>>,
 }
 
-/// What programs may call, as far as the node lets the persona.
-#[derive(Debug)]
-pub(crate) struct Scope {
-    /// All reads where there is no pattern.
-    pub(crate) read: Vec<Pattern>,
-    pub(crate) write: Vec<Pattern>,
-}
-
 /// An answer, or the beginning of one that goes on.
 enum Came {
     Whole(Box<Answer>),
     Begun(Box<Streaming>, Bytes),
+}
+
+impl Came {
+    /// The targets that the request's name resolved to, as the node signed them.
+    fn resolved(&self) -> Vec<&str> {
+        match self {
+            Self::Whole(answer) => {
+                let layers = answer.replay().message.links.iter().filter_map(Link::layer);
+                layers.filter_map(|layer| layer.text(FieldIndex::RESOLVED)).collect()
+            }
+            Self::Begun(streaming, _) => streaming.resolved().iter().map(String::as_str).collect(),
+        }
+    }
 }
 
 impl Gateway {
@@ -87,7 +92,10 @@ impl Gateway {
             false => self.read(&prepared, question.wants_exchange).await,
         };
         self.check_log()?;
-        let mut response = match came.map_err(failed)? {
+        let came = came.map_err(failed)?;
+        // Anyone may register a name, so the scope applies to its target too.
+        self.scope.check_resolved(came.resolved())?;
+        let mut response = match came {
             Came::Whole(answer) => {
                 let response = answer::whole(&answer, &question);
                 let (method, status) = (question.method.as_str(), response.status().as_u16());
@@ -219,31 +227,6 @@ impl Reading {
             None => exchange,
         });
         if is_cut { Err(io::Error::other("the stream was cut")) } else { Ok(None) }
-    }
-}
-
-impl Scope {
-    fn check(&self, target: &Fqmn) -> Result<(), Problem> {
-        let name = target.target();
-        // What opens a session is said by who opens it: cmtp login.
-        let is_handshake = SessionTarget::of(name).is_some();
-        let (patterns, option) =
-            if target.is_write() { (&self.write, "--write") } else { (&self.read, "--scope") };
-        let is_covered = patterns.iter().any(|pattern| pattern.covers(target))
-            || (!target.is_write() && patterns.is_empty());
-        if is_covered && !is_handshake {
-            return Ok(());
-        }
-        let read = name.split_once(':').map_or(name.to_owned(), |(opcode, resource)| {
-            format!("{}:{resource}", opcode.trim_end_matches('W'))
-        });
-        let detail = match is_handshake {
-            true => "the door opens no sessions; whoever runs it does: cmtp login URL".to_owned(),
-            false => format!(
-                "this door does not let programs call {name}; whoever runs it starts it with: {option} '{read}'"
-            ),
-        };
-        Err(Problem::new(StatusCode::FORBIDDEN, detail))
     }
 }
 

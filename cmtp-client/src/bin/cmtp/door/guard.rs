@@ -39,7 +39,9 @@ fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     }
     // Fetch Metadata: a browser sends no Origin with an image or a link.
     let site = single(headers, &SEC_FETCH_SITE)?;
-    if site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
+    // To a browser, the file that `--open` starts it with is another site. The page at `/` is static and holds no data.
+    let opens_page = uri.path() == "/" && single(headers, &SEC_FETCH_DEST)? == Some("document");
+    if !opens_page && site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
         return Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE));
     }
     Ok(())
@@ -69,6 +71,7 @@ fn is_own(host: &str) -> bool {
     !host.as_str().contains('@') && address.map_or(is_word, |it| it.to_canonical().is_loopback())
 }
 
+const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FOREIGN_PAGE: &str = "a page of another site asks; the door is for programs of this machine";
 const ALWAYS: [(HeaderName, &str); 4] = [

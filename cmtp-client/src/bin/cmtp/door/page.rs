@@ -3,10 +3,10 @@
 mod access;
 mod events;
 mod files;
+mod launcher;
 mod log;
 
 use std::net::Ipv4Addr;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use crate::door::gateway::Gateway;
 use crate::door::guard;
 use crate::door::listener::serve;
 use crate::door::page::access::Access;
+use crate::door::page::launcher::Launcher;
 use crate::door::problem::http_status;
 use crate::refusal::Refusal;
 use crate::terminal;
@@ -55,7 +56,8 @@ impl Page {
         channel: &Channel,
         caller: &Arc<Caller>,
         address: String,
-    ) -> anyhow::Result<()> {
+        socket: &std::path::Path,
+    ) -> anyhow::Result<Launcher> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("--open")?;
         let url = format!("http://{}/", listener.local_addr().context("--open")?);
         let (gateway, channel, caller) = (Arc::clone(gateway), channel.clone(), Arc::clone(caller));
@@ -63,14 +65,7 @@ impl Page {
             Arc::new(Self { gateway, channel, caller, address, url, access: Access::new()? });
         let link = page.link()?;
         tokio::spawn(serve(listener, Arc::clone(&page).router()));
-        // Where there is no browser, the link leads there from another machine, through a tunnel.
-        let _opened = Command::new(OPENER)
-            .arg(link)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        Ok(())
+        Launcher::open(socket, &link).context("--open")
     }
 
     /// Shows a link that lets one browser in, once.
@@ -202,4 +197,3 @@ type Refused = (StatusCode, String);
 
 /// As long as a node gives a service.
 const PATIENCE: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
-const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };

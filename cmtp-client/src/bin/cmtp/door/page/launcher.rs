@@ -1,0 +1,43 @@
+//! Starts the browser without putting the page's link on a command line, where other users could read it.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{fs, io};
+
+use cmtp_client::{Existing, write_whole};
+
+/// An HTML file of mode 0600 that redirects to the link. Dropping it removes the file.
+pub(crate) struct Launcher(PathBuf);
+
+impl Launcher {
+    /// Writes the file beside the door's socket, and opens it in the browser.
+    pub(super) fn open(socket: &Path, link: &str) -> io::Result<Self> {
+        let mut path = std::path::absolute(socket)?.into_os_string();
+        path.push(".html");
+        let launcher = Self(path.into());
+        // A door that was killed leaves its file behind.
+        let _none = fs::remove_file(&launcher.0);
+        let page = format!(
+            "<!doctype html>\n<meta http-equiv=\"refresh\" content=\"0; url={link}\">\n\
+             <title>cmtp door</title>\n<a href=\"{link}\">Open the page</a>\n"
+        );
+        write_whole(&launcher.0, page.as_bytes(), Existing::Keep)?;
+        // Without a browser, the user opens the link that the terminal shows.
+        let _opened = Command::new(OPENER)
+            .arg(&launcher.0)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        Ok(launcher)
+    }
+}
+
+impl Drop for Launcher {
+    fn drop(&mut self) {
+        // The code in a file that stays is useless once the door has ended.
+        let _left = fs::remove_file(&self.0);
+    }
+}
+
+const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };

@@ -1,0 +1,64 @@
+//! The door's own limits on what programs may call: `--scope` and `--write`.
+
+use axum::http::StatusCode;
+use cmtp_codec::session::SessionTarget;
+use cmtp_codec::{Fqmn, Pattern};
+
+use crate::door::problem::Problem;
+
+/// What programs may call. The node still applies the persona's own rights.
+#[derive(Debug)]
+pub(crate) struct Scope {
+    /// Empty allows all reads.
+    pub(crate) read: Vec<Pattern>,
+    pub(crate) write: Vec<Pattern>,
+}
+
+impl Scope {
+    /// Checks a target that a program calls, or that a name resolves to.
+    pub(super) fn check(&self, target: &Fqmn) -> Result<(), Problem> {
+        let name = target.target();
+        if SessionTarget::of(name).is_some() {
+            let detail = "the door opens no sessions; whoever runs it does: cmtp login URL";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+        }
+        if !target.is_write() && self.read.is_empty() {
+            return Ok(());
+        }
+        let (patterns, option) =
+            if target.is_write() { (&self.write, "--write") } else { (&self.read, "--scope") };
+        let (opcode, resource) = name.split_once(':').unwrap_or((name, ""));
+        if !patterns.iter().any(|pattern| pattern.covers(target)) {
+            let pattern = format!("{}:{resource}", opcode.trim_end_matches('W'));
+            return Err(forbidden(name, option, &pattern));
+        }
+        // A change feed names every key below its target. The door cannot filter a signed stream, so all of them must be in scope.
+        if let ("0xE", Ok(watched)) = (opcode, Fqmn::parse_target(resource)) {
+            self.check(&watched)?;
+            let below = format!("{resource}:**");
+            let is_included = |below| patterns.iter().any(|pattern| pattern.includes(&below));
+            if !Pattern::parse(&below).is_ok_and(is_included) {
+                return Err(forbidden(name, option, &below));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks each target that a name resolved to.
+    pub(super) fn check_resolved(&self, resolved: Vec<&str>) -> Result<(), Problem> {
+        resolved.into_iter().try_for_each(|target| match Fqmn::parse_target(target) {
+            Ok(target) => self.check(&target),
+            Err(error) => {
+                let detail = format!("the node resolved the name to an invalid target: {error}");
+                Err(Problem::new(StatusCode::BAD_GATEWAY, detail))
+            }
+        })
+    }
+}
+
+fn forbidden(target: &str, option: &str, pattern: &str) -> Problem {
+    let detail = format!(
+        "this door does not let programs call {target}; whoever runs it starts it with: {option} '{pattern}'"
+    );
+    Problem::new(StatusCode::FORBIDDEN, detail)
+}
