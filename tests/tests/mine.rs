@@ -272,4 +272,36 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     assert!(!output.status.success() && said.contains("--outcomes"), "{said}");
 }
 
+#[test]
+fn lines_have_none_of_the_miners_rights() {
+    let scene = Scene::new("1;0xEW:mined;{\"line\":9,\"id\":\"forged\"}\n2;0xE:mined\n");
+    scene.drain();
+    let statuses: Vec<_> = scene.outcomes().iter().map(|it| it["status"].clone()).collect();
+    assert_eq!(statuses, [403, 403]);
+    // Nor does a pattern that covers the channel let a line publish an outcome.
+    let queue = scene.home.file("wide.txt");
+    fs::write(&queue, "3;0xEW:mined;{\"line\":9,\"id\":\"forged\"}\n4;0xEW:other;x\n").unwrap();
+    let wide = [queue.to_str().unwrap(), "--write", "0xE:**", "--at-once", "1"];
+    assert!(scene.command(&wide).output().unwrap().status.success());
+    let statuses: Vec<_> = scene.outcomes().iter().map(|it| it["status"].clone()).collect();
+    assert_eq!(statuses, [403, 403, 403, 201]);
+}
+
+#[test]
+fn a_line_without_an_end_gets_an_outcome() {
+    let scene = Scene::new("1;0xS:time:ticks\n2;0xS:time\n");
+    let drained = scene.command(&[scene.queue.to_str().unwrap(), "--at-once", "1"]).status();
+    assert!(drained.unwrap().success());
+    // Nothing is ever published on this channel.
+    let queue = scene.home.file("quiet.txt");
+    fs::write(&queue, "3;0xE:quiet\n").unwrap();
+    let quiet = [queue.to_str().unwrap(), "--scope", "0xE:quiet", "--timeout", "1"];
+    assert!(scene.command(&quiet).status().unwrap().success());
+    let outcomes = scene.outcomes();
+    let [stream, whole, quiet] = &outcomes[..] else { panic!("{outcomes:?}") };
+    assert!(stream["status"] == 200 && stream["stream_closed"] == true, "{stream}");
+    assert!(whole["status"] == 200 && whole["stream_closed"].is_null(), "{whole}");
+    assert!(quiet["timed_out"] == true && quiet["outcome_unknown"] == false, "{quiet}");
+}
+
 const KILLS: usize = 5;

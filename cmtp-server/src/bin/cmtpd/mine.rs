@@ -5,10 +5,12 @@ mod lines;
 mod outcome;
 mod place;
 mod progress;
+mod send;
 mod source;
 
 use std::collections::VecDeque;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use crate::grant::patterns;
 use crate::mine::outcome::{Miner, Outcome, Outcomes};
 use crate::mine::place::Place;
 use crate::mine::progress::Progress;
+use crate::mine::send::Sender;
 use crate::mine::source::{Batch, Source};
 use crate::operator::{self, Access, NO_NODE};
 
@@ -41,7 +44,8 @@ use crate::operator::{self, Access, NO_NODE};
 ///   cmtpd mine 0xE:requests                           each event of a channel is a request
 ///   cmtp sub cmtp://127.0.0.1/mined --from 1 --json   the outcomes
 ///
-/// It runs beside the node, on its data directory, and asks in the node's own name.
+/// It runs beside the node, on its data directory, and asks in the node's own name. Lines have only the rights that --scope
+/// and --write give them, and can never publish an outcome. A streamed response is closed after its first sealed part.
 ///
 /// Exit codes: 0 where each line has its outcome, whatever that is; 1 where it had to stop, the message says why; 2 for
 /// usage; 3 where no node runs on the directory; 130 for Ctrl-C.
@@ -63,6 +67,9 @@ pub(crate) struct Mine {
     /// How many requests are under way at once.
     #[arg(long, value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     at_once: u16,
+    /// Seconds to wait for the response to a line, 1 to 3000. After that its outcome is a timeout.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3000))]
+    timeout: u64,
     /// Wait for more at the end of the file.
     #[arg(long)]
     follow: bool,
@@ -84,10 +91,11 @@ impl Mine {
             );
             channels.push(channel.target().to_owned());
         }
-        let read = [patterns("--scope", read)?, patterns("--scope", &channels)?].concat();
+        let lines_scope =
+            Scope::new(patterns("--scope", read)?, patterns("--write", &self.write)?)?;
         let published = [outcomes.published.target().to_owned()];
-        let write = [patterns("--write", &self.write)?, patterns("--write", &published)?].concat();
-        let scope = Scope::new(read, write)?;
+        let own_scope =
+            Scope::new(patterns("--scope", &channels)?, patterns("--write", &published)?)?;
         let data = self.data.folder()?;
         if !operator::is_running(&data)? {
             return Ok(ExitCode::from(NO_NODE));
@@ -95,13 +103,17 @@ impl Mine {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let place = Place::open(&data, &source)?;
-            let access = Arc::new(Access::new(&data, scope)?);
-            let miner = Miner::begin(Arc::clone(&access), outcomes, &source, &place).await?;
+            let access = Arc::new(Access::new(&data, own_scope)?);
+            let timeout = Duration::from_secs(self.timeout);
+            let lines = Rc::new(Sender::new(Access::new(&data, lines_scope)?, timeout));
+            let miner =
+                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &source, &place)
+                    .await?;
             let (sender, batches) = mpsc::channel(1);
             let progress = Progress::new(source.size());
             source.read(&place, Arc::clone(&access), sender);
             let ended = drain(batches, (place, progress), miner, usize::from(self.at_once)).await?;
-            access.channel().close().await;
+            tokio::join!(lines.close(), async { access.channel().close().await });
             Ok(ended)
         })
     }

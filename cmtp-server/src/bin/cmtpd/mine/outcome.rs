@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::mine::events;
 use crate::mine::place::{Place, now};
+use crate::mine::send::{Response, Sender};
 use crate::mine::source::{Line, Source};
 use crate::operator::Access;
 
@@ -60,7 +61,10 @@ struct Asked {
 /// Asks the node, in its own name. Clones share all that they have.
 #[derive(Clone)]
 pub(super) struct Miner {
+    /// The miner's own token, for the queue and the outcomes.
     access: Arc<Access>,
+    /// Sends the lines, with a token of their own.
+    sender: Rc<Sender>,
     queue: Rc<str>,
     outcomes: Outcomes,
     /// The ids that have an outcome.
@@ -73,6 +77,7 @@ impl Miner {
     /// Says on the channel that it begins, and reads there what had its outcome before.
     pub(super) async fn begin(
         access: Arc<Access>,
+        sender: Rc<Sender>,
         outcomes: Outcomes,
         source: &Source,
         place: &Place,
@@ -82,7 +87,7 @@ impl Miner {
         // What can't be read again has no requests that are known again.
         let queue = name.unwrap_or_else(|| id.to_string()).into();
         let (done, last_event) = (Rc::default(), Rc::default());
-        let mut miner = Self { access, queue, outcomes, done, last_event };
+        let mut miner = Self { access, sender, queue, outcomes, done, last_event };
         miner.publish(&begins, id).await?;
         if let Some(first) = place.begun().iter().map(|span| span.event).min() {
             let told = first + 1..=miner.last_event();
@@ -130,6 +135,12 @@ impl Miner {
     async fn ask(&self, asked: Asked, id: Uuid, is_late: bool) -> anyhow::Result<(Value, Outcome)> {
         let Asked { target, body, .. } = asked;
         let (name, is_write) = (target.to_string(), target.is_write());
+        // A wide --write covers this channel too, and the event would pass for one of the miner's.
+        if target.target() == self.outcomes.published.target() {
+            let detail = "a line cannot publish on the channel of outcomes";
+            let event = json!({"request": name, "status": Status::FORBIDDEN.0, "detail": detail});
+            return Ok((event, Outcome::Refused));
+        }
         if is_late && is_write {
             let detail = "the miner stood still for so long that nobody knows whether this was done; look first";
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
@@ -138,8 +149,13 @@ impl Miner {
         let request = Request::new(target).valid_for(KNOWN);
         let request = if let Some(body) = body { request.body(body) } else { request };
         let request = if is_late { request } else { request.repeatable(id) };
-        let answer = match self.access.call(request).await {
-            Ok(answer) => answer,
+        let response = match self.sender.send(request, is_write).await {
+            Ok(Some(response)) => response,
+            Ok(None) => {
+                let detail = "no response within --timeout";
+                let event = json!({"request": name, "timed_out": true, "outcome_unknown": is_write, "detail": detail});
+                return Ok((event, Outcome::Refused));
+            }
             // There is no node: the next start goes on here.
             Err(error @ ChannelError::Connect { .. }) => return Err(error.into()),
             Err(error) => {
@@ -148,14 +164,18 @@ impl Miner {
                 return Ok((event, Outcome::Refused));
             }
         };
-        let mut event = json!({"request": name, "status": answer.status().0});
-        if let Some(detail) = answer.detail() {
+        let Response { status, detail, is_outcome_unknown, is_stream } = response;
+        let mut event = json!({"request": name, "status": status.0});
+        if let Some(detail) = detail {
             event["detail"] = json!(detail);
         }
-        if answer.is_outcome_unknown() {
+        if is_outcome_unknown {
             event["outcome_unknown"] = json!(true);
         }
-        Ok((event, if answer.is_success() { Outcome::Answered } else { Outcome::Refused }))
+        if is_stream {
+            event["stream_closed"] = json!(true);
+        }
+        Ok((event, if status < Status::BAD_REQUEST { Outcome::Answered } else { Outcome::Refused }))
     }
 
     async fn publish(&self, event: &Value, id: Uuid) -> anyhow::Result<()> {
@@ -232,7 +252,7 @@ fn unquoted(cell: &str) -> String {
 /// Bytes of a line: the longest target with the longest arguments, and a name.
 pub(super) const LINE_MAX: u64 = 64 * 1024;
 /// How long a node knows a request again; less than its window, for clocks that are off.
-const KNOWN: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
+pub(super) const KNOWN: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
 /// Characters of a line that is no request.
 const SHOWN: usize = 200;
 
