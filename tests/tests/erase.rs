@@ -1,5 +1,7 @@
 //! Erasure: what was erased is nowhere any more, and everything else holds. `cmtp-spec/spec/17-journal.md`, section Erasure.
 
+mod selection;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

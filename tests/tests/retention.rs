@@ -99,6 +99,21 @@ impl Scene {
         until(text, is_gone).await;
     }
 
+    /// Writes 900 keys that last a minute, and waits until the index file has their names.
+    async fn put_patients(&self) {
+        let batch = self.home.file("batch");
+        let lines = (0..900).map(|number| format!("put patient-{number} x --ttl 60\n"));
+        fs::write(&batch, lines.collect::<Vec<_>>().concat()).unwrap();
+        self.says(&format!("batch ~0x001 {}", batch.display()));
+        until("the index has them", async || self.index_has("patient-") == Some(true)).await;
+    }
+
+    /// Whether the index file has this text anywhere, or `None` if there is no file.
+    fn index_has(&self, text: &str) -> Option<bool> {
+        let bytes = fs::read(self.node.data().join("index")).ok()?;
+        Some(String::from_utf8_lossy(&bytes).contains(text))
+    }
+
     fn journal(&self) -> PathBuf {
         self.node.data().join("journal")
     }
@@ -383,4 +398,57 @@ async fn a_full_disk_gets_room_from_what_expires() {
         assert_eq!(said, "");
     }
     scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn expired_names_leave_the_index_file() {
+    // [ERA-9]
+    let mut scene = Scene::new("age = \"2h\"");
+    scene.put_patients().await;
+    scene.at(4);
+    scene.loses("patient-").await;
+    until("the index has no name", async || scene.index_has("patient-") == Some(false)).await;
+}
+
+#[tokio::test]
+async fn expired_names_leave_the_index_on_a_full_disk() {
+    // [ERA-9]
+    let volume = Volume::new(32);
+    let mut scene = Scene::in_folder(volume.path(), "age = \"2h\"");
+    scene.says("put ~0x001:kept value");
+    scene.put_patients().await;
+    // An erasure moves the log, for which the full disk will have no room.
+    scene.says("put ~0x001:erased value");
+    scene.cmtpd("erase --forget --of 0xS:0x001:erased --yes");
+    until("the index was rewritten", async || scene.index_has("0x001:erased") == Some(false)).await;
+    let ballast = volume.fill();
+    scene.at(4);
+    scene.loses("patient-").await;
+    // The keys are destroyed, so a crash from now on must not leave the names.
+    assert_ne!(scene.index_has("patient-"), Some(true));
+    drop(ballast);
+    until("the index is back", async || scene.index_has("0x001:kept") == Some(true)).await;
+    assert_eq!(scene.index_has("patient-"), Some(false));
+    until("the node answers", async || scene.says("get ~0x001:kept") == "value").await;
+    scene.node.kill();
+    scene.node.restart();
+    assert_eq!(scene.says("list ~0x001 --json").matches("0xS:0x001:").count(), 1);
+    scene.is_sound(&[]);
+}
+
+#[test]
+fn a_name_past_its_grace_period_can_be_erased() {
+    // [NAM-5]
+    let mut scene = Scene::new("");
+    scene.says("name register ~lapsed.mcom 0xS:echo");
+    scene.stop();
+    for (day, is_erased) in [(394, false), (396, true)] {
+        scene.clock.set(&format!("+{day}d"));
+        let mut erase = Command::new("env");
+        erase.args(scene.clock.variables()).arg(binary("cmtpd"));
+        erase.args(["erase", "--forget", "--of", "0xR:lapsed.mcom", "--yes", "--data"]);
+        let output = erase.arg(scene.node.data()).output().unwrap();
+        assert_eq!(output.status.success(), is_erased, "day {day}: {output:?}");
+        assert_eq!(scene.has("lapsed.mcom"), !is_erased, "day {day}");
+    }
 }

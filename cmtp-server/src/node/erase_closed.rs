@@ -1,7 +1,6 @@
 //! Erasure where no node runs: in the data directory of one that is stopped, and in a copy.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use crate::clock;
 use crate::config::{INDEX, JOURNAL, LogSettings};
 use crate::node::rebuilt::{Known, learn};
 use crate::node_keys::NodeKeys;
+use crate::services::evidence::destroy::move_and_destroy;
 use crate::services::evidence::erase::{EraseError, Erased, Eraser, degree_of};
 use crate::services::state::{self, State};
 use crate::storage::index::Index;
@@ -57,19 +57,17 @@ pub async fn erase_closed(
     let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
     let shared = (Arc::clone(&journal), Arc::new(writes), State::new(rows, journal.follow()));
     let eraser = Eraser::new(keys.public(), shared, None);
-    eraser.erase_again(&known.erased).await;
-    let mut erased = Vec::new();
-    for wanted in wanted {
-        erased.push(eraser.erase(wanted, degree).await);
-    }
-    journal.close();
-    // It may name what was erased; the next start makes it anew.
-    match fs::remove_file(data.join(INDEX)) {
-        Err(source) if source.kind() != ErrorKind::NotFound => {
-            Err(JournalOpenError::Io { path: data.join(INDEX), source }.into())
+    // [ERA-9] This process keeps its index in memory, so the file would keep the erased names. The next start rebuilds it.
+    let path = data.join(INDEX);
+    let erased = match Index::remove(&path) {
+        Ok(()) => {
+            eraser.erase_again(&known.erased).await;
+            eraser.erase(wanted, degree).await
         }
-        _ => Ok(erased),
-    }
+        Err(source) => Err(JournalOpenError::Io { path, source }.into()),
+    };
+    journal.close();
+    erased
 }
 
 /// [ERA-2] Destroys in the journal of a copy what was noted as erased while it was made; on the copy no node runs.
@@ -90,9 +88,9 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
         };
         let found = FoundJournal::look(folder, COPY_LOG, &keys.public())?;
         let known = Known::read(&found, &state::Rows::of_node(&index, keys), clock::now())?;
-        let journal = Journal::start(&config, Arc::clone(keys), found)?;
-        for Pending { pieces, degree, .. } in &known.erased {
-            journal.destroy(pieces, *degree).await?;
+        let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
+        for Pending { pieces, degree, .. } in known.erased {
+            move_and_destroy(&journal, &index, pieces, degree).await?;
         }
         journal.close();
         Ok::<_, EraseError>(())

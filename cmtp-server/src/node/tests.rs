@@ -57,7 +57,7 @@ impl Running {
     async fn erase(&self, answer: &Answer, degree: Degree) {
         let seal = answer.replay().message.seal.hash;
         let eraser = &self.node.sources.local.shared.eraser;
-        eraser.erase(Named::Seal(seal), degree).await.unwrap();
+        eraser.erase(vec![Named::Seal(seal)], degree).await.unwrap().remove(0).unwrap();
     }
 
     async fn stop(self) {

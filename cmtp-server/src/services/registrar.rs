@@ -1,5 +1,6 @@
 //! Names: those of the configuration, and those that callers registered. `cmtp-spec/spec/28-names.md`.
 
+mod erasure;
 mod names;
 mod record;
 mod spelling;
@@ -14,9 +15,10 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, text};
 use crate::services::order::{Command, View, behind, unreadable};
+pub(crate) use crate::services::registrar::erasure::{NameWrites, erase};
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
-pub(crate) use crate::services::registrar::record::{Record, erase, name_write};
+pub(crate) use crate::services::registrar::record::{Record, name_write};
 use crate::services::registrar::write::Change;
 use crate::services::service::{Call, Reply};
 use crate::storage::index::Index;

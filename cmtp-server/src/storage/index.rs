@@ -73,6 +73,8 @@ struct View {
     /// What is being written to the file.
     frozen: Arc<Changes>,
     file: Option<Arc<Snapshot>>,
+    /// Whether rows may be missing. If so, no rewrite of the file may survive a restart.
+    is_distrusted: bool,
 }
 
 impl Index {
@@ -96,6 +98,7 @@ impl Index {
     /// Has the next start make the index anew: it can't be read, and so may miss what an entry changed.
     pub(crate) fn distrust(&self, error: &io::Error) {
         let Some(path) = &self.path else { return };
+        write(&self.view).is_distrusted = true;
         // Who has it open goes on with it.
         if fs::remove_file(path).is_ok() {
             let path = path.display();
@@ -200,9 +203,24 @@ impl Index {
         entries > MANY
     }
 
-    /// Has the file written anew before long, so that nothing is left in it of the rows that were removed.
-    pub(crate) fn scrub(&self) {
+    /// Makes the removal of rows durable, and schedules a rewrite of the file so that its free pages lose them too.
+    ///
+    /// If the file cannot be written, it is unlinked. The node keeps using it, and the rewrite puts a new file in its place.
+    ///
+    /// # Errors
+    /// If the file can be neither written nor unlinked: removed rows would come back after a crash.
+    pub(crate) fn purge(&self) -> io::Result<()> {
+        let Some(flusher) = &self.flusher else { return Ok(()) };
         self.change([Row { key: scrub::WANTED.to_vec(), value: Some(Vec::new()) }]);
+        flusher.keep_or_unlink()
+    }
+
+    /// Durably removes the index file at `path`, if there is one.
+    pub(crate) fn remove(path: &Path) -> io::Result<()> {
+        match fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => file::sync_folder(path),
+        }
     }
 
     /// Waits until the file has all that was merged or changed before. On a disk that is full that comes later.

@@ -9,6 +9,7 @@ mod clerk;
 mod condition;
 mod erase;
 mod expire;
+mod find;
 mod inspect;
 mod metrics;
 mod mover;
@@ -44,9 +45,8 @@ use crate::share::pot::Account;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::clerk::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
-pub(crate) use crate::storage::journal::erase::{
-    DestroyError, FindError, Found, Named, Pending, caller_and_origin,
-};
+pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
+pub(crate) use crate::storage::journal::find::{FindError, Found, Named};
 pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };

@@ -1,22 +1,29 @@
 //! `cmtpd erase`.
 
 mod contracts;
+mod plan;
 mod subject;
+mod targets;
 
+use std::collections::HashSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
+use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use cmtp_server::{Degree, Erased, erase_closed};
+use cmtp_spec::limits;
+use serde::Deserialize;
 
 use crate::data::Data;
+use crate::erase::plan::Plan;
 use crate::erase::subject::Subject;
-use crate::operator;
+use crate::operator::{self, Operator};
 use crate::root::Root;
-use crate::terminal::{Stream, say};
+use crate::terminal::{Stream, note, say};
 
 /// Erase a message from the node's journal, for good: its keys are destroyed, and nobody can read it any more.
 ///
@@ -35,12 +42,14 @@ use crate::terminal::{Stream, say};
 ///   cmtpd erase --forget 0199c1d2-7a52-7b31-9d0e-5a4f6f7c2b11 --yes
 ///   cmtpd erase --redact "$(cmtp inspect answer.cmtp --json | jq -r .seal.hash)" --yes --json
 ///
-/// --of erases all messages that tell of a person, or of a key, a name or a channel and what is below it: what was
-/// written, read and listed, by whomever. A batch (cmtp batch) is one message: with one of its keys the values
-/// of all go that it wrote. Contracts are asked to remove a person's rows, and may refuse.
+/// --of erases the messages of a person, or of a target and everything below it: writes, reads and refusals, by any
+/// caller. It first shows what it will destroy. A batch (cmtp batch) is one message, so erasing one key erases all values
+/// of that batch. Messages that only contain the same text are listed and kept, unless you add --mentions. Contracts are
+/// asked to remove a person's rows, and may refuse.
 ///
-///   cmtpd erase --forget --of did:key:z6Mk…
+///   cmtpd erase --forget --of 0xS:0x001:color --dry-run
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
+///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
 /// The node may run: then it is asked to, and goes on. The request sent again gets 410, and is not executed again. What a
 /// write to State made is gone, too, unless it was written over since. Copies that callers kept are to be erased
@@ -61,9 +70,15 @@ pub(crate) struct Erase {
     /// The message: a seal (64 hexadecimal digits), the index of an entry, or a message id (32 digits, or with hyphens).
     #[arg(value_name = "SEAL|INDEX|ID", required_unless_present = "of")]
     message: Option<String>,
-    /// All messages that tell of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
+    /// Erase all messages of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
     #[arg(long, value_name = "DID|TARGET", conflicts_with = "message")]
     of: Option<Subject>,
+    /// With --of, also erase other messages that contain the DID, or the target without its opcode, as text.
+    #[arg(long, conflicts_with = "message")]
+    mentions: bool,
+    /// With --of, print what would be erased and change nothing.
+    #[arg(long, conflicts_with = "message")]
+    dry_run: bool,
     #[command(flatten)]
     data: Data,
     #[command(flatten)]
@@ -82,20 +97,28 @@ impl Erase {
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
         // A data directory without a journal has nothing to erase, and none is made.
         let (journal, keys) = self.data.journal()?;
-        let find = |subject: &Subject| subject.messages((&journal, &keys.public()), degree);
+        let plan = |of| Plan::read(of, &journal, &keys.public(), degree, self.mentions);
         let mut to_forget = None;
-        let (named, mut messages) = match (&self.of, self.message) {
+        let (named, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
-                let (messages, has_contracts) = find(subject)?;
-                to_forget = subject.persona.filter(|_| has_contracts).map(|it| (subject, it));
+                let plan = plan(subject)?;
+                if self.dry_run {
+                    return say(if self.json { plan.json() } else { plan.text(usize::MAX) });
+                }
+                note(plan.text(TARGETS_SHOWN));
+                to_forget =
+                    subject.persona().filter(|_| plan.has_contracts).map(|it| (subject, it));
+                let messages = plan.seals(|_| true);
                 ensure!(
                     !messages.is_empty() || to_forget.is_some(),
                     "no message tells of {}",
                     subject.text
                 );
-                (format!("{} messages that tell of {}", messages.len(), subject.text), messages)
+                (format!("these {} messages", messages.len()), messages)
             }
-            (None, message) => (message.clone().unwrap_or_default(), Vec::from_iter(message)),
+            (None, message) => {
+                (message.clone().unwrap_or_default(), Vec::from_iter(message.clone()))
+            }
         };
         if !self.yes && !confirm(word, &named)? {
             bail!("nothing was erased");
@@ -106,8 +129,10 @@ impl Erase {
         if let Some((subject, persona)) = to_forget {
             let asked = runtime.block_on(contracts::forget(&folder, &self.root, persona));
             refused.extend(asked.err().map(|error| format!("the rows of contracts: {error:#}")));
-            // Those requests name the person, too.
-            (messages, _) = find(subject)?;
+            // Those requests name the person too. Nothing else is added: the operator has not seen it.
+            let confirmed: HashSet<String> = messages.iter().cloned().collect();
+            let added = plan(subject)?.seals(|target| target.starts_with("0xA:code:forget:"));
+            messages.extend(added.into_iter().filter(|seal| !confirmed.contains(seal)));
         }
         let results = runtime.block_on(async {
             match erase_closed(&folder, word, &messages).await {
@@ -134,7 +159,15 @@ fn shown(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String 
     format!("{erased}{before}: {seal}, entries {}; entry {noted} says so", entries.join(", "))
 }
 
-/// Asks the node that runs, as itself.
+/// The node's result for one message of a list.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Listed {
+    Erased(Erased),
+    Kept { error: String },
+}
+
+/// Sends the erasure to the running node.
 async fn ask(
     data: &Path,
     root: &Root,
@@ -142,10 +175,25 @@ async fn ask(
     messages: &[String],
 ) -> anyhow::Result<Vec<anyhow::Result<Erased>>> {
     let erase = Fqmn::parse("0xIW:erase")?;
-    let targets = messages.iter().map(|message| erase.clone().with_words([degree, message]));
-    let targets: Vec<Fqmn> = targets.collect::<Result<_, _>>()?;
-    let answers = operator::ask_all(data, root, targets, PATIENCE).await?;
-    Ok(answers.into_iter().map(|answer| Ok(serde_json::from_slice(&answer?)?)).collect())
+    if let [message] = messages {
+        let body = operator::ask(data, root, erase.with_words([degree, message])?, PATIENCE).await;
+        return Ok(vec![body.and_then(|body| Ok(serde_json::from_slice(&body)?))]);
+    }
+    let (erase, operator) =
+        (erase.with_words([degree])?, Operator::root(data, root, usize::MAX).await?);
+    let per_request = (operator.body_max().min(limits::BODY_MAX) / BYTES_PER_MESSAGE).max(1);
+    let mut results = Vec::with_capacity(messages.len());
+    for list in messages.chunks(usize::try_from(per_request)?) {
+        let request = Request::new(erase.clone()).body(serde_json::to_vec(list)?);
+        let body = operator.send(request.valid_for(PATIENCE)).await?;
+        let listed: Vec<Listed> = serde_json::from_slice(&body)?;
+        results.extend(listed.into_iter().map(|result| match result {
+            Listed::Erased(erased) => Ok(erased),
+            Listed::Kept { error } => Err(anyhow!(error)),
+        }));
+    }
+    operator.close().await;
+    Ok(results)
 }
 
 fn confirm(degree: &str, message: &str) -> anyhow::Result<bool> {
@@ -161,3 +209,7 @@ fn confirm(degree: &str, message: &str) -> anyhow::Result<bool> {
 
 /// To read 70 bytes of each entry: some hundred million.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// Room for a message in a request and in its response. With the default body limit, a request has 65,536 messages.
+const BYTES_PER_MESSAGE: u64 = 256;
+/// Lines in each list above the prompt. `--dry-run` shows all.
+const TARGETS_SHOWN: usize = 10;

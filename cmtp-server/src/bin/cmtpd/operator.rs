@@ -71,9 +71,19 @@ impl Operator {
 
     /// The body of what the node answers; `patience` is how long that may take.
     pub(crate) async fn call(&self, target: Fqmn, patience: Duration) -> anyhow::Result<Bytes> {
-        let answer = self.connection.call(Request::new(target).valid_for(patience)).await?;
+        self.send(Request::new(target).valid_for(patience)).await
+    }
+
+    /// Sends a request and returns the body of a successful response.
+    pub(crate) async fn send(&self, request: Request) -> anyhow::Result<Bytes> {
+        let answer = self.connection.call(request).await?;
         ensure!(answer.is_success(), "{}", answer.detail().unwrap_or_default());
         Ok(answer.body().unwrap_or_default())
+    }
+
+    /// The largest body that the node accepts, in bytes.
+    pub(crate) fn body_max(&self) -> u64 {
+        self.connection.settings().body_max
     }
 
     pub(crate) async fn close(self) {
@@ -205,24 +215,10 @@ pub(crate) async fn ask(
     target: Fqmn,
     patience: Duration,
 ) -> anyhow::Result<Bytes> {
-    let answer = ask_all(data, root, vec![target], patience).await?.pop();
-    answer.context("the node was asked nothing")?
-}
-
-/// The same for several, one after the other; each has its answer's body, or why it was refused.
-pub(crate) async fn ask_all(
-    data: &Path,
-    root: &Root,
-    targets: Vec<Fqmn>,
-    patience: Duration,
-) -> anyhow::Result<Vec<anyhow::Result<Bytes>>> {
-    let operator = Operator::root(data, root, targets.len()).await?;
-    let mut answers = Vec::new();
-    for target in targets {
-        answers.push(operator.call(target, patience).await);
-    }
+    let operator = Operator::root(data, root, 1).await?;
+    let answer = operator.call(target, patience).await;
     operator.close().await;
-    Ok(answers)
+    answer
 }
 
 /// Says where the node that runs would refuse a token that was just made: it does not have the keys of the data directory.

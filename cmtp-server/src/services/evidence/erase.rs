@@ -1,24 +1,25 @@
 //! Erasure of messages: noted first, then the keys are destroyed. `cmtp-spec/spec/17-journal.md`, section Erasure.
 
-use std::io;
+mod request;
+
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Degree, Erasure, Record};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use cmtp_spec::{EntryFlags, EntryType, Opcode, Status};
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
 use crate::clock;
 use crate::node_keys::NodeKeysError;
 use crate::refusal::Refusal;
 use crate::services::events::{channels, groups};
+use crate::services::evidence::destroy::{blocking, move_and_destroy};
 use crate::services::iam::sessions::Sessions;
 use crate::services::order::View;
-use crate::services::registrar;
-use crate::services::service::{Call, Reply, Service};
+use crate::services::registrar::{self, NameWrites};
 use crate::services::state::{Rows, State, Written, written};
 use crate::storage::journal::{
     DestroyError, Draft, FindError, Found, Journal, JournalError, JournalOpenError, Named, Pending,
@@ -29,7 +30,7 @@ use crate::storage::writes::{self, Writes};
 
 /// Erases messages of a journal, and what of them the node keeps in memory.
 ///
-/// It is the service `0xIW:erase:[DEGREE,WHAT]` of a node that runs.
+/// It is the service `0xIW:erase` of a running node.
 pub(crate) struct Eraser {
     shared: Arc<Shared>,
 }
@@ -71,25 +72,31 @@ impl Eraser {
         Self { shared: Arc::new(Shared { node, journal, writes, state, sessions, turn }) }
     }
 
-    /// Erases the message that is named so.
-    pub(crate) async fn erase(&self, named: Named, degree: Degree) -> Result<Erased, EraseError> {
-        Arc::clone(&self.shared).erase(named, degree).await
+    /// Erases messages, with one result for each name. Fails as a whole if the journal or the index fails.
+    pub(crate) async fn erase(
+        &self,
+        names: Vec<Named>,
+        degree: Degree,
+    ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
+        Arc::clone(&self.shared).erase(names, degree).await
     }
 
-    /// [ERA-2] Destroys what is noted as erased: a crash may have come before it was.
+    /// [ERA-2] Finishes erasures that a crash interrupted after their notes were written.
     pub(crate) async fn erase_again(&self, erased: &[Pending]) {
-        for Pending { noted, pieces, degree } in erased {
-            self.shared.forget(pieces);
-            match self.shared.destroy(pieces, *degree).await {
-                Ok(was_cut) => {
-                    if was_cut {
+        for degree in [Degree::Redact, Degree::Forget] {
+            let pending: Vec<_> = erased.iter().filter(|it| it.degree == degree).collect();
+            pending.iter().for_each(|it| self.shared.forget(&it.pieces));
+            match self.shared.destroy(pending.iter().flat_map(|it| &it.pieces), degree).await {
+                Ok(pieces) => {
+                    if !pieces.is_empty() {
                         tracing::warn!(?pieces, "an erasure was finished that a crash cut");
                     }
-                    Pending::done(self.shared.state.rows().index(), [*noted]);
+                    let notes = pending.iter().map(|it| it.noted);
+                    Pending::done(self.shared.state.rows().index(), notes);
                 }
                 Err(error) => {
-                    tracing::error!(%error, ?pieces, "what was erased is still there");
-                    // What is left would wait for the same log.
+                    tracing::error!(%error, messages = pending.len(), "what was erased is still there");
+                    // The other degree would wait for the same log.
                     return;
                 }
             }
@@ -97,59 +104,128 @@ impl Eraser {
     }
 }
 
+/// A message whose erasure note is durable.
+struct Noted {
+    message: Found,
+    /// The entry of the note.
+    note: u64,
+    /// Whether this request wrote the note.
+    is_new: bool,
+}
+
 impl Shared {
-    async fn erase(self: Arc<Self>, named: Named, degree: Degree) -> Result<Erased, EraseError> {
+    async fn erase(
+        self: Arc<Self>,
+        names: Vec<Named>,
+        degree: Degree,
+    ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
         let _turn = self.turn.lock().await;
-        let finding = tokio::task::spawn_blocking({
-            let shared = Arc::clone(&self);
-            move || shared.journal.find_message(named)
-        });
-        // A search that panicked found nothing.
-        let found =
-            finding.await.map_err(|_panicked| EraseError::Journal(JournalError::Failed))??;
-        let noted = found.noted.iter().find(|(_, noted)| *noted >= degree);
-        let (noted, is_new) = match noted {
-            Some((index, _)) => (*index, false),
-            None => (self.note(&found, degree).await?, true),
-        };
+        let shared = Arc::clone(&self);
+        let noting = blocking(&self.journal, move |_| shared.note_all(&names, degree));
+        let noted = noting.await.map_err(FindError::Io)??;
         // [ERA-1] The entry is durable before a key is destroyed.
-        let destroyed = self.destroy(&found.pieces, degree).await?;
-        let before = found.noted.iter().filter(|(_, noted)| *noted <= degree);
-        let done = before.map(|(index, _)| *index).chain(is_new.then_some(noted));
-        Pending::done(self.state.rows().index(), done);
-        let degree =
-            found.noted.iter().map(|(_, degree)| *degree).max().unwrap_or(degree).max(degree);
-        Ok(Erased {
-            seal: found.last.seal.to_string(),
-            erased: degree.entry_type().name().unwrap_or_default().to_owned(),
-            entries: found.pieces,
-            noted,
-            again: !is_new && !destroyed,
-        })
+        let pieces = noted.iter().flatten().flat_map(|it| &it.message.pieces);
+        let destroyed = self.destroy(pieces, degree).await?;
+        let finish = |Noted { message, note, is_new }| {
+            let Found { pieces, last, noted } = message;
+            let done = noted.iter().filter(|(_, noted)| *noted <= degree).map(|(index, _)| *index);
+            Pending::done(self.state.rows().index(), done.chain(is_new.then_some(note)));
+            let degree = noted.iter().map(|(_, noted)| *noted).fold(degree, Ord::max);
+            let had_keys = pieces.iter().any(|piece| destroyed.binary_search(piece).is_ok());
+            Erased {
+                seal: last.seal.to_string(),
+                erased: degree.entry_type().name().unwrap_or_default().to_owned(),
+                entries: pieces,
+                noted: note,
+                again: !is_new && !had_keys,
+            }
+        };
+        Ok(noted.into_iter().map(|it| it.map(finish)).collect())
     }
 
-    /// Destroys the keys of a message that the index has forgotten.
-    async fn destroy(&self, pieces: &[u64], degree: Degree) -> Result<bool, DestroyError> {
-        // From then on nobody can say any more which rows it made: a start after a crash would find them.
-        let index = Arc::clone(self.state.rows().index());
-        // One that panicked said so, and has written nothing.
-        let _panicked = tokio::task::spawn_blocking(move || {
-            index.scrub();
-            index.keep();
-        })
-        .await;
-        self.journal.destroy(pieces, degree).await
+    /// Destroys the keys of entries whose rows are removed. Returns those that had one, in ascending order.
+    async fn destroy(
+        &self,
+        pieces: impl Iterator<Item = &u64>,
+        degree: Degree,
+    ) -> Result<Vec<u64>, DestroyError> {
+        let mut pieces: Vec<u64> = pieces.copied().collect();
+        if pieces.is_empty() {
+            return Ok(pieces);
+        }
+        pieces.sort_unstable();
+        pieces.dedup();
+        move_and_destroy(&self.journal, self.state.rows().index(), pieces, degree).await
     }
 
-    /// [NAM-5] Refuses to erase what a name rests on.
-    fn check_name(&self, piece: &Record) -> Result<(), EraseError> {
-        let Some(written) = registrar::name_write(piece) else { return Ok(()) };
+    /// Finds the named messages and writes the notes that they lack. Blocks on the disk.
+    fn note_all(
+        &self,
+        names: &[Named],
+        degree: Degree,
+    ) -> Result<Vec<Result<Noted, EraseError>>, EraseError> {
+        let found = self.journal.find_messages(names).map_err(FindError::Io)?;
+        let old_note =
+            |found: &Found| found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0);
+        let new = found.iter().flatten().filter(|it| old_note(it).is_none());
+        let notes = self.note(&new.map(|it| (it.first(), it)).collect(), degree)?;
+        let noted = found.into_iter().map(|found| {
+            let message = found?;
+            match (old_note(&message), notes.get(&message.first())) {
+                (Some(note), _) => Ok(Noted { message, note, is_new: false }),
+                (None, Some(Ok(note))) => Ok(Noted { message, note: *note, is_new: true }),
+                (None, Some(Err(name))) => Err(EraseError::Name(name.clone())),
+                (None, None) => Err(EraseError::Journal(JournalError::Failed)),
+            }
+        });
+        Ok(noted.collect())
+    }
+
+    /// Writes an erasure note for each message, and drops its values from memory. Blocks on the disk.
+    ///
+    /// Both maps are keyed by a message's first entry. The result has the note's entry, or the name that rests on the message.
+    fn note(
+        &self,
+        messages: &BTreeMap<u64, &Found>,
+        degree: Degree,
+    ) -> Result<HashMap<u64, Result<u64, String>>, EraseError> {
+        let has_names = messages.values().any(|it| it.last.opcode == Opcode::RW);
+        let names = has_names.then(|| NameWrites::read(&self.journal)).transpose();
+        let mut names = names.map_err(FindError::Io)?.unwrap_or_default();
+        let (firsts, mut notes) = (Vec::from_iter(messages.keys().copied()), HashMap::new());
+        for firsts in firsts.chunks(NOTES_PER_COMMIT) {
+            let mut drafts = Vec::new();
+            let read = self.journal.each_piece(firsts, |first, piece| {
+                if let Some(name) = self.resting_name(&piece) {
+                    notes.insert(first, Err(name));
+                } else if let Some(found) = messages.get(&first) {
+                    drafts.push((first, self.draft(found, &piece, &mut names, degree)));
+                }
+            });
+            read.map_err(FindError::Io)?;
+            // All are submitted before the first is awaited, so they share a sync.
+            let submit = |(first, draft): (u64, Result<(Draft, Vec<String>), JournalError>)| {
+                draft.map(|(draft, keys)| (first, keys, self.journal.record(draft)))
+            };
+            for submitted in drafts.into_iter().map(submit).collect::<Vec<_>>() {
+                let (first, keys, recorded) = submitted.map_err(EraseError::Journal)?;
+                let recorded = Handle::current().block_on(recorded).map_err(EraseError::Journal)?;
+                keys.into_iter().for_each(|key| self.state.forget(first, key));
+                notes.insert(first, Ok(recorded.index));
+            }
+        }
+        Ok(notes)
+    }
+
+    /// [NAM-5] The name that its owner would lose with this message.
+    fn resting_name(&self, piece: &Record) -> Option<String> {
+        let written = registrar::name_write(piece)?;
         let view = View::durable(self.state.rows().index());
         let rests = match registrar::Record::read(&view, &written.name) {
-            Ok(kept) => written.target.is_some() && kept.as_ref() == Some(&written),
+            Ok(kept) => written.is_taken(clock::now()) && kept.as_ref() == Some(&written),
             Err(_unreadable) => true,
         };
-        if rests { Err(EraseError::Name(written.name)) } else { Ok(()) }
+        rests.then_some(written.name)
     }
 
     /// Removes from the index what an erased write made whose content is still there.
@@ -162,58 +238,37 @@ impl Shared {
         self.state.rows().index().change(rows);
     }
 
-    /// Notes that the message is erased, and forgets what is kept of it in memory; the entry's index is given back.
-    async fn note(&self, found: &Found, degree: Degree) -> Result<u64, EraseError> {
-        let first = found.pieces.first().copied().unwrap_or_default();
-        let piece = self.journal.piece(first).map_err(FindError::Io)?;
+    /// Drafts the erasure note of a message from its first piece. Also returns the State keys that the message wrote.
+    fn draft(
+        &self,
+        found: &Found,
+        piece: &Record,
+        names: &mut NameWrites,
+        degree: Degree,
+    ) -> Result<(Draft, Vec<String>), JournalError> {
         if let Some(sessions) = &self.sessions {
-            sessions.keep_commitment(first, &piece);
+            sessions.keep_commitment(found.first(), piece);
         }
-        self.check_name(&piece)?;
+        let (rows, written) = (self.state.rows(), written(piece));
         let mut erasure = Erasure { pieces: found.pieces.clone(), ..Erasure::default() };
-        if let Some(written) = registrar::name_write(&piece) {
-            let journal = Arc::clone(&self.journal);
-            let earlier =
-                tokio::task::spawn_blocking(move || writes_to(&journal, &written.name, first));
-            erasure.void =
-                earlier.await.map_err(io::Error::other).flatten().map_err(FindError::Io)?;
-        }
+        erasure.void = names.prepare_erasure(rows.index(), found.first(), piece);
         let id = found.last.message_id;
-        if let Some((caller, origin)) = known_write(found, &piece) {
+        if let Some((caller, origin)) = known_write(found, piece) {
             erasure.write = Some(self.writes.hashes(&caller, &id, &origin));
         }
-        let (rows, written) = (self.state.rows(), written(&piece));
         // [ERA-6] Of each key that it wrote.
         erasure.state = written.iter().map(|it| (rows.hash(&it.key), it.version)).collect();
-        let event = channels::erase(rows, &piece);
+        let event = channels::erase(rows, piece);
         let (taken, removed) = event.map_or_else(Default::default, |(it, rows)| (Some(it), rows));
         erasure.state.extend(taken);
-        erasure.group = groups::remains(rows, &piece);
+        erasure.group = groups::remains(rows, piece);
         let draft = Draft::erasure(degree, &found.last, erasure.to_text().as_bytes());
-        let mut draft = draft.map_err(|_crypto| EraseError::Journal(JournalError::Failed))?;
+        let mut draft = draft.map_err(|_crypto| JournalError::Failed)?;
         draft.rows.extend(Rows::replay_erasure(&erasure));
         draft.rows.extend(written.iter().map(Rows::erase));
         draft.rows.extend(removed);
-        let recorded = self.journal.record(draft).await.map_err(EraseError::Journal)?;
-        for Written { key, .. } in written {
-            self.state.forget(first, key);
-        }
-        Ok(recorded.index)
+        Ok((draft, written.into_iter().map(|Written { key, .. }| key).collect()))
     }
-}
-
-/// The entries before `end` that are writes to a name, and can be read. Reads all entries, so it takes its time.
-fn writes_to(journal: &Journal, name: &str, end: u64) -> io::Result<Vec<u64>> {
-    let (mut all, mut found) = (Vec::new(), Vec::new());
-    journal.each_entry(|at, entry| {
-        all.extend((at < end && entry.opcode == Opcode::RW).then_some(at))
-    })?;
-    for at in all {
-        found.extend(
-            registrar::name_write(&journal.piece(at)?).filter(|it| it.name == name).map(|_| at),
-        );
-    }
-    Ok(found)
 }
 
 /// Caller and L_0 of a write that claims its id, while that may be sent again.
@@ -222,40 +277,6 @@ fn known_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec::
     let claims = found.last.entry_type == EntryType::OUTCOME && !is_free;
     let may_be_sent = writes::expiry(&found.last.message_id) >= clock::now();
     (claims && may_be_sent).then(|| caller_and_origin(first))?
-}
-
-impl Service for Eraser {
-    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        async {
-            // [ERA-7] Only the node's own root key may ask for it.
-            if call.caller != self.shared.node {
-                let detail = "only the operator of this node erases: cmtpd erase";
-                return Err(Refusal::new(Status::FORBIDDEN, detail));
-            }
-            let (degree, named) = arguments(call.args())?;
-            // In a task of its own: what was noted is to be done, whoever still waits.
-            let erasing = tokio::spawn(Arc::clone(&self.shared).erase(named, degree));
-            let erased = erasing.await.unwrap_or(Err(EraseError::Journal(JournalError::Failed)));
-            let erased = erased.map_err(|error| error.refusal())?;
-            let body = serde_json::to_string(&erased).unwrap_or_default();
-            Ok(Reply::ok("application/json", body))
-        }
-        .boxed()
-    }
-
-    fn bus_auth(&self) -> BusAuth {
-        BusAuth::LOCAL
-    }
-}
-
-fn arguments(args: Option<&str>) -> Result<(Degree, Named), Refusal> {
-    let words: Vec<String> = serde_json::from_str(args.unwrap_or("[]")).unwrap_or_default();
-    let wanted = match words.as_slice() {
-        [degree, named] => degree_of(degree).zip(Named::parse(named)),
-        _ => None,
-    };
-    let detail = "expected two arguments: redact or forget; and a seal, an entry or a message id";
-    wanted.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail))
 }
 
 /// What a word stands for: `redact` or `forget`.
@@ -326,6 +347,9 @@ impl EraseError {
     }
 }
 
+/// Keeps a commit small: the index takes a commit's rows at once, and reading one entry reads its whole commit.
+const NOTES_PER_COMMIT: usize = 128;
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
@@ -378,9 +402,12 @@ mod tests {
         let keys = hidden.keys.0;
         let draft = Draft { seal, hidden, opcode: Opcode::S, message_id: [3; 16], ..note };
         shared.journal.record(draft).await.unwrap();
-        let found = shared.journal.find_message(Named::Id([3; 16])).unwrap();
         // Here the node dies: it is noted, and no key is destroyed.
-        assert_eq!(shared.note(&found, Degree::Redact).await.unwrap(), 1);
+        let noting = Arc::clone(shared);
+        let noted = tokio::task::spawn_blocking(move || {
+            noting.note_all(&[Named::Id([3; 16])], Degree::Redact).unwrap().remove(0).unwrap()
+        });
+        assert_eq!(noted.await.unwrap().note, 1);
         shared.journal.close();
         let is_there = |part: &[u8]| {
             let files = fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path());
@@ -396,9 +423,10 @@ mod tests {
         assert_eq!(piece.hidden.content(&seal), None);
         assert_eq!(piece.hidden.cores(&seal).unwrap(), "cores");
         // Nothing is left to do, and no log is ended for it.
-        assert!(!eraser.shared.journal.destroy(&[0], Degree::Redact).await.unwrap());
+        assert!(eraser.shared.journal.with_keys(&[0], Degree::Redact).unwrap().is_empty());
         assert_eq!(Pending::all(eraser.shared.state.rows().index()).unwrap(), []);
-        let found = eraser.shared.journal.find_message(Named::Seal(seal)).unwrap();
+        let found =
+            eraser.shared.journal.find_messages(&[Named::Seal(seal)]).unwrap().remove(0).unwrap();
         assert_eq!(found.noted, [(1, Degree::Redact)]);
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock;
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
+use crate::services::evidence::destroy::{blocking, destroy_keys};
 use crate::services::evidence::retention::sweep::{Due, Sweep};
 use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
@@ -110,9 +111,9 @@ impl Retention {
         let index = Arc::clone(self.state.rows().index());
         self.aside(move |journal| {
             let _locked = locked;
-            // From then on nobody can say any more which rows they made.
-            index.keep();
-            journal.destroy_moved(&pieces, Degree::Forget)?;
+            if !pieces.is_empty() {
+                destroy_keys(journal, &index, &pieces, Degree::Forget)?;
+            }
             Ok(files.into_iter().try_for_each(|first| journal.compact(first))?)
         })
         .await
@@ -123,8 +124,7 @@ impl Retention {
         &self,
         work: impl FnOnce(&Journal) -> Result<T, RetentionError> + Send + 'static,
     ) -> Result<T, RetentionError> {
-        let journal = Arc::clone(&self.journal);
-        tokio::task::spawn_blocking(move || work(&journal)).await.map_err(io::Error::other)?
+        blocking(&self.journal, work).await?
     }
 }
 

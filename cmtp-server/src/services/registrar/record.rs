@@ -1,7 +1,5 @@
 //! A name as it stands in the index, and in the answer to the write that made it so.
 
-use std::io;
-
 use cmtp_codec::{Fqmn, PublicKey, journal};
 use cmtp_spec::{Opcode, Status};
 use jiff::Timestamp;
@@ -12,8 +10,9 @@ use uuid::Uuid;
 use crate::clock::on_calendar;
 use crate::refusal::Refusal;
 use crate::services::order::{View, done};
+use crate::services::registrar::write::GRACE;
 use crate::services::service::Reply;
-use crate::storage::index::{Index, Row};
+use crate::storage::index::Row;
 
 /// Who has a name, and what it stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +66,11 @@ impl Record {
         self.target.is_some() && now < self.until
     }
 
+    /// [NAM-3] Whether the name is still reserved for its owner: in force, or in its grace period.
+    pub(crate) const fn is_taken(&self, now: u64) -> bool {
+        self.target.is_some() && now < self.until.saturating_add(GRACE)
+    }
+
     pub(crate) fn json(&self) -> Value {
         let time = |at: u64| on_calendar(at).unwrap_or(Timestamp::MAX).to_string();
         json!(Written {
@@ -102,18 +106,6 @@ pub(crate) fn name_write(piece: &journal::Record) -> Option<Record> {
     Record::parse(serve.data()?)
 }
 
-/// Removes what an erased write made of a name, and what those before it would make of it again.
-pub(crate) fn erase(index: &Index, erasure: &journal::Erasure) -> io::Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for row in index.all(NAMES).chain(index.all(OWNERS)) {
-        let (key, kept) = row?;
-        if erasure.pieces.contains(&kept.entry) || erasure.void.contains(&kept.entry) {
-            rows.push(Row { key, value: None });
-        }
-    }
-    Ok(rows)
-}
-
 /// The key of a name's row.
 pub(crate) fn row(name: &str) -> Vec<u8> {
     [&[NAMES], name.as_bytes()].concat()
@@ -125,5 +117,5 @@ pub(crate) fn names_of(owner: &PublicKey) -> Vec<u8> {
 }
 
 /// First bytes of the Registrar's rows in the index.
-const NAMES: u8 = b'n';
-const OWNERS: u8 = b'o';
+pub(super) const NAMES: u8 = b'n';
+pub(super) const OWNERS: u8 = b'o';

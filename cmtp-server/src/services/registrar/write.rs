@@ -65,7 +65,7 @@ impl Change {
 
     /// The name as it is, which has to be the caller's, also within its time of grace.
     fn own(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
-        let before = before.filter(|it| is_taken(it, now)).ok_or_else(|| {
+        let before = before.filter(|it| it.is_taken(now)).ok_or_else(|| {
             Refusal::new(Status::NOT_FOUND, format!("nobody has the name {}", self.name))
         })?;
         if before.owner == self.caller { Ok(before) } else { Err(taken(&before)) }
@@ -77,7 +77,7 @@ impl Command for Change {
         let before = Record::read(view, &self.name)?;
         let until = now.saturating_add(PERIOD);
         let (status, after) = match &self.wanted {
-            Wanted::Register(target) => match before.filter(|it| is_taken(it, now)) {
+            Wanted::Register(target) => match before.filter(|it| it.is_taken(now)) {
                 // [NAM-1] First come, first served.
                 Some(before) if before.owner != self.caller => return Err(taken(&before)),
                 Some(before) => {
@@ -106,11 +106,6 @@ fn unfit(name: &str, why: &str) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, format!("{name} can't be a name: {why}"))
 }
 
-/// [NAM-3] Whether nobody else may register it yet.
-fn is_taken(record: &Record, now: u64) -> bool {
-    record.target.is_some() && now < record.until.saturating_add(GRACE)
-}
-
 /// [NAM-2] Who loses learns who won, when, and by which message.
 fn taken(record: &Record) -> Refusal {
     let Record { name, owner, by, .. } = record;
@@ -122,7 +117,7 @@ fn taken(record: &Record) -> Refusal {
 const USAGE: &str = "the Registrar takes 0xRW:register:NAME:TARGET, 0xRW:transfer:NAME:DID, 0xRW:renew:NAME and 0xRW:release:NAME";
 /// A name is registered for a year of 365 days, and for 30 days more only its owner may have it again.
 const PERIOD: u64 = 365 * DAY;
-const GRACE: u64 = 30 * DAY;
+pub(super) const GRACE: u64 = 30 * DAY;
 const DAY: u64 = 86_400_000_000;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The index's file, and up to where it holds the journal.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use cmtp_codec::Digest;
+use redb::backends::FileBackend;
 use redb::{
     Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition,
     TableHandle,
@@ -21,6 +22,8 @@ pub(super) struct RowsFile {
     path: PathBuf,
     /// `None` where it could not be opened again.
     database: Option<Database>,
+    /// The file, after [`Self::unlink`] removed its name.
+    unlinked: Option<File>,
 }
 
 /// The rows of the file as they stood at one moment.
@@ -59,7 +62,7 @@ impl RowsFile {
         // Its rows are in clear.
         OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;
         let database = sound(|| Ok(redb::Builder::new().set_cache_size(CACHE).create(path)?))?;
-        let file = Self { path: path.to_owned(), database: Some(database) };
+        let file = Self { path: path.to_owned(), database: Some(database), unlinked: None };
         let position = sound(|| file.begin())?;
         Ok((file, position))
     }
@@ -113,6 +116,13 @@ impl RowsFile {
     /// Opens it again: after an error of the disk it gives and takes nothing more. It held `next` entries.
     pub(super) fn reopen(&mut self, next: u64) -> io::Result<()> {
         drop(self.database.take());
+        if let Some(file) = &self.unlinked {
+            let backend = FileBackend::new(file.try_clone()?);
+            let open =
+                || Ok(redb::Builder::new().set_cache_size(CACHE).create_with_backend(backend)?);
+            self.database = Some(sound(open)?);
+            return Ok(());
+        }
         let (file, position) = Self::read(&self.path)?;
         if position.map_or(0, |it| it.next) < next {
             // Rows that are missing now would be missed for ever, were it written on.
@@ -123,20 +133,36 @@ impl RowsFile {
         Ok(())
     }
 
+    /// Durably removes the file's name, so that no restart finds its rows. The file stays in use.
+    pub(super) fn unlink(&mut self) -> io::Result<()> {
+        if self.unlinked.is_none() {
+            let file = match OpenOptions::new().read(true).write(true).open(&self.path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    return sync_folder(&self.path);
+                }
+                file => file?,
+            };
+            fs::remove_file(&self.path)?;
+            self.unlinked = Some(file);
+            tracing::warn!(path = %self.path.display(), "the index holds erased names and cannot be rewritten; removed it until there is room");
+        }
+        sync_folder(&self.path)
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Gives another file its place; the one of before stays open for who still reads it.
     pub(super) fn replace(&mut self, mut new: Self) -> io::Result<Self> {
-        // One that was removed is not trusted, nor is its copy.
-        fs::metadata(&self.path)?;
+        if self.unlinked.is_none() {
+            // If someone else removed the file, it is not trusted, nor is its copy.
+            fs::metadata(&self.path)?;
+        }
         fs::rename(&new.path, &self.path)?;
         new.path.clone_from(&self.path);
         // What is written from now on stands in the new one alone.
-        if let Some(Err(error)) =
-            self.path.parent().map(|folder| fs::File::open(folder)?.sync_all())
-        {
+        if let Err(error) = sync_folder(&self.path) {
             tracing::warn!(%error, "the folder of the index can't be synced");
         }
         Ok(std::mem::replace(self, new))
@@ -148,10 +174,13 @@ impl RowsFile {
 
     /// Sees to it that the disk does not get full while it is written.
     fn has_room(&self, changes: &Changes) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.path)?;
+        let (disk, file) = match &self.unlinked {
+            Some(file) => (rustix::fs::fstatvfs(file)?, file.metadata()?),
+            None => (rustix::fs::statvfs(&self.path)?, fs::metadata(&self.path)?),
+        };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // Each row may stand in a page of its own, which is written anew.
-        let pages = fs::metadata(&self.path)?.len().min(changes.len() as u64 * PAGE);
+        let pages = file.len().min(changes.len() as u64 * PAGE);
         let row = |(key, kept): (&Vec<u8>, &Option<Kept>)| {
             key.len() + kept.as_ref().map_or(0, |kept| kept.value.len())
         };
@@ -200,6 +229,11 @@ impl std::fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Snapshot(…)")
     }
+}
+
+/// Syncs the folder that holds `path`.
+pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
 fn kept((entry, value): (u64, &[u8])) -> Kept {

@@ -28,14 +28,19 @@ impl Default for Pace {
     }
 }
 
-/// Is dropped once all that there was is written, or can't be: for who waits for it.
-type Written = Option<mpsc::Sender<()>>;
+/// A caller that waits until all rows are written.
+#[derive(Debug)]
+struct Waiter {
+    /// Whether to unlink the file if the write fails.
+    or_unlink: bool,
+    done: mpsc::Sender<io::Result<()>>,
+}
 
 /// The thread; dropped, it writes all that there is and ends.
 #[derive(Debug)]
 pub(super) struct Flusher {
     /// Has no room: who sends waits until the part before is written.
-    full: Option<SyncSender<Written>>,
+    full: Option<SyncSender<Option<Waiter>>>,
     thread: Option<JoinHandle<()>>,
     rows: AtomicUsize,
     pace: Pace,
@@ -81,10 +86,20 @@ impl Flusher {
 
     /// Has all that there is written, and waits until it is, or can't be.
     pub(super) fn keep(&self) {
-        let (written, is_written) = mpsc::channel();
-        let asked = self.full.as_ref().map(|full| full.send(Some(written)));
-        // It ends when the thread has let go of its side, whatever came of it.
-        let _over = asked.map(|_| is_written.recv());
+        // The thread logs a failed write and retries it.
+        let _retried = self.wait(false);
+    }
+
+    /// Writes all rows and waits. If that fails, unlinks the file.
+    pub(super) fn keep_or_unlink(&self) -> io::Result<()> {
+        self.wait(true)
+    }
+
+    fn wait(&self, or_unlink: bool) -> io::Result<()> {
+        let (done, result) = mpsc::channel();
+        // If the thread has panicked, the waiter is dropped and `recv` fails.
+        drop(self.full.as_ref().map(|full| full.send(Some(Waiter { or_unlink, done }))));
+        result.recv().map_err(io::Error::other)?
     }
 }
 
@@ -111,7 +126,7 @@ struct Writing {
 }
 
 impl Writing {
-    fn run(mut self, is_full: &Receiver<Written>, pace: Pace) {
+    fn run(mut self, is_full: &Receiver<Option<Waiter>>, pace: Pace) {
         loop {
             let asked = is_full.recv_timeout(if self.scrub.is_some() {
                 Duration::ZERO
@@ -119,15 +134,23 @@ impl Writing {
                 pace.every
             });
             let ends = matches!(asked, Err(RecvTimeoutError::Disconnected));
-            if ends || self.failed.is_none_or(|failed| failed.elapsed() >= AGAIN) {
+            let waiter = asked.ok().flatten();
+            let is_due = self.failed.is_none_or(|failed| failed.elapsed() >= AGAIN);
+            if ends || is_due || waiter.is_some() {
                 self.write();
             }
             if ends {
                 return;
             }
-            drop(asked);
+            if let Some(Waiter { or_unlink, done }) = waiter {
+                let must_unlink = or_unlink && self.failed.is_some();
+                let _gone = done.send(if must_unlink { self.file.unlink() } else { Ok(()) });
+            }
             if let Err(error) = self.scrub(pace) {
-                tracing::warn!(%error, "the index can't be written anew, and may have erased names in free pages; tried again");
+                tracing::warn!(%error, "the index can't be written anew; tried again");
+                if let Err(error) = self.file.unlink() {
+                    tracing::warn!(%error, "the index may have erased names in free pages");
+                }
                 self.look = Instant::now() + SCRUB_AGAIN;
             }
         }
@@ -144,12 +167,19 @@ impl Writing {
                 if rows.get(WANTED)?.is_none() {
                     return Ok(());
                 }
+                // A copy of a file that lags would bring removed rows back.
+                if self.failed.is_some() {
+                    return self.file.unlink();
+                }
                 Scrub::begin(self.file.path())?
             }
         };
         if !scrub.copy(&rows, pace.rows, self.position(self.written)?)? {
             self.scrub = Some(scrub);
             return Ok(());
+        }
+        if read(&self.view).is_distrusted {
+            return Err(io::Error::other("it may lack rows"));
         }
         let snapshot = Arc::new(scrub.file.snapshot()?);
         self.replaced = Some(self.file.replace(scrub.file)?);

@@ -175,7 +175,7 @@ fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
     index.keep();
     assert!(is_left());
     index.change(secret(None));
-    index.scrub();
+    index.purge().unwrap();
     let mut entries = 3_000;
     while index.get(scrub::WANTED).unwrap().is_some() {
         merge(&index, entries..entries + 10);

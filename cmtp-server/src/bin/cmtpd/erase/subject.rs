@@ -1,24 +1,77 @@
-//! Whom or what messages are about.
+//! The person or target of `--of`, and the rules that select its messages.
 
-use std::path::Path;
 use std::str::FromStr;
 
-use cmtp_codec::{Body, Fqmn, Link, Message, PublicKey};
-use cmtp_server::{Degree, check_journal};
-use cmtp_spec::EntryType;
-use data_encoding::HEXLOWER;
+use cmtp_codec::{Fqmn, Layer, PublicKey, encode_segment};
+use cmtp_spec::{FieldIndex, Step};
 use memchr::memmem;
+use serde_json::Value;
 
-/// A person; or a key of State, a channel or a name.
+use crate::erase::targets::{Contracts, Exchange, is_within, read_form};
+
+/// A person, or a target with everything below it.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
-    /// As it was written.
+    /// As the operator typed it.
     pub(super) text: String,
-    /// What messages call it.
-    word: String,
-    /// The same within a text in JSON.
-    quoted: String,
-    pub(super) persona: Option<PublicKey>,
+    kind: Kind,
+    /// The text that counts as a mention: plain, and as a JSON string escapes it.
+    words: [String; 2],
+}
+
+#[derive(Clone, Debug)]
+enum Kind {
+    /// With the spellings of the DID.
+    Person(PublicKey, [String; 3]),
+    /// In its read form.
+    Target(String),
+}
+
+impl Subject {
+    fn new(text: &str, word: &str, kind: Kind) -> Self {
+        let quoted = Value::from(word).to_string().trim_matches('"').to_owned();
+        Self { text: text.to_owned(), kind, words: [word.to_owned(), quoted] }
+    }
+
+    pub(super) const fn persona(&self) -> Option<PublicKey> {
+        match &self.kind {
+            Kind::Person(persona, _) => Some(*persona),
+            Kind::Target(_) => None,
+        }
+    }
+
+    /// Whether `target` is the subject or below it. For a person, whether one of its elements is the DID.
+    pub(super) fn covers(&self, target: &str) -> bool {
+        match &self.kind {
+            Kind::Person(_, dids) => target.split(':').any(|it| dids.iter().any(|did| did == it)),
+            Kind::Target(above) => is_within(target, above),
+        }
+    }
+
+    /// [ERA-10] Whether the message belongs to the subject by its structure.
+    pub(super) fn owns(&self, exchange: &Exchange<'_>, contracts: &Contracts) -> bool {
+        let is_party = match &self.kind {
+            Kind::Person(persona, dids) => is_party(exchange, persona, dids),
+            Kind::Target(_) => false,
+        };
+        is_party || exchange.targets(contracts).iter().any(|target| self.covers(target))
+    }
+
+    /// Whether a body or a field of the message contains the subject as text.
+    pub(super) fn is_mentioned(&self, exchange: &Exchange<'_>) -> bool {
+        let mentions = |text: &[u8]| self.words.iter().any(|word| has_word(text, word.as_bytes()));
+        // A word may span two segments of a stream.
+        let (request, response): (Vec<_>, Vec<_>) =
+            exchange.layers().partition(|layer| layer.step == Step::ORIGIN);
+        let body = |layers: Vec<&Layer>| {
+            layers.into_iter().filter_map(|it| Some(&it.data()?[..])).collect::<Vec<_>>().concat()
+        };
+        mentions(&body(request))
+            || mentions(&body(response))
+            || exchange.layers().flat_map(Layer::fields).any(|field| {
+                mentions(&field.value) || self.persona().is_some_and(|it| it.0 == field.value[..])
+            })
+    }
 }
 
 impl FromStr for Subject {
@@ -27,68 +80,67 @@ impl FromStr for Subject {
     fn from_str(text: &str) -> Result<Self, String> {
         if text.starts_with("did:") {
             let persona = cmtp_client::text::did(text).map_err(|error| error.to_string())?;
-            return Ok(Self::new(text, &persona.multibase(), Some(persona)));
+            let did = persona.to_string();
+            let dids = [persona.multibase(), encode_segment(&did).into_owned(), did];
+            return Ok(Self::new(text, &persona.multibase(), Kind::Person(persona, dids)));
         }
         let wrong = "expected a DID, or a target such as 0xS:0x001:color";
         let target = Fqmn::parse_target(text).map_err(|error| format!("{wrong}: {error}"))?;
         let (_, word) = target.target().split_once(':').ok_or(wrong)?;
-        Ok(Self::new(text, word, None))
+        Ok(Self::new(text, word, Kind::Target(read_form(target.target()))))
     }
 }
 
-impl Subject {
-    fn new(text: &str, word: &str, persona: Option<PublicKey>) -> Self {
-        let quoted = serde_json::Value::from(word).to_string();
-        let quoted = quoted.trim_matches('"').to_owned();
-        Self { text: text.to_owned(), word: word.to_owned(), quoted, persona }
+/// Whether a person acted in the exchange, or is named in an argument or in JSON that the node reads or writes.
+///
+/// Values of State, events and the bodies of services are opaque, so a DID in them is only a mention.
+fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bool {
+    // A redacted layer still names its actor.
+    if exchange.message.links.iter().any(|link| link.actor() == *persona) {
+        return true;
     }
-
-    /// The seals of the messages that tell of it, and are not erased to this degree yet; and whether the node has contracts.
-    pub(super) fn messages(
-        &self,
-        (journal, node): (&Path, &PublicKey),
-        degree: Degree,
-    ) -> anyhow::Result<(Vec<String>, bool)> {
-        let (mut seals, mut has_contracts) = (Vec::new(), false);
-        check_journal(journal, node, |entry| {
-            has_contracts |= entry.entry.entry_type == EntryType::CHANGES;
-            let is_left = entry.erased.is_none_or(|erased| erased < degree);
-            if is_left && entry.message.as_ref().is_some_and(|message| self.is_in(message)) {
-                seals.push(HEXLOWER.encode(&entry.entry.seal.0));
-            }
-        })?;
-        Ok((seals, has_contracts))
+    let in_json = |bytes: &[u8]| serde_json::from_slice(bytes).is_ok_and(|it| names(&it, dids));
+    let origin = exchange.message.origin();
+    if origin.and_then(|it| it.value(FieldIndex::ARGS)).is_some_and(|args| in_json(args)) {
+        return true;
     }
+    let served = exchange.served();
+    let is_defined = match served.split(':').next() {
+        Some("0xI" | "0xR" | "0xA") => true,
+        Some("0xE") => !exchange.is_write,
+        _ => exchange.layers().any(|layer| layer.step == Step::ASSEMBLE),
+    };
+    if !is_defined || !exchange.is_local() {
+        return false;
+    }
+    // [NAM-2] The refusal of a name that is taken names its owner.
+    let details = exchange.layers().filter_map(|layer| layer.text(FieldIndex::DETAIL));
+    let mut words = details.filter(|_| served.starts_with("0xR:")).flat_map(|it| it.split(' '));
+    words.any(|word| dids.iter().any(|did| did == word))
+        || origin.and_then(Layer::data).is_some_and(|body| in_json(body))
+        || exchange.layers().flat_map(Layer::fields).any(|field| in_json(&field.value))
+        || exchange.response().iter().any(|value| names(value, dids))
+}
 
-    fn is_in(&self, message: &Message) -> bool {
-        let layers = || message.links.iter().filter_map(Link::layer);
-        let in_key = |value: &[u8]| self.persona.is_some_and(|persona| persona.0 == value);
-        // Parts of a stream may part a word.
-        let bodies: Vec<u8> = layers()
-            .filter_map(|layer| match &layer.body {
-                Body::Present { data, .. } => Some(&data[..]),
-                _ => None,
-            })
-            .collect::<Vec<_>>()
-            .concat();
-        // Lists and answers to batches name keys in JSON.
-        has_word(&bodies, self.word.as_bytes())
-            || (self.quoted != self.word && has_word(&bodies, self.quoted.as_bytes()))
-            || layers().any(|layer| {
-                Some(layer.actor) == self.persona
-                    || layer.fields().any(|field| {
-                        in_key(&field.value) || has_word(&field.value, self.word.as_bytes())
-                    })
-            })
+/// Whether a string or a member's name in `value` is one of `dids`.
+fn names(value: &Value, dids: &[String]) -> bool {
+    match value {
+        Value::String(text) => dids.contains(text),
+        Value::Array(items) => items.iter().any(|item| names(item, dids)),
+        Value::Object(members) => {
+            members.iter().any(|(name, member)| dids.contains(name) || names(member, dids))
+        }
+        _ => false,
     }
 }
 
-/// Whether a text has a word that goes on neither before nor behind: `a:b` is not in `a:bc`, and it is in `a:b:c`.
+/// Whether `text` has `word` as a whole word: `a:b` is in `a:b:c`, but not in `a:bc` or `a:bé`.
 fn has_word(text: &[u8], word: &[u8]) -> bool {
-    let goes_on = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.~%".contains(byte);
+    let continues =
+        |byte: &u8| !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-_.~%@".contains(byte);
     memmem::find_iter(text, word).any(|at| {
-        let (before, behind) = (&text[..at], &text[at + word.len()..]);
-        !before.last().is_some_and(goes_on) && !behind.first().is_some_and(goes_on)
+        let (before, after) = (&text[..at], &text[at + word.len()..]);
+        !before.last().is_some_and(continues) && !after.first().is_some_and(continues)
     })
 }
 
@@ -101,7 +153,7 @@ mod tests {
         for text in ["a:b", "0xS:a:b", "{\"target\":\"0xS:a:b\"}", "a:bc a:b", "0xS:a:b:c"] {
             assert!(has_word(text.as_bytes(), b"a:b"), "{text}");
         }
-        for text in ["", "a:", "a:bc", "0xS:aa:b", "a:b.c", "a:b%20"] {
+        for text in ["", "a:", "a:bc", "0xS:aa:b", "a:b.c", "a:b%20", "a:bé", "a:b@c"] {
             assert!(!has_word(text.as_bytes(), b"a:b"), "{text}");
         }
     }

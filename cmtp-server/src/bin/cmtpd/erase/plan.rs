@@ -1,0 +1,157 @@
+//! What `--of` would destroy, computed in one pass over the journal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use cmtp_client::printable;
+use cmtp_codec::{Digest, PublicKey};
+use cmtp_server::{Degree, check_journal};
+use cmtp_spec::EntryType;
+use serde_json::{Value, json};
+
+use crate::erase::subject::Subject;
+use crate::erase::targets::{Contracts, Exchange, Stored};
+
+/// The messages to erase, and the data that is lost with them.
+pub(super) struct Plan<'a> {
+    subject: &'a Subject,
+    messages: Vec<Selected>,
+    /// Messages that only mention the subject, and stay.
+    mentions: Vec<Selected>,
+    /// Keys of State whose latest write is erased.
+    values: BTreeSet<String>,
+    /// The number of erased events, by channel.
+    events: BTreeMap<String, usize>,
+    pub(super) has_contracts: bool,
+}
+
+struct Selected {
+    entry: u64,
+    seal: Digest,
+    target: String,
+}
+
+impl<'a> Plan<'a> {
+    /// Selects the messages that are not yet erased to `degree`. With `with_mentions`, a mention is enough.
+    pub(super) fn read(
+        subject: &'a Subject,
+        journal: &Path,
+        node: &PublicKey,
+        degree: Degree,
+        with_mentions: bool,
+    ) -> anyhow::Result<Self> {
+        let (messages, mentions, values, events) = Default::default();
+        let mut plan = Self { subject, messages, mentions, values, events, has_contracts: false };
+        let mut contracts = Contracts::default();
+        check_journal(journal, node, |entry| {
+            plan.has_contracts |= entry.entry.entry_type == EntryType::CHANGES;
+            let is_left = entry.erased.is_none_or(|erased| erased < degree);
+            let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
+            let exchange = Exchange::new(message);
+            contracts.learn(&exchange);
+            let is_owned = subject.owns(&exchange, &contracts);
+            let is_listed = is_owned || subject.is_mentioned(&exchange);
+            let is_erased = is_owned || is_listed && with_mentions;
+            plan.track(&exchange, is_erased);
+            if is_listed {
+                let list = if is_erased { &mut plan.messages } else { &mut plan.mentions };
+                let target = exchange.target;
+                list.push(Selected { entry: entry.index, seal: entry.entry.seal, target });
+            }
+        })?;
+        Ok(plan)
+    }
+
+    /// The seals of the messages to erase whose target passes `filter`, in hexadecimal.
+    pub(super) fn seals(&self, filter: impl Fn(&str) -> bool) -> Vec<String> {
+        let selected = self.messages.iter().filter(|it| filter(&it.target));
+        selected.map(|it| it.seal.to_string()).collect()
+    }
+
+    /// The plan as text, with at most `max` targets in each list.
+    pub(super) fn text(&self, max: usize) -> String {
+        let values = self.values.iter().map(|key| (key.as_str(), 1));
+        let events = self.events.iter().map(|(channel, count)| (channel.as_str(), *count));
+        let is_own = |(target, _): &(&str, usize)| self.is_own(target);
+        let (values, other_values) = values.partition(is_own);
+        let (events, other_events) = events.partition(is_own);
+        let sections: [(&str, BTreeMap<&str, usize>); 6] = [
+            ("messages to erase", by_target(&self.messages)),
+            ("current values destroyed", values),
+            ("events destroyed", events),
+            ("current values of OTHER targets destroyed", other_values),
+            ("events of OTHER targets destroyed", other_events),
+            ("messages that only mention it, kept without --mentions", by_target(&self.mentions)),
+        ];
+        let mut lines = vec![format!("erasure of {}", self.subject.text)];
+        for (number, (title, counts)) in sections.iter().enumerate() {
+            if counts.is_empty() && number > 0 {
+                continue;
+            }
+            lines.push(format!("{title}: {}", counts.values().sum::<usize>()));
+            lines.extend(counts.iter().take(max).map(|(target, count)| {
+                let target = if target.is_empty() { "(redacted)" } else { target };
+                format!("{count:>8}  {}", printable(target))
+            }));
+            if counts.len() > max {
+                lines.push(format!(
+                    "  and {} more targets; --dry-run lists all",
+                    counts.len() - max
+                ));
+            }
+        }
+        lines.join("\n")
+    }
+
+    /// The plan as one line of JSON.
+    pub(super) fn json(&self) -> String {
+        let list = |messages: &[Selected]| -> Value {
+            let item = |it: &Selected| json!({ "entry": it.entry, "seal": it.seal.to_string(), "target": it.target });
+            messages.iter().map(item).collect()
+        };
+        let value = |key: &String| json!({ "target": key, "other": !self.is_own(key) });
+        let event = |(channel, count): (&String, &usize)| json!({ "target": channel, "count": count, "other": !self.is_own(channel) });
+        let plan = json!({
+            "messages": list(&self.messages),
+            "values": self.values.iter().map(value).collect::<Value>(),
+            "events": self.events.iter().map(event).collect::<Value>(),
+            "mentions": list(&self.mentions),
+        });
+        plan.to_string()
+    }
+
+    /// Records what a write stored. A later write that stays takes its keys out of the plan.
+    fn track(&mut self, exchange: &Exchange<'_>, is_erased: bool) {
+        if !is_erased && self.values.is_empty() {
+            return;
+        }
+        match exchange.stored() {
+            Some(Stored::Keys(keys)) => {
+                for (key, has_value) in keys {
+                    if is_erased && has_value {
+                        self.values.insert(key);
+                    } else {
+                        self.values.remove(&key);
+                    }
+                }
+            }
+            Some(Stored::Event) if is_erased => {
+                *self.events.entry(exchange.target.clone()).or_default() += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a target is the subject's. A person has no "other" targets.
+    fn is_own(&self, target: &str) -> bool {
+        self.subject.persona().is_some() || self.subject.covers(target)
+    }
+}
+
+fn by_target(messages: &[Selected]) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    for message in messages {
+        *counts.entry(message.target.as_str()).or_default() += 1;
+    }
+    counts
+}

@@ -1,0 +1,72 @@
+//! The service `0xIW:erase`: its requests and responses.
+
+use std::sync::Arc;
+
+use cmtp_codec::journal::Degree;
+use cmtp_spec::{BusAuth, Status};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+
+use crate::refusal::Refusal;
+use crate::services::evidence::erase::{EraseError, Eraser, degree_of};
+use crate::services::service::{Call, Reply, Service};
+use crate::storage::journal::{JournalError, Named};
+
+/// A request to erase messages.
+struct Request {
+    degree: Degree,
+    messages: Vec<Named>,
+    /// Whether the body lists the messages. If not, the second argument names one.
+    is_list: bool,
+}
+
+impl Request {
+    fn read(call: &Call<'_>) -> Option<Self> {
+        let words: Vec<String> = serde_json::from_str(call.args()?).ok()?;
+        let (degree, rest) = words.split_first()?;
+        let (names, is_list): (Vec<String>, _) = match (rest, call.origin.data()) {
+            ([name], _) => (vec![name.clone()], false),
+            ([], Some(body)) => (serde_json::from_slice(body).ok()?, true),
+            _ => return None,
+        };
+        let messages = names.iter().map(|name| Named::parse(name)).collect::<Option<_>>()?;
+        Some(Self { degree: degree_of(degree)?, messages, is_list })
+    }
+}
+
+impl Service for Eraser {
+    fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
+        async {
+            // [ERA-7] Only the node's own root key may ask for it.
+            if call.caller != self.shared.node {
+                let detail = "only the operator of this node erases: cmtpd erase";
+                return Err(Refusal::new(Status::FORBIDDEN, detail));
+            }
+            let Request { degree, messages, is_list } =
+                Request::read(call).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, USAGE))?;
+            // A task of its own finishes the erasure even if the caller disconnects.
+            let erasing = tokio::spawn(Arc::clone(&self.shared).erase(messages, degree));
+            let results = erasing.await.unwrap_or(Err(EraseError::Journal(JournalError::Failed)));
+            let results = results.map_err(|error| error.refusal())?;
+            let mut items = Vec::with_capacity(results.len());
+            for result in results {
+                items.push(match result {
+                    Ok(erased) => json!(erased),
+                    Err(error) if is_list => json!({ "error": error.to_string() }),
+                    Err(error) => return Err(error.refusal()),
+                });
+            }
+            let body = if is_list { Value::from(items) } else { items.pop().unwrap_or_default() };
+            Ok(Reply::ok("application/json", body.to_string()))
+        }
+        .boxed()
+    }
+
+    fn bus_auth(&self) -> BusAuth {
+        BusAuth::LOCAL
+    }
+}
+
+const USAGE: &str = "expected the argument redact or forget, then a seal, an entry or a message id: \
+                     one as the second argument, or a JSON array of them as the body";

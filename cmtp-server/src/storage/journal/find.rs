@@ -1,0 +1,181 @@
+//! Lookup of messages by seal, entry or message id, for erasure.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::{fmt, io};
+
+use cmtp_codec::journal::Degree;
+use cmtp_codec::{Digest, Entry};
+use cmtp_spec::EntryType;
+
+use crate::storage::journal::Journal;
+
+/// What names a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Named {
+    /// F, of its seal.
+    Seal(Digest),
+    /// One of its entries.
+    Entry(u64),
+    /// Its id, which another caller's message may have, too.
+    Id([u8; 16]),
+}
+
+/// A message that has ended, in the journal.
+#[derive(Clone, Debug)]
+pub(crate) struct Found {
+    /// Its entries, ascending.
+    pub(crate) pieces: Vec<u64>,
+    /// The entry that ends it.
+    pub(crate) last: Entry,
+    /// The notes that tell of its erasure.
+    pub(crate) noted: Vec<(u64, Degree)>,
+}
+
+impl Found {
+    /// The message's first entry.
+    pub(crate) fn first(&self) -> u64 {
+        self.pieces.first().copied().unwrap_or_default()
+    }
+}
+
+/// A message's entries so far, by index.
+type Pieces = Vec<(u64, Entry)>;
+
+impl Named {
+    /// Reads what a person names: 64 hexadecimal digits are F, 32 (with or without hyphens) an id, decimal ones an index.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let hex = |text: &str| {
+            data_encoding::HEXLOWER_PERMISSIVE.decode(text.replace('-', "").as_bytes()).ok()
+        };
+        match text.replace('-', "").len() {
+            64 => Some(Self::Seal(Digest(hex(text)?.try_into().ok()?))),
+            32 => Some(Self::Id(hex(text)?.try_into().ok()?)),
+            _ => text.parse().ok().map(Self::Entry),
+        }
+    }
+}
+
+impl fmt::Display for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Seal(seal) => write!(f, "seal {seal}"),
+            Self::Entry(index) => write!(f, "entry {index}"),
+            Self::Id(id) => write!(f, "message id {}", data_encoding::HEXLOWER.encode(id)),
+        }
+    }
+}
+
+impl Journal {
+    /// Finds messages, with one result for each name. Reads all entries twice, however many names there are.
+    pub(crate) fn find_messages(
+        &self,
+        names: &[Named],
+    ) -> io::Result<Vec<Result<Found, FindError>>> {
+        let candidates = self.candidates(&names.iter().copied().collect())?;
+        Ok(names.iter().map(|&named| candidates.find(named)).collect())
+    }
+
+    /// Collects every message that shares its id with a named one.
+    fn candidates(&self, names: &HashSet<Named>) -> io::Result<Candidates> {
+        let (mut ids, mut found) = (HashSet::new(), Candidates::default());
+        self.each_entry(|index, entry| {
+            let is_named = names_of(index, &entry).iter().any(|name| names.contains(name));
+            if entry.is_of_message() {
+                ids.extend(is_named.then_some(entry.message_id));
+            } else if names.contains(&Named::Entry(index)) {
+                found.own.insert(index);
+            }
+        })?;
+        let mut entries = Vec::new();
+        self.each_entry(|index, entry| {
+            if !ids.contains(&entry.message_id) {
+                return;
+            }
+            if entry.is_of_message() {
+                entries.push(index);
+            } else if let Some(degree) = Degree::of(entry.entry_type) {
+                found.notes.entry(entry.seal).or_default().push((index, degree));
+            }
+        })?;
+        self.each_piece(&entries, |index, piece| {
+            found.messages.entry(piece.begin).or_default().push((index, piece.entry));
+            for name in names_of(index, &piece.entry).into_iter().filter(|it| names.contains(it)) {
+                found.begins.entry(name).or_default().insert(piece.begin);
+            }
+        })?;
+        Ok(found)
+    }
+}
+
+/// The part of the journal that a lookup needs.
+#[derive(Default)]
+struct Candidates {
+    /// The entries of each message, by its first entry.
+    messages: BTreeMap<u64, Pieces>,
+    /// The first entries of the messages that each name matches.
+    begins: HashMap<Named, BTreeSet<u64>>,
+    /// Erasure notes, by the seal of the erased message.
+    notes: HashMap<Digest, Vec<(u64, Degree)>>,
+    /// Named entries that are the node's own notes.
+    own: HashSet<u64>,
+}
+
+impl Candidates {
+    fn find(&self, named: Named) -> Result<Found, FindError> {
+        // [ERA-4] A node MUST NOT erase a note of its own.
+        if let Named::Entry(index) = named
+            && self.own.contains(&index)
+        {
+            return Err(FindError::Note(index));
+        }
+        let begins = self.begins.get(&named).into_iter().flatten();
+        let messages: Vec<_> = begins.filter_map(|begin| self.messages.get(begin)).collect();
+        let ends: Pieces = messages.iter().filter_map(|pieces| pieces.last().copied()).collect();
+        match (&messages[..], &ends[..]) {
+            ([], _) => Err(FindError::Missing(named)),
+            // [ERA-4] … nor a message that has not ended.
+            (_, [(index, last)]) if !last.ends_message() => Err(FindError::Open(*index)),
+            ([pieces], [(_, last)]) => Ok(Found {
+                pieces: pieces.iter().map(|(index, _)| *index).collect(),
+                last: *last,
+                noted: self.notes.get(&last.seal).cloned().unwrap_or_default(),
+            }),
+            _ => Err(FindError::Ambiguous { named, ends }),
+        }
+    }
+}
+
+/// The names that match the message of this entry.
+const fn names_of(index: u64, entry: &Entry) -> [Named; 3] {
+    [Named::Entry(index), Named::Seal(entry.seal), Named::Id(entry.message_id)]
+}
+
+/// Why there is nothing to be erased.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub(crate) enum FindError {
+    #[error("the journal has no message with {0}; see: cmtpd journal list")]
+    Missing(Named),
+    #[error("entry {0} is a note of the node's own, which can't be erased")]
+    Note(u64),
+    #[error("the message of entry {0} has not ended yet; erase it when it has")]
+    Open(u64),
+    #[error("{} messages have {named}; name one by its seal: {}", ends.len(), candidates(ends))]
+    Ambiguous { named: Named, ends: Pieces },
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+fn candidates(pieces: &Pieces) -> String {
+    let named = |(index, entry): &(u64, Entry)| {
+        let kind = EntryType::name(entry.entry_type).unwrap_or("unknown");
+        format!("{} (entry {index}, {kind}, status {})", entry.seal, entry.status.0)
+    };
+    let named: Vec<_> = pieces.iter().take(CANDIDATES).map(named).collect();
+    let more = pieces.len().saturating_sub(CANDIDATES);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    named.join(", ") + &more
+}
+
+/// What an answer's detail has room for: about 12 kB.
+const CANDIDATES: usize = 100;
