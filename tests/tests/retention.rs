@@ -242,9 +242,9 @@ async fn a_group_stays_as_far_as_it_was_whichever_of_its_writes_are_erased() {
         );
         scene.pieces().iter().rposition(|it| it.entry.opcode == Opcode::EW).unwrap()
     };
-    // The first has 1 to 3 wait, of which the next two finish one each.
+    // The first has 1 and 2 wait, and the next two finish one each. The third leaves no row, so it expires.
     let said =
-        ["ack -H events:4", "ack -H events:1", "ack -H events:2 -d old-ack", "bury -H events:5"];
+        ["ack -H events:3", "ack -H events:1", "ack -H events:2 -d old-ack", "bury -H events:5"];
     let [first, second, ..] = said.map(|it| say(&scene, "billing", it));
     say(&scene, "ada", "ack -H events:1-5");
     for erased in [first.to_string(), second.to_string(), "--of 0xE:orders:ada".to_owned()] {
