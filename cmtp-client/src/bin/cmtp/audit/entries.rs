@@ -139,7 +139,11 @@ impl Which {
     }
 
     fn print(&self, row: &Row) -> anyhow::Result<()> {
-        terminal::write_line(&if self.json { row.json().to_string() } else { row.line() })
+        terminal::write_line(&if self.json {
+            terminal::Json(&row.json()).to_string()
+        } else {
+            row.line()
+        })
     }
 }
 

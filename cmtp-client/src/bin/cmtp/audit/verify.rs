@@ -165,7 +165,7 @@ impl Verify {
             written.with_context(|| path.display().to_string())?;
         }
         if self.json {
-            terminal::write_line(&format!("{:#}", result.json()))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&result.json())))?;
         } else {
             terminal::write_out(result.text(terminal::style(&io::stdout(), color)).as_bytes())?;
         }

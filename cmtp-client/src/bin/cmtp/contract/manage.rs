@@ -170,7 +170,11 @@ impl Named {
                 request = request.body(settings);
             }
             let contract: Value = read(&written(&target, channel.call(request).await)?)?;
-            let shown = if self.json { format!("{contract:#}") } else { shown(&contract) };
+            let shown = if self.json {
+                format!("{:#}", terminal::Json(&contract))
+            } else {
+                shown(&contract)
+            };
             terminal::write_line(&shown)?;
             if contract["reads"].is_null() {
                 terminal::write_error(format_args!("warning: {UNDECLARED}"));
