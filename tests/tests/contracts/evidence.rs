@@ -118,6 +118,7 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     until("old rows are gone", is_gone).await;
     rebuild(&mut shell.node);
     assert_eq!(does(&shell, r#"["scan","","","1"]"#, "new"), "a=1 n=1");
+    assert_eq!(does(&shell, r#"["get","a"]"#, "newer"), "1");
     stop(&mut shell.node);
     for (file, expected) in [("old", "has expired"), ("kept", "0: "), ("new", "by the node's word")]
     {
