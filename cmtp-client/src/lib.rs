@@ -136,7 +136,7 @@ pub use crate::tls::TlsError;
 pub use crate::token::{Token, TokenError};
 pub use crate::trust::{Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError, without_password};
-pub use crate::value::printable;
+pub use crate::value::{PrintableJson, printable};
 pub use crate::walk::walk;
 pub use crate::watch::{Watch, Watched};
 

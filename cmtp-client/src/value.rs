@@ -71,6 +71,28 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// JSON that is safe to print on a terminal. `{:#}` indents it.
+///
+/// Every character that [`printable`] escapes is written as `\uXXXX`, so a JSON parser reads the same value.
+#[derive(Clone, Copy, Debug)]
+pub struct PrintableJson<'a>(pub &'a serde_json::Value);
+
+impl std::fmt::Display for PrintableJson<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = if f.alternate() { format!("{:#}", self.0) } else { self.0.to_string() };
+        // `serde_json` escapes the controls below 0x20. Characters above `~` occur only inside strings.
+        text.chars().try_for_each(|character| {
+            if character <= '~' || character.escape_debug().len() == 1 {
+                return write!(f, "{character}");
+            }
+            character
+                .encode_utf16(&mut [0; 2])
+                .iter()
+                .try_for_each(|unit| write!(f, "\\u{unit:04x}"))
+        })
+    }
+}
+
 /// The beginning of a body: text in quotes, or hexadecimal.
 pub(crate) fn preview(body: &[u8]) -> String {
     match std::str::from_utf8(body) {

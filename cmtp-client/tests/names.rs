@@ -11,10 +11,10 @@ use cmtp_client::{
     EventsError, Existing, Fqmn, Group, Home, HomeError, Identity, IdentityError, Kept, KeptRow,
     KnownKeys, KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, Lines, LogBroken,
     LogSeen, NodeUrl, Paint, Pending, PendingError, Piece, PrepareError, PreparedRequest,
-    ProcessVerdict, PublicKey, Request, RestoreError, SavedFile, Settings, Standing, State,
-    StateError, Status, StreamTypeError, Streaming, Style, TlsError, Token, TokenError, Trust,
-    TrustedBy, Untrusted, Unverified, UrlError, Verdict, Watch, Watched, fit, hold_records, json,
-    outside_nonce, page, printable, read_stream_type, salvage, tree, untrusted_tree, walk,
+    PrintableJson, ProcessVerdict, PublicKey, Request, RestoreError, SavedFile, Settings, Standing,
+    State, StateError, Status, StreamTypeError, Streaming, Style, TlsError, Token, TokenError,
+    Trust, TrustedBy, Untrusted, Unverified, UrlError, Verdict, Watch, Watched, fit, hold_records,
+    json, outside_nonce, page, printable, read_stream_type, salvage, tree, untrusted_tree, walk,
     walk_html, without_password, write_whole,
 };
 #[cfg(feature = "keyring")]

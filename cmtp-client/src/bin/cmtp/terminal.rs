@@ -1,7 +1,7 @@
 //! What goes to the terminal, and what comes from standard input.
 
 use std::env;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -9,8 +9,7 @@ use std::path::Path;
 use anyhow::Context;
 use clap::ColorChoice;
 use cmtp_client::Style;
-pub(crate) use cmtp_client::printable;
-use serde_json::Value;
+pub(crate) use cmtp_client::{PrintableJson as Json, printable};
 use terminal_size::{Width, terminal_size_of};
 
 /// Whether what goes to `stream` has colours: as was asked for, else where it is a terminal that shows them and nobody set
@@ -59,27 +58,6 @@ pub(crate) use say;
 /// What [`say!`] does: where nobody reads standard error, or its disk is full, there is nobody to tell.
 pub(crate) fn write_error(line: fmt::Arguments<'_>) {
     let _nobody_reads = writeln!(io::stderr().lock(), "{line}");
-}
-
-/// JSON that is safe to print on a terminal. `{:#}` indents it.
-///
-/// Every character that [`printable`] escapes is written as `\uXXXX`, so a JSON parser reads the same value.
-pub(crate) struct Json<'a>(pub(crate) &'a Value);
-
-impl fmt::Display for Json<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = if f.alternate() { format!("{:#}", self.0) } else { self.0.to_string() };
-        // `serde_json` escapes the controls below 0x20. Characters above `~` occur only inside strings.
-        text.chars().try_for_each(|character| {
-            if character <= '~' || character.escape_debug().len() == 1 {
-                return f.write_char(character);
-            }
-            character
-                .encode_utf16(&mut [0; 2])
-                .iter()
-                .try_for_each(|unit| write!(f, "\\u{unit:04x}"))
-        })
-    }
 }
 
 /// A body on its way to standard output, perhaps in parts.
