@@ -132,7 +132,7 @@ async fn the_browser_gets_the_link_from_a_private_file() {
     let mut door = Running::start(door.stdout(Stdio::null()));
     let opened = || fs::read_to_string(&arguments).unwrap_or_default();
     until("the browser is started", async || opened().ends_with('\n')).await;
-    let file = home.file("door/socket.html");
+    let file = home.file("door/socket.cmtp-open.html");
     assert_eq!(Path::new(opened().trim()), file);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let browser = Command::new("node").arg(script("launch.mjs")).arg(&file).status();

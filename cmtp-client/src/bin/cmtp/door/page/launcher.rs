@@ -13,7 +13,8 @@ impl Launcher {
     /// Writes the file beside the door's socket, and opens it in the browser.
     pub(super) fn open(socket: &Path, link: &str) -> io::Result<Self> {
         let mut path = std::path::absolute(socket)?.into_os_string();
-        path.push(".html");
+        // No file of the user's has this ending, so it is safe to replace.
+        path.push(".cmtp-open.html");
         let launcher = Self(path.into());
         // A door that was killed leaves its file behind.
         let _none = fs::remove_file(&launcher.0);
