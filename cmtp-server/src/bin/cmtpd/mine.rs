@@ -67,7 +67,7 @@ pub(crate) struct Mine {
     /// How many requests are under way at once.
     #[arg(long, value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     at_once: u16,
-    /// Seconds to wait for the response to a line, 1 to 3000. After that its outcome is a timeout.
+    /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3000))]
     timeout: u64,
     /// Wait for more at the end of the file.

@@ -153,7 +153,7 @@ impl Miner {
             Ok(Some(response)) => response,
             Ok(None) => {
                 let detail = "no response within --timeout";
-                let event = json!({"request": name, "timed_out": true, "outcome_unknown": is_write, "detail": detail});
+                let event = json!({"request": name, "timed_out": true, "outcome_unknown": false, "detail": detail});
                 return Ok((event, Outcome::Refused));
             }
             // There is no node: the next start goes on here.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cmtp_client::{ChannelError, Request};
 use cmtp_spec::{Retry, Status};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::mine::outcome::KNOWN;
 use crate::operator::{Access, Refused};
@@ -29,33 +29,23 @@ impl Sender {
         Self { access, timeout }
     }
 
-    /// Sends a request, and retries it if that is safe. Returns `None` after the timeout.
+    /// Sends a request, and retries it while that is safe. Returns `None` if a read gets no response in time.
     ///
-    /// The timeout starts again if the connection was lost, so that a restart of the node fails no line.
+    /// A write needs no timeout: its response can't be a stream, so the node ends it by its route's deadline.
     pub(super) async fn send(
         &self,
         request: Request,
         is_write: bool,
     ) -> Result<Option<Response>, ChannelError> {
-        loop {
-            let connection = self.access.channel().connect_within(KNOWN).await?;
-            let response = async {
-                if is_write { self.write(&request).await } else { self.read(&request).await }
-            };
-            match timeout(self.timeout, response).await {
-                Ok(response) => return response.map(Some),
-                Err(_elapsed) if connection.is_open() => return Ok(None),
-                Err(_elapsed) => {}
-            }
-        }
+        if is_write { self.write(request).await.map(Some) } else { self.read(&request).await }
     }
 
     pub(super) async fn close(&self) {
         self.access.channel().close().await;
     }
 
-    async fn write(&self, request: &Request) -> Result<Response, ChannelError> {
-        let answer = self.access.call(request.clone()).await?;
+    async fn write(&self, request: Request) -> Result<Response, ChannelError> {
+        let answer = self.access.call(request).await?;
         Ok(Response {
             status: answer.status(),
             detail: answer.detail().map(str::to_owned),
@@ -64,14 +54,23 @@ impl Sender {
         })
     }
 
-    async fn read(&self, request: &Request) -> Result<Response, ChannelError> {
+    /// The timeout applies to each attempt, so that a restart of the node or of a service fails no line.
+    async fn read(&self, request: &Request) -> Result<Option<Response>, ChannelError> {
         let (mut refused, mut backoff) = (Refused::default(), FIRST_PAUSE);
+        let until = Instant::now() + KNOWN;
         loop {
-            let wait = match self.read_once(request).await {
+            let connection = self.access.channel().connect_within(KNOWN).await?;
+            let read = match timeout(self.timeout, self.read_once(request)).await {
+                Ok(read) => read,
+                Err(_elapsed) if connection.is_open() => return Ok(None),
+                Err(_elapsed) => continue,
+            };
+            let may_retry = Instant::now() < until;
+            let wait = match read {
                 Ok((response, _)) if refused.again(&self.access, response.status).await => continue,
-                Ok((response, None)) => return Ok(response),
-                Ok((_, Some(wait))) => wait,
-                Err(error) if error.is_retryable() => Duration::ZERO,
+                Ok((_, Some(wait))) if may_retry => wait,
+                Ok((response, _)) => return Ok(Some(response)),
+                Err(error) if may_retry && error.is_retryable() => Duration::ZERO,
                 Err(error) => return Err(error),
             };
             sleep(wait.max(backoff)).await;
