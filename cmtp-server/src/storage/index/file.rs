@@ -172,6 +172,11 @@ impl RowsFile {
         self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
     }
 
+    /// Whether the file has lost its name, so that a new one is needed.
+    pub(super) const fn is_unlinked(&self) -> bool {
+        self.unlinked.is_some()
+    }
+
     /// Sees to it that the disk does not get full while it is written.
     fn has_room(&self, changes: &Changes) -> io::Result<()> {
         let (disk, file) = match &self.unlinked {

@@ -164,7 +164,7 @@ impl Writing {
             None if Instant::now() < self.look => return Ok(()),
             None => {
                 (self.replaced, self.look) = (None, Instant::now() + pace.every);
-                if rows.get(WANTED)?.is_none() {
+                if !self.file.is_unlinked() && rows.get(WANTED)?.is_none() {
                     return Ok(());
                 }
                 // A copy of a file that lags would bring removed rows back.
