@@ -84,6 +84,7 @@ impl Known {
             }
         })?;
         taken?;
+        registrar::drop_hints(index)?;
         if was_far {
             // Else a crash now would leave the next start more to read than callers ever do.
             index.keep();

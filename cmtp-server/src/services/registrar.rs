@@ -15,7 +15,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, text};
 use crate::services::order::{Command, View, behind, unreadable};
-pub(crate) use crate::services::registrar::erasure::{NameWrites, erase};
+pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase};
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
 pub(crate) use crate::services::registrar::record::{Record, name_write};

@@ -103,6 +103,7 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     does(&shell, r#"["count","n"]"#, "kept");
     shell.ok("cmtp contract call $NODE/consents give old-purpose");
     let erased = shell.ok("cmtpd erase --forget --of $ME --yes");
+    has(&erased, "every contract is asked to remove this person's rows");
     has(&erased, "the contract consents was asked to forget, and agreed");
     has(&erased, "the contract probe keeps its rows");
     assert_eq!(shell.ok("cmtp contract query $NODE/consents of $ME"), "{}");

@@ -167,6 +167,7 @@ fn a_name_and_its_target_are_erased_separately() {
     scene.run("call ~0xR:Shop.mcom");
     scene.run("name whois ~shop.mcom");
     let plan = scene.plan("0xR:shop.mcom");
+    assert_eq!(scene.plan("0xR:SHOP.mcom")["messages"], plan["messages"]);
     let register = "0xR:register:shop.mcom:0xS:0x001:ada";
     let expected = [register, "0xR:shop.mcom", "0xR:Shop.mcom", "0xR:whois:shop.mcom"];
     assert_eq!(targets(&plan["messages"]), expected);
@@ -224,6 +225,22 @@ fn a_value_that_mentions_a_person_is_not_theirs() {
     let forgotten = scene.erase(&format!("--forget --of {} --yes", ada.did));
     assert_eq!(forgotten.matches("forgotten: ").count(), 3, "{forgotten}");
     holds(&scene.node);
+}
+
+#[test]
+fn the_plan_for_a_person_marks_the_values_of_others() {
+    // [ERA-10]
+    let (scene, ada) = (Scene::new(), Home::new());
+    scene.run_as(&ada, "put ~0x001:own value");
+    let key = ada.did.trim_start_matches("did:key:");
+    scene.batch(&json!([{ "key": key, "value": "a" }, { "key": "bob", "value": "b" }]).to_string());
+    let plan = scene.plan(&ada.did);
+    let values = json!([
+        { "target": "0xS:0x001:bob", "other": true },
+        { "target": "0xS:0x001:own", "other": false },
+        { "target": format!("0xS:0x001:{key}"), "other": false },
+    ]);
+    assert_eq!((&plan["values"], &plan["asks_contracts"]), (&values, &json!(false)));
 }
 
 #[test]

@@ -57,7 +57,7 @@ use crate::terminal::{Stream, note, say};
 ///
 /// A node that runs erases for its root key only; where that was exported, say where it is with --root.
 ///
-/// Exit codes: 0; 1 where nothing was erased, the message says why; 2 for usage.
+/// Exit codes: 0; 1 if a message was not erased, with the reason; 2 for usage.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Erase {
@@ -107,7 +107,7 @@ impl Erase {
                 }
                 note(plan.text(TARGETS_SHOWN));
                 to_forget =
-                    subject.persona().filter(|_| plan.has_contracts).map(|it| (subject, it));
+                    subject.persona().filter(|_| plan.asks_contracts).map(|it| (subject, it));
                 let messages = plan.seals(|_| true);
                 ensure!(
                     !messages.is_empty() || to_forget.is_some(),
@@ -185,8 +185,13 @@ async fn ask(
     let mut results = Vec::with_capacity(messages.len());
     for list in messages.chunks(usize::try_from(per_request)?) {
         let request = Request::new(erase.clone()).body(serde_json::to_vec(list)?);
-        let body = operator.send(request.valid_for(PATIENCE)).await?;
-        let listed: Vec<Listed> = serde_json::from_slice(&body)?;
+        let sent = operator.send(request.valid_for(PATIENCE)).await;
+        // The results of earlier requests must still be reported.
+        let listed = sent.and_then(|body| Ok(serde_json::from_slice::<Vec<Listed>>(&body)?));
+        let listed = listed.unwrap_or_else(|error| {
+            let error = format!("{error:#}; run the command again to finish or confirm it");
+            list.iter().map(|_| Listed::Kept { error: error.clone() }).collect()
+        });
         results.extend(listed.into_iter().map(|result| match result {
             Listed::Erased(erased) => Ok(erased),
             Listed::Kept { error } => Err(anyhow!(error)),

@@ -113,6 +113,13 @@ struct Noted {
     is_new: bool,
 }
 
+/// Why a message has no erasure note.
+enum Unnoted {
+    /// This name rests on the message.
+    Name(String),
+    Journal(JournalError),
+}
+
 impl Shared {
     async fn erase(
         self: Arc<Self>,
@@ -168,13 +175,16 @@ impl Shared {
         let old_note =
             |found: &Found| found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0);
         let new = found.iter().flatten().filter(|it| old_note(it).is_none());
-        let notes = self.note(&new.map(|it| (it.first(), it)).collect(), degree)?;
+        let notes = self.note(&new.map(|it| (it.first(), it)).collect(), degree);
+        registrar::drop_hints(self.state.rows().index()).map_err(FindError::Io)?;
+        let notes = notes?;
         let noted = found.into_iter().map(|found| {
             let message = found?;
             match (old_note(&message), notes.get(&message.first())) {
                 (Some(note), _) => Ok(Noted { message, note, is_new: false }),
                 (None, Some(Ok(note))) => Ok(Noted { message, note: *note, is_new: true }),
-                (None, Some(Err(name))) => Err(EraseError::Name(name.clone())),
+                (None, Some(Err(Unnoted::Name(name)))) => Err(EraseError::Name(name.clone())),
+                (None, Some(Err(Unnoted::Journal(error)))) => Err(EraseError::Journal(*error)),
                 (None, None) => Err(EraseError::Journal(JournalError::Failed)),
             }
         });
@@ -183,12 +193,12 @@ impl Shared {
 
     /// Writes an erasure note for each message, and drops its values from memory. Blocks on the disk.
     ///
-    /// Both maps are keyed by a message's first entry. The result has the note's entry, or the name that rests on the message.
+    /// Both maps are keyed by a message's first entry. A note that fails does not stop the others, whose keys must be destroyed.
     fn note(
         &self,
         messages: &BTreeMap<u64, &Found>,
         degree: Degree,
-    ) -> Result<HashMap<u64, Result<u64, String>>, EraseError> {
+    ) -> Result<HashMap<u64, Result<u64, Unnoted>>, EraseError> {
         let has_names = messages.values().any(|it| it.last.opcode == Opcode::RW);
         let names = has_names.then(|| NameWrites::read(&self.journal)).transpose();
         let mut names = names.map_err(FindError::Io)?.unwrap_or_default();
@@ -197,7 +207,7 @@ impl Shared {
             let mut drafts = Vec::new();
             let read = self.journal.each_piece(firsts, |first, piece| {
                 if let Some(name) = self.resting_name(&piece) {
-                    notes.insert(first, Err(name));
+                    notes.insert(first, Err(Unnoted::Name(name)));
                 } else if let Some(found) = messages.get(&first) {
                     drafts.push((first, self.draft(found, &piece, &mut names, degree)));
                 }
@@ -205,13 +215,15 @@ impl Shared {
             read.map_err(FindError::Io)?;
             // All are submitted before the first is awaited, so they share a sync.
             let submit = |(first, draft): (u64, Result<(Draft, Vec<String>), JournalError>)| {
-                draft.map(|(draft, keys)| (first, keys, self.journal.record(draft)))
+                (first, draft.map(|(draft, keys)| (keys, self.journal.record(draft))))
             };
-            for submitted in drafts.into_iter().map(submit).collect::<Vec<_>>() {
-                let (first, keys, recorded) = submitted.map_err(EraseError::Journal)?;
-                let recorded = Handle::current().block_on(recorded).map_err(EraseError::Journal)?;
-                keys.into_iter().for_each(|key| self.state.forget(first, key));
-                notes.insert(first, Ok(recorded.index));
+            for (first, submitted) in drafts.into_iter().map(submit).collect::<Vec<_>>() {
+                let note = submitted.and_then(|(keys, recorded)| {
+                    let recorded = Handle::current().block_on(recorded)?;
+                    keys.into_iter().for_each(|key| self.state.forget(first, key));
+                    Ok(recorded.index)
+                });
+                notes.insert(first, note.map_err(Unnoted::Journal));
             }
         }
         Ok(notes)

@@ -80,6 +80,13 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
+/// [ERA-9] Removes the hints of notes that were never written. They hold names.
+pub(crate) fn drop_hints(index: &Index) -> io::Result<()> {
+    let hints = index.all(HINTS).map(|row| row.map(|(key, _)| Row { key, value: None }));
+    index.change(hints.collect::<io::Result<Vec<_>>>()?);
+    Ok(())
+}
+
 fn hint_key(entry: u64) -> Vec<u8> {
     [&[HINTS][..], &entry.to_be_bytes()].concat()
 }

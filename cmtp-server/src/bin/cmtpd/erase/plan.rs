@@ -1,9 +1,9 @@
 //! What `--of` would destroy, computed in one pass over the journal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use cmtp_client::printable;
+use cmtp_client::{PrintableJson, printable};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_server::{Degree, check_journal};
 use cmtp_spec::EntryType;
@@ -19,10 +19,18 @@ pub(super) struct Plan<'a> {
     /// Messages that only mention the subject, and stay.
     mentions: Vec<Selected>,
     /// Keys of State whose latest write is erased.
-    values: BTreeSet<String>,
-    /// The number of erased events, by channel.
-    events: BTreeMap<String, usize>,
-    pub(super) has_contracts: bool,
+    values: BTreeMap<String, Owner>,
+    /// The number of erased events, by channel and owner.
+    events: BTreeMap<(String, Owner), usize>,
+    /// Whether contracts will be asked to remove a person's rows.
+    pub(super) asks_contracts: bool,
+}
+
+/// Whose data a value or an event is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Subject,
+    Other,
 }
 
 struct Selected {
@@ -41,10 +49,11 @@ impl<'a> Plan<'a> {
         with_mentions: bool,
     ) -> anyhow::Result<Self> {
         let (messages, mentions, values, events) = Default::default();
-        let mut plan = Self { subject, messages, mentions, values, events, has_contracts: false };
+        let mut plan = Self { subject, messages, mentions, values, events, asks_contracts: false };
         let mut contracts = Contracts::default();
         check_journal(journal, node, |entry| {
-            plan.has_contracts |= entry.entry.entry_type == EntryType::CHANGES;
+            plan.asks_contracts |=
+                entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             let is_left = entry.erased.is_none_or(|erased| erased < degree);
             let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
             let exchange = Exchange::new(message);
@@ -70,17 +79,20 @@ impl<'a> Plan<'a> {
 
     /// The plan as text, with at most `max` targets in each list.
     pub(super) fn text(&self, max: usize) -> String {
-        let values = self.values.iter().map(|key| (key.as_str(), 1));
-        let events = self.events.iter().map(|(channel, count)| (channel.as_str(), *count));
-        let is_own = |(target, _): &(&str, usize)| self.is_own(target);
-        let (values, other_values) = values.partition(is_own);
-        let (events, other_events) = events.partition(is_own);
+        let values = |of: Owner| {
+            let values = self.values.iter().filter(|(_, owner)| **owner == of);
+            values.map(|(key, _)| (key.as_str(), 1)).collect()
+        };
+        let events = |of: Owner| {
+            let events = self.events.iter().filter(|((_, owner), _)| *owner == of);
+            events.map(|((channel, _), count)| (channel.as_str(), *count)).collect()
+        };
         let sections: [(&str, BTreeMap<&str, usize>); 6] = [
             ("messages to erase", by_target(&self.messages)),
-            ("current values destroyed", values),
-            ("events destroyed", events),
-            ("current values of OTHER targets destroyed", other_values),
-            ("events of OTHER targets destroyed", other_events),
+            ("current values destroyed", values(Owner::Subject)),
+            ("events destroyed", events(Owner::Subject)),
+            ("current values of OTHER targets destroyed", values(Owner::Other)),
+            ("events of OTHER targets destroyed", events(Owner::Other)),
             ("messages that only mention it, kept without --mentions", by_target(&self.mentions)),
         ];
         let mut lines = vec![format!("erasure of {}", self.subject.text)];
@@ -100,6 +112,9 @@ impl<'a> Plan<'a> {
                 ));
             }
         }
+        if self.asks_contracts {
+            lines.push("every contract is asked to remove this person's rows".to_owned());
+        }
         lines.join("\n")
     }
 
@@ -109,15 +124,18 @@ impl<'a> Plan<'a> {
             let item = |it: &Selected| json!({ "entry": it.entry, "seal": it.seal.to_string(), "target": it.target });
             messages.iter().map(item).collect()
         };
-        let value = |key: &String| json!({ "target": key, "other": !self.is_own(key) });
-        let event = |(channel, count): (&String, &usize)| json!({ "target": channel, "count": count, "other": !self.is_own(channel) });
+        let value = |(key, owner)| json!({ "target": key, "other": owner == &Owner::Other });
+        let events = self.events.iter().map(|((channel, owner), count)| {
+            json!({ "target": channel, "count": count, "other": *owner == Owner::Other })
+        });
         let plan = json!({
             "messages": list(&self.messages),
             "values": self.values.iter().map(value).collect::<Value>(),
-            "events": self.events.iter().map(event).collect::<Value>(),
+            "events": events.collect::<Value>(),
             "mentions": list(&self.mentions),
+            "asks_contracts": self.asks_contracts,
         });
-        plan.to_string()
+        PrintableJson(&plan).to_string()
     }
 
     /// Records what a write stored. A later write that stays takes its keys out of the plan.
@@ -129,22 +147,26 @@ impl<'a> Plan<'a> {
             Some(Stored::Keys(keys)) => {
                 for (key, has_value) in keys {
                     if is_erased && has_value {
-                        self.values.insert(key);
+                        let owner = self.owner(&key, exchange);
+                        self.values.insert(key, owner);
                     } else {
                         self.values.remove(&key);
                     }
                 }
             }
             Some(Stored::Event) if is_erased => {
-                *self.events.entry(exchange.target.clone()).or_default() += 1;
+                let owner = self.owner(&exchange.target, exchange);
+                *self.events.entry((exchange.target.clone(), owner)).or_default() += 1;
             }
             _ => {}
         }
     }
 
-    /// Whether a target is the subject's. A person has no "other" targets.
-    fn is_own(&self, target: &str) -> bool {
-        self.subject.persona().is_some() || self.subject.covers(target)
+    /// Data is the subject's if its target is, or if the subject is the person who wrote it.
+    fn owner(&self, target: &str, write: &Exchange<'_>) -> Owner {
+        let writer = write.message.origin().map(|origin| origin.actor);
+        let is_writer = self.subject.persona().is_some_and(|persona| writer == Some(persona));
+        if is_writer || self.subject.covers(target) { Owner::Subject } else { Owner::Other }
     }
 }
 

@@ -87,7 +87,18 @@ impl FromStr for Subject {
         let wrong = "expected a DID, or a target such as 0xS:0x001:color";
         let target = Fqmn::parse_target(text).map_err(|error| format!("{wrong}: {error}"))?;
         let (_, word) = target.target().split_once(':').ok_or(wrong)?;
-        Ok(Self::new(text, word, Kind::Target(read_form(target.target()))))
+        let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));
+        let target = match target.split_once(':') {
+            // Messages name a registered name in lower case, and a contract by its name.
+            Some(("0xR", _)) if first.contains('.') => {
+                target.replacen(first, &first.to_ascii_lowercase(), 1)
+            }
+            Some(("0xA", _)) if first.len() == CONTRACT_ADDRESS && first.starts_with("0x") => {
+                return Err("give the contract's name, not its address".to_owned());
+            }
+            _ => target,
+        };
+        Ok(Self::new(text, word, Kind::Target(target)))
     }
 }
 
@@ -121,6 +132,9 @@ fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bo
         || exchange.layers().flat_map(Layer::fields).any(|field| in_json(&field.value))
         || exchange.response().iter().any(|value| names(value, dids))
 }
+
+/// Characters of a contract's address.
+const CONTRACT_ADDRESS: usize = 42;
 
 /// Whether a string or a member's name in `value` is one of `dids`.
 fn names(value: &Value, dids: &[String]) -> bool {
