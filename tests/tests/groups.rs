@@ -128,6 +128,7 @@ fn who_joins_a_group_may_write_what_stands_behind_it() {
         let output = join(&[&read[..], &["--write", write]].concat(), &[]);
         assert_eq!(output.status.code(), Some(1), "{write}");
         assert!(text(&output.stderr).contains("0xEW:orders:billing"), "{}", text(&output.stderr));
+        assert!(text(&output.stderr).contains("access to that target too"), "{output:?}");
     }
     let token = scene.node.grant(&scene.home.did, &read);
     let output = scene.home.cmtp(["group", "seek", &url, "billing", "1", "--token", &token]);

@@ -182,6 +182,10 @@ impl Refusal {
         if self.step == Step::ASSEMBLE && self.status < Status::INTERNAL_ERROR {
             return None;
         }
+        // A group or a change feed needs a second target, which the node names.
+        if self.detail.as_deref().is_some_and(|it| it.contains(" also needs access to ")) {
+            return Some("ask the node's operator for access to that target too".to_owned());
+        }
         let is_of_node = matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH);
         if !is_of_node && OF_NODES.iter().any(|word| word.0 == remedy) {
             return Some(OF_SERVICE.to_owned());
