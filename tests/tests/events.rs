@@ -107,3 +107,24 @@ fn a_route_that_would_lose_its_writes_is_rejected() {
         assert!(says.map_or(output.status.success(), |it| error.contains(it)), "{target}: {error}");
     }
 }
+
+#[tokio::test]
+async fn a_stream_without_events_begins_at_once() {
+    // [EVT-4]
+    let node = Node::start("");
+    let caller = Caller::allowed(&node, &ALL);
+    let connection = caller.connect().await;
+    for (target, field, value) in
+        [("0xE:quiet", "group", "idle"), ("0xE:quiet", "from", "1"), ("0xE:0xS:0x001", "from", "0")]
+    {
+        let field = cmtp_codec::Field::new(field, value).unwrap();
+        let request = Request::new(Fqmn::parse(target).unwrap()).field(field);
+        let mut stream = connection.open(request).await.unwrap();
+        // A client gives up on a response that does not begin.
+        until("the serve layer is sealed", async || {
+            assert!(timeout(Duration::from_millis(50), stream.next()).await.is_err());
+            stream.deciding().is_some()
+        })
+        .await;
+    }
+}

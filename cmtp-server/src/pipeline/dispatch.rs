@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, FieldIndex, Status, Step};
+use cmtp_spec::{BusAuth, EntryFlags, EntryType, Status, Step};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
@@ -149,10 +149,8 @@ impl Exchange<'_, '_> {
         if let Ok(Reply { segments, .. }) = &mut reply
             && let Some(segments) = segments.take()
         {
-            let mut seals_head = false;
+            let seals_head = matches!(route.service, Handler::Channels(_));
             if let Ok(reply) = reply {
-                let mut fields = reply.fields.iter().map(|field| field.name.index());
-                seals_head = fields.any(|name| name == Some(FieldIndex::SEQUENCE));
                 self.answer.append_reply(reply).await?;
             }
             let standing = self.standing(targets);

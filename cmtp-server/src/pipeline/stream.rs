@@ -10,7 +10,7 @@ use cmtp_client::entropy;
 use cmtp_codec::Field;
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Step, limits};
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clock::in_time;
 use crate::pipeline::answer::Answering;
@@ -25,7 +25,7 @@ use crate::share::pot::Portion;
 pub(super) struct Stream<'a, 'p> {
     pub(super) standing: Standing,
     pub(super) segments: Segments,
-    /// [EVT-4] Whether to seal the serve layer at once, with an empty segment.
+    /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to send yet.
     pub(super) seals_head: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) room: &'a mut Portion<'p>,
@@ -90,7 +90,6 @@ impl Stream<'_, '_> {
         let mut sealed = Instant::now().checked_sub(GATHER).unwrap_or_else(Instant::now);
         // The last of `segments-max` says how the stream ended.
         for count in 1..limits::SEGMENTS_MAX {
-            let is_head = seals_head && count == 1;
             // An address with many streams gets no more segments in all than one with a few.
             let crowd = u32::try_from(room.account().waiting() / CROWD).unwrap_or(u32::MAX);
             let pause = if was_full { Duration::ZERO } else { GATHER * crowd };
@@ -102,13 +101,13 @@ impl Stream<'_, '_> {
                 // [POL-12] [QUI-26] The stream MUST end with `cut` once it is no longer authorized, and when the node stops.
                 why = &mut lapsed => return Ok(why.into()),
                 () = traffic.draining() => return Ok(End::Cut(STOPPING)),
-                () = async {}, if is_head => {}
-                () = source.ready_at(sealed + pause), if !is_head => {}
+                () = source.ready_at(sealed + pause) => {}
+                () = sleep(GATHER), if seals_head && count == 1 => {}
             }
             if let Some(end) = source.take_end() {
                 return Ok(end);
             }
-            let body = if is_head { Bytes::new() } else { source.gather(sealed + GATHER).await };
+            let body = source.gather(sealed + GATHER).await;
             (sealed, was_full) = (Instant::now(), body.len() == SEGMENT);
             let is_drained = source.rest.is_empty();
             append_segment(answer, body)?;

@@ -23,6 +23,11 @@ const TIGHT: &str =
     "[limits]\nanswer-memory-max = 500000\nconnection-window = 16384\nstranger-window = 16384\n";
 const LARGE: usize = 300_000;
 
+/// Waits for more of a response than its first layers and their seal.
+async fn body(response: &mut RecvStream) {
+    response.read_exact(&mut [0; 2500]).await.unwrap();
+}
+
 impl Scene {
     fn origin(&self, wire: &Wire, target: &str, field: Option<(&str, &str)>) -> Layer {
         let field = field.map(|(name, value)| Field::new(name, value.to_owned()).unwrap());
@@ -37,7 +42,7 @@ impl Scene {
         write
     }
 
-    /// Sends each request on a connection that does not read, and counts the responses that begin.
+    /// Sends each request on a connection that does not read, and counts the responses whose body begins.
     async fn begun_responses(&self, request: impl Fn(&Wire, usize) -> Layer) -> usize {
         let (mut wires, mut responses) = (Vec::new(), Vec::new());
         for number in 1..=4 {
@@ -47,15 +52,14 @@ impl Scene {
             wires.push(wire);
             responses.push(recv);
         }
-        // A second read finds more of the response that began.
-        drop(select_all(responses.iter_mut().map(|it| it.read_chunk(1, true).boxed())).await);
+        let (_, first, _) = select_all(responses.iter_mut().map(|it| body(it).boxed())).await;
+        let _first = responses.remove(first);
         // Other addresses are served meanwhile, and the node has time for the rest.
         let other = self.from(fresh_address()).await;
         for _ in 0..20 {
             assert_eq!(self.echo(&other, 20_000).await.status(), Status::OK);
         }
-        let has_begun = |it: &mut RecvStream| it.read_chunk(1, true).now_or_never().is_some();
-        responses.iter_mut().map(has_begun).filter(|begun| *begun).count()
+        1 + responses.iter_mut().filter_map(|it| body(it).now_or_never()).count()
     }
 }
 
@@ -68,7 +72,7 @@ async fn stalled_followers_share_one_line() {
     let followers = (0..48).map(async |_| {
         let origin = scene.origin(&wire, "0xE:news", Some(("from", "1")));
         let (send, mut recv) = scene.begin(&wire, &origin).await;
-        recv.read_chunk(1, true).await.unwrap();
+        body(&mut recv).await;
         (send, recv)
     });
     scene.echo(&wire, 1).await;
@@ -160,18 +164,18 @@ async fn followers_that_stall_in_a_backlog_hold_up_no_other() {
             scene.write(&format!("0xEW:c{channel}"), None, vec![b'x'; size]).await;
         }
     }
-    scene.write("0xEW:other", None, vec![b'x'; 10]).await;
+    scene.write("0xEW:other", None, vec![b'x'; 10_000]).await;
     let mut stalled = Vec::new();
     for channel in 0..4 {
         let wire = scene.greedy().await;
         let origin = scene.origin(&wire, &format!("0xE:c{channel}"), Some(("from", "1")));
         let (send, mut recv) = scene.begin(&wire, &origin).await;
-        recv.read_chunk(1, true).await.unwrap();
+        body(&mut recv).await;
         stalled.push((wire, send, recv));
     }
     let other = scene.from(fresh_address()).await;
     let origin = scene.origin(&other, "0xE:other", Some(("from", "1")));
-    scene.begin(&other, &origin).await.1.read_chunk(1, true).await.unwrap();
+    body(&mut scene.begin(&other, &origin).await.1).await;
     // It was not the response timeout that let it through.
     assert!(!stalled.iter_mut().any(|(_, _, recv)| recv.received_reset().now_or_never().is_some()));
 }
