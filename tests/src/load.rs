@@ -146,13 +146,14 @@ impl Caller {
     /// Sends the same bytes until they are answered, on whatever connection.
     ///
     /// # Panics
-    /// If an answer does not verify.
+    /// If an answer does not verify, or the request expires first.
     pub async fn insist(&self, connection: &mut Connection, request: &PreparedRequest) -> Answer {
         loop {
             match connection.send(request).await {
                 Ok(answer) => return answer,
                 Err(error @ (CallError::Bad(_) | CallError::Malformed { .. })) => panic!("{error}"),
                 Err(lost) => {
+                    assert!(!request.is_over(), "the request expired without a response: {lost}");
                     let was_sent = usize::from(lost.is_outcome_unknown());
                     self.interrupted.fetch_add(was_sent, Ordering::Relaxed);
                     *connection = self.connect().await;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::time::Duration;
 
 use cmtp_client::{Answer, Connection, PreparedRequest, Request};
 use cmtp_codec::journal::{EncryptionKeys, scan};
@@ -17,6 +18,8 @@ use cmtp_tests::{Home, NatsServer, Node, python, root};
 use futures::StreamExt;
 use serde_json::Value;
 
+/// Tests send a request again at their end, which on a busy machine is past the default of 30 seconds.
+const VALIDITY: Duration = Duration::from_secs(900);
 /// Long enough that no hash or key has it by chance.
 const CANARY: &str = "a canary that nobody may hear again";
 const CONFIG: &str = "[journal]\nsegment-bytes = 262144\n";
@@ -25,7 +28,7 @@ const CONFIG: &str = "[journal]\nsegment-bytes = 262144\n";
 fn request(connection: &Connection, target: &str) -> PreparedRequest {
     let field = Field::new("x-secret", CANARY).unwrap();
     let request = Request::new(Fqmn::parse(target).unwrap()).field(field).body(CANARY);
-    connection.prepare(request).unwrap()
+    connection.prepare(request.valid_for(VALIDITY)).unwrap()
 }
 
 fn seal(answer: &Answer) -> String {
