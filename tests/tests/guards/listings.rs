@@ -173,3 +173,12 @@ async fn an_error_that_quotes_a_long_input_still_has_a_receipt() {
     let answer = scene.owner.call(batch).await.unwrap();
     assert!((400..500).contains(&answer.status().0) && answer.to_saved().seal.receipt.is_some());
 }
+
+#[tokio::test]
+async fn index_rows_count_against_the_journal_quota() {
+    // [JRN-21]
+    let scene = Scene::new("[limits]\naddress-journal-max = 150000").await;
+    // Request and response take about half of the quota, and the rows take the rest.
+    batch(&scene, "0xSW:0x001", (0..1000).map(|it| format!("k{it}"))).await;
+    assert_eq!(call(&scene.owner, "0xS:echo", &[]).await.status(), Status::TOO_MANY_REQUESTS);
+}
