@@ -1,7 +1,7 @@
 //! Measures the cost of 1,000 stalled subscribers and events of 16 MiB: `stalled`, with `CMTP_BIN` as for tests.
 //!
 //! Two nodes get the same events and the same writer, in alternating rounds. Only one has the subscribers. Exits 1 if they
-//! leave the writer less than 80 % of its rate, or add more memory than `answer-memory-max`.
+//! leave the writer less than 80 % of its rate, or add more memory than chapter 15 allows them.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -38,7 +38,9 @@ async fn main() -> ExitCode {
     let (ratio, alone, beside) =
         (ratios[ROUNDS / 2], quiet.node.peak_memory(), stalled.node.peak_memory());
     println!("median ratio {ratio:.2}; peak memory {alone} MiB alone, {beside} MiB beside them");
-    let is_within = beside.saturating_sub(alone) <= limits::ANSWER_MEMORY_MAX >> 20;
+    let allowed = (limits::ANSWER_MEMORY_MAX + SUBSCRIBERS as u64 * EACH) >> 20;
+    println!("the limits allow them {allowed} MiB");
+    let is_within = beside.saturating_sub(alone) <= allowed;
     ExitCode::from(u8::from(ratio < 0.8 || !is_within))
 }
 
@@ -100,6 +102,8 @@ impl Bench {
 }
 
 const SUBSCRIBERS: usize = 1000;
+/// Bytes of a subscriber beside `answer-memory-max`: one segment (LIM-10) and an idle connection.
+const EACH: u64 = limits::SEGMENT_BYTES_MAX + 40 * 1024;
 /// Events that are there before the subscribers.
 const BACKLOG: usize = 16;
 /// Writes in flight.

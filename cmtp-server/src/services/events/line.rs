@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cmtp_codec::Layer;
 use cmtp_spec::{FieldIndex, limits};
 use data_encoding::BASE64;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::clock::text_of;
@@ -25,11 +25,20 @@ struct Members<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    base64: Option<String>,
+    base64: Option<Base64<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
+}
+
+/// Bytes that are encoded straight into the line.
+struct Base64<'a>(&'a [u8]);
+
+impl Serialize for Base64<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&BASE64.encode_display(self.0))
+    }
 }
 
 impl Line<'_> {
@@ -51,7 +60,7 @@ impl Line<'_> {
             time: text_of(self.time),
             from: self.origin.actor.to_string(),
             data,
-            base64: body.filter(|_| data.is_none()).map(|body| BASE64.encode(body)),
+            base64: body.filter(|_| data.is_none()).map(|body| Base64(body)),
             content_type: self.origin.text(FieldIndex::CONTENT_TYPE),
             key: self.key,
         };

@@ -9,7 +9,7 @@ use cmtp_codec::journal::Record;
 use cmtp_spec::limits;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use serde_json::Value;
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::refusal::Refusal;
 use crate::services::events::channels::published;
@@ -29,6 +29,8 @@ pub(super) struct Lines {
     sending: WeakMap<(u64, u64), OnceCell<Bytes>>,
     /// The charge of each address for each of those entries.
     charges: WeakMap<(IpAddr, u64), OnceCell<Portion<'static>>>,
+    /// Held while a line is made that the cache can't keep. That takes two more copies of its body, which no charge covers.
+    encoding: Arc<Mutex<()>>,
 }
 
 /// An event that a follower is about to get. It holds no more than a segment of memory.
@@ -72,8 +74,8 @@ struct Charged {
 
 impl Lines {
     pub(super) fn new(journal: Follower) -> Self {
-        let (sending, charges) = Default::default();
-        Self { recent: Recent::new(journal), sending, charges }
+        let (sending, charges, encoding) = Default::default();
+        Self { recent: Recent::new(journal), sending, charges, encoding }
     }
 
     /// The events with the numbers from `first` on, which these entries hold: at least one, and about one segment.
@@ -150,7 +152,9 @@ impl Lines {
             let stored = match size <= CACHED {
                 true => self.recent.read_for(&[entry], room.account()).await?.pop(),
                 false => {
-                    let stored = journal.decode(entry, Some(room.account()), |piece| {
+                    let encoding = Arc::clone(&self.encoding).lock_owned().await;
+                    let stored = journal.decode(entry, None, move |piece| {
+                        let _encoding = encoding;
                         Stored::new(piece, usize::MAX)
                     });
                     Some(stored.await.map_err(|error| unreadable(&error))?)
