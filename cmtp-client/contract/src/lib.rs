@@ -17,6 +17,7 @@ mod message;
 #[cfg_attr(not(feature = "wasmtime"), path = "native_disabled.rs")]
 pub mod native;
 mod offline;
+mod programs;
 mod query;
 mod reads;
 mod recorded;
@@ -41,6 +42,7 @@ pub use crate::edition::EDITION;
 pub use crate::engine::Program;
 pub use crate::message::{check_message, method_of};
 pub use crate::offline::Offline;
+pub use crate::programs::Programs;
 pub use crate::recorded::{Recorded, RecordedError};
 pub use crate::request::Request;
 pub use crate::rules::{Refused, check};

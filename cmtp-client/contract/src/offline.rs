@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, Pattern};
 
 use crate::engine::Program;
+use crate::programs::Programs;
 use crate::stop::Stop;
 use crate::world::{Direction, World};
 
@@ -16,7 +17,7 @@ pub struct Offline {
     rows: RefCell<BTreeMap<Vec<u8>, Bytes>>,
     state: RefCell<HashMap<String, Bytes>>,
     load: fn(&[u8]) -> Result<Program, Stop>,
-    programs: RefCell<HashMap<Digest, Program>>,
+    programs: Programs,
     /// Takes what contracts print; by default nobody does.
     pub debug: fn(&str),
 }
@@ -72,12 +73,7 @@ impl World for Offline {
         digest: Digest,
         code: &dyn Fn() -> Result<Bytes, Stop>,
     ) -> Result<Program, Stop> {
-        if let Some(program) = self.programs.borrow().get(&digest) {
-            return Ok(program.clone());
-        }
-        let program = (self.load)(&code()?)?;
-        self.programs.borrow_mut().insert(digest, program.clone());
-        Ok(program)
+        self.programs.get_or_load(digest, || (self.load)(&code()?))
     }
 
     fn debug(&self, text: &str) {

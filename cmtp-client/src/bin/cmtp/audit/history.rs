@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, Link, Pattern};
 use cmtp_contract::{
-    Allowance, Changes, Direction, Program, Recorded, Stop, World, interpreted, rows,
+    Allowance, Changes, Direction, Program, Programs, Recorded, Stop, World, interpreted, rows,
 };
 use cmtp_spec::{FieldIndex, Status, Step, limits};
 
@@ -41,7 +41,7 @@ struct Tables {
     has_assumed: Cell<bool>,
     /// Modules never change, so they outlast a gap.
     modules: RefCell<HashMap<Digest, Bytes>>,
-    programs: RefCell<HashMap<Digest, Program>>,
+    programs: Programs,
     /// The State values of the running call.
     state: RefCell<BTreeMap<String, Option<String>>>,
 }
@@ -175,11 +175,6 @@ impl World for Tables {
         digest: Digest,
         code: &dyn Fn() -> Result<Bytes, Stop>,
     ) -> Result<Program, Stop> {
-        if let Some(program) = self.programs.borrow().get(&digest) {
-            return Ok(program.clone());
-        }
-        let program = interpreted::load(&code()?)?;
-        self.programs.borrow_mut().insert(digest, program.clone());
-        Ok(program)
+        self.programs.get_or_load(digest, || interpreted::load(&code()?))
     }
 }
