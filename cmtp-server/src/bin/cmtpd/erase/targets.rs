@@ -70,17 +70,17 @@ impl<'a> Exchange<'a> {
         let served = self.served();
         targets.extend(self.batch().into_iter().flatten().map(|(key, _)| key));
         for layer in self.layers().filter(|layer| layer.step == Step::ASSEMBLE) {
-            let read = literal(layer, binding::CONTRACT_STATE).map(serde_json::from_str);
+            let read = layer.literal(binding::CONTRACT_STATE).map(serde_json::from_str);
             if let Some(Ok(Value::Object(read))) = read {
                 targets.extend(read.keys().map(|key| format!("0xS:{key}")));
             }
         }
         if let Some(origin) = self.message.origin().filter(|_| self.is_local() && !self.is_write) {
-            let group = literal(origin, "group").filter(|_| served.starts_with("0xE:"));
+            let group = origin.literal("group").filter(|_| served.starts_with("0xE:"));
             targets.extend(group.map(|group| format!("{served}:{group}")));
-            let verb = literal(origin, "verb");
+            let verb = origin.literal("verb");
             if verb == Some("list") {
-                targets.extend(literal(origin, "after").map(str::to_owned));
+                targets.extend(origin.literal("after").map(str::to_owned));
             }
             let is_listing = matches!(verb, Some("list" | "groups"))
                 || LISTINGS.iter().any(|listing| is_within(&served, listing));
@@ -120,7 +120,7 @@ impl<'a> Exchange<'a> {
     fn batch(&self) -> Option<Vec<(String, bool)>> {
         let origin = self.message.origin()?;
         // [STT-8] If a write was done, its serve layer says whether it was a batch.
-        let is_batch = literal(self.serve().unwrap_or(origin), "verb") == Some("batch");
+        let is_batch = self.serve().unwrap_or(origin).literal("verb") == Some("batch");
         if !is_batch || self.message.opcode() != Some(Opcode::SW) {
             return None;
         }
@@ -211,11 +211,6 @@ fn listed(page: &Value, served: &str) -> Vec<String> {
         .chain(each("groups", "group").map(|group| format!("{served}:{}", encode_segment(group))))
         .chain(contracts.map(|name| format!("0xA:{name}")))
         .collect()
-}
-
-/// The text of the first literal field with this name.
-fn literal<'a>(layer: &'a Layer, name: &str) -> Option<&'a str> {
-    str::from_utf8(&layer.fields().find(|field| field.name.as_str() == name)?.value).ok()
 }
 
 /// Targets whose responses list other targets without a `verb`.
