@@ -147,7 +147,7 @@ impl Writing {
                 let _gone = done.send(if must_unlink { self.file.unlink() } else { Ok(()) });
             }
             if let Err(error) = self.scrub(pace) {
-                tracing::warn!(%error, "the index can't be written anew; tried again");
+                tracing::warn!(%error, "the index can't be rewritten; will retry");
                 if let Err(error) = self.file.unlink() {
                     tracing::warn!(%error, "the index may have erased names in free pages");
                 }
