@@ -98,99 +98,6 @@ pub fn untrusted_tree(links: &[Link], seal: Option<&Seal>, style: Style) -> Stri
     tree.out
 }
 
-/// A tree whose lines are no wider than so many columns: what is longer goes on below where it began.
-///
-/// Where there is no room for that it stays as it is.
-pub fn fit(tree: &str, columns: usize) -> String {
-    if columns < 2 * VALUE_COLUMN {
-        return tree.to_owned();
-    }
-    let mut out = String::with_capacity(tree.len());
-    for line in tree.lines() {
-        Fitted { out: &mut out, columns, margin: margin(line), width: 0, paint: "" }.line(line);
-        out.push('\n');
-    }
-    out
-}
-
-/// What stands before the rest of a line that goes on.
-fn margin(line: &str) -> String {
-    let (mark, column) = match line.chars().next() {
-        Some('│') => ("│", VALUE_COLUMN),
-        Some(' ') => (" ", VALUE_COLUMN),
-        Some('├') => ("│", TITLE_COLUMN),
-        _ => (" ", TITLE_COLUMN),
-    };
-    format!("{mark:column$}")
-}
-
-/// A line of a tree as it is fitted.
-struct Fitted<'a> {
-    out: &'a mut String,
-    columns: usize,
-    margin: String,
-    /// Of the last line of `out`, as a terminal shows it.
-    width: usize,
-    /// The escape sequence that colours what comes.
-    paint: &'a str,
-}
-
-impl<'a> Fitted<'a> {
-    fn line(mut self, line: &'a str) {
-        for word in line.split_inclusive(' ') {
-            let width = shown(word.trim_end());
-            let begins = self.width <= self.margin.chars().count();
-            // What is wider than a line by itself, such as a DID, is broken where the line ends.
-            if !begins && self.width + width > self.columns {
-                self.go_on_below();
-            }
-            self.word(word);
-        }
-    }
-
-    fn word(&mut self, mut rest: &'a str) {
-        while let Some(next) = rest.chars().next() {
-            if next == '\x1b' {
-                let end = rest.find('m').map_or(rest.len(), |end| end + 1);
-                let (sequence, after) = rest.split_at(end);
-                self.out.push_str(sequence);
-                (self.paint, rest) = (if sequence == PLAIN { "" } else { sequence }, after);
-                continue;
-            }
-            if self.width == self.columns && next != ' ' {
-                self.go_on_below();
-            }
-            if self.width < self.columns {
-                self.out.push(next);
-                self.width += 1;
-            }
-            rest = &rest[next.len_utf8()..];
-        }
-    }
-
-    fn go_on_below(&mut self) {
-        if !self.paint.is_empty() {
-            self.out.push_str(PLAIN);
-        }
-        self.out.truncate(self.out.trim_end_matches(' ').len());
-        self.out.push('\n');
-        self.out.push_str(&self.margin);
-        self.out.push_str(self.paint);
-        self.width = self.margin.chars().count();
-    }
-}
-
-/// How wide a terminal shows a text with escape sequences.
-fn shown(text: &str) -> usize {
-    text.split('\x1b')
-        .enumerate()
-        .map(|(number, part)| match part.split_once('m') {
-            Some((_, after)) if number > 0 => after.chars().count(),
-            _ => part.chars().count(),
-        })
-        .sum()
-}
-
 /// A branch of a tree: a layer, the seal, the verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Branch {
@@ -384,10 +291,9 @@ impl Tree {
 /// Of the longest of CMTP's own names, `exporter-digest` and `connection-kind`, with a little air.
 pub(crate) const NAME_WIDTH: usize = 16;
 /// Where the values of items begin, and the titles of branches.
-const VALUE_COLUMN: usize = 6 + NAME_WIDTH;
-const TITLE_COLUMN: usize = 5;
+pub(crate) const VALUE_COLUMN: usize = 6 + NAME_WIDTH;
 /// Ends a colour.
-const PLAIN: &str = "\x1b[0m";
+pub(crate) const PLAIN: &str = "\x1b[0m";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -473,26 +379,5 @@ mod tests {
         let shown = untrusted_tree(&message.links, Some(&message.seal), Style::Coloured);
         assert!(shown.contains("\x1b[1m0 origin\x1b[0m"), "{shown}");
         assert!(!shown.contains("hash") && !shown.contains("verdict"), "{shown}");
-    }
-
-    #[test]
-    fn a_tree_fits_a_terminal_and_loses_nothing() {
-        let replay = Sample::answer().replay();
-        for style in [Style::Plain, Style::Coloured] {
-            let whole = tree(&replay, style);
-            for columns in [44, 80, 100] {
-                let fitted = fit(&whole, columns);
-                assert!(fitted.lines().all(|line| shown(line) <= columns), "{columns}\n{fitted}");
-                let marks = |text: &str| -> String {
-                    let plain = text.replace(PLAIN, "").replace("\x1b[", "");
-                    plain.chars().filter(|it| !"│├└─ \n".contains(*it)).collect()
-                };
-                if style == Style::Plain {
-                    assert_eq!(marks(&fitted), marks(&whole), "{columns}");
-                }
-            }
-            assert_eq!(fit(&whole, 1000), whole);
-            assert_eq!(fit(&whole, 10), whole);
-        }
     }
 }

@@ -6,6 +6,8 @@
 //!
 //! Start from [`read`] for a file, [`decode`] for bytes that came another way, and [`variable`] for the environment.
 
+mod time;
+
 use std::borrow::Cow;
 use std::env::{self, VarError};
 use std::ffi::OsStr;
@@ -16,6 +18,8 @@ use std::path::{Path, PathBuf};
 use cmtp_codec::{DidError, PublicKey};
 use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
+
+pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 
 /// Reads a file of text that has `max` bytes at most; each line ends with a line feed alone.
 ///

@@ -3,6 +3,7 @@
 use std::mem;
 
 use anyhow::Context;
+use cmtp_client::program::{Shutdown, StopSignal};
 use cmtp_client::{
     Answer, Channel, ChannelError, EventsError, Group, NodeUrl, Request, StateError,
 };
@@ -10,7 +11,7 @@ use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
 use crate::caller::CallerArgs;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::login::at_node;
 use crate::refusal::{Refusal, failed, failed_write};
 
@@ -69,21 +70,28 @@ pub(crate) fn target(url: &NodeUrl, opcode: &str) -> Result<Fqmn, FqmnError> {
     Fqmn::parse_target(&format!("{opcode}:{rest}"))
 }
 
-/// Does something at the node of `url`, until that ends or Ctrl-C comes.
+/// Runs `act` at the node of `url` until it ends or a stop signal comes, and then closes the connection.
 pub(crate) fn act(
-    (args, url): (&CallerArgs, &NodeUrl),
+    at: (&CallerArgs, &NodeUrl),
     target: &Fqmn,
     act: impl AsyncFnOnce(&Channel) -> Result<(), Stopped>,
 ) -> Outcome {
+    act_until_stopped(at, target, async |channel, shutdown| shutdown.or(act(channel)).await?)
+}
+
+/// Like [`act`], for a command that handles stop signals itself, to finish its work first.
+pub(crate) fn act_until_stopped(
+    (args, url): (&CallerArgs, &NodeUrl),
+    target: &Fqmn,
+    act: impl AsyncFnOnce(&Channel, &mut Shutdown) -> Result<(), Stopped>,
+) -> Outcome {
     let caller = args.caller().map_err(Failure::usage)?;
     at_node(&caller, url, args.pin, async |channel| {
-        let ended = tokio::select! {
-            ended = act(channel) => ended,
-            Ok(()) = tokio::signal::ctrl_c() => return Ok(Exit::Interrupted),
-        };
+        let ended = act(channel, &mut catch_signals()?).await;
         match ended {
             Ok(()) => Ok(Exit::Success),
             Err(Stopped::Failed(failure)) => Err(failure),
+            Err(Stopped::Signal(signal)) => Ok(Exit::stopped_by(signal)),
             Err(Stopped::Refused(refusal, other)) => {
                 refusal.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
                 Ok(Exit::Refused)
@@ -114,6 +122,7 @@ pub(crate) enum Stopped {
     /// With what was refused, where that is not the target of all.
     Refused(Box<Refusal>, Option<Fqmn>),
     Failed(Failure),
+    Signal(StopSignal),
 }
 
 impl Stopped {
@@ -143,6 +152,12 @@ impl From<StateError> for Stopped {
             StateError::Refused(ref answer) => Self::new(Refusal::of(answer), error),
             error => Self::new(None, error),
         }
+    }
+}
+
+impl From<StopSignal> for Stopped {
+    fn from(signal: StopSignal) -> Self {
+        Self::Signal(signal)
     }
 }
 

@@ -1,15 +1,15 @@
 //! `cmtp bench`.
 
-use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use cmtp_client::load::{Load, LoadError, Running};
-use cmtp_client::{Channel, NodeUrl};
+use cmtp_client::program::{Progress, Shutdown, StopSignal};
+use cmtp_client::{Channel, NodeUrl, text};
 use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use futures::future::join_all;
@@ -17,7 +17,7 @@ use futures::{StreamExt, stream};
 
 use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
 use crate::connect;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::receipts::Receipts;
 use crate::terminal;
 
@@ -56,7 +56,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     verify: u64,
     /// Seconds for which new requests are made.
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = RangedU64ValueParser::<u64>::new().range(1..=Load::SECONDS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = |it: &str| text::seconds(it, Load::SECONDS_MAX))]
     seconds: u64,
     /// Bytes of each request's body.
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = RangedU64ValueParser::<u64>::new().range(0..=limits::BODY_MAX))]
@@ -83,9 +83,10 @@ impl Bench {
             .context("no runtime")?;
         runtime.block_on(async {
             let channels = self.connect(&caller).await?;
+            let mut shutdown = catch_signals()?;
             let mut running =
                 self.load(targets, receipts.clone())?.start(channels).context("a load")?;
-            let watched = watch(&mut running).await;
+            let watched = watch(&mut running, self.seconds, &mut shutdown).await;
             let report = running.finish().await;
             let interrupted = match (watched, &receipts) {
                 (Err(error @ LoadError::Keep(_)), Some(receipts)) => {
@@ -100,9 +101,9 @@ impl Bench {
             let text = if self.json { report.to_json().to_string() } else { report.to_string() };
             terminal::write_line(&text)?;
             Ok(match (interrupted, report.is_clean()) {
-                (true, _) => Exit::Interrupted,
-                (false, true) => Exit::Success,
-                (false, false) => Exit::Refused,
+                (Some(signal), _) => Exit::stopped_by(signal),
+                (None, true) => Exit::Success,
+                (None, false) => Exit::Refused,
             })
         })
     }
@@ -168,26 +169,26 @@ impl Bench {
     }
 }
 
-/// Waits for the end of the load, or for Ctrl-C; shows on a terminal how it goes. Says whether it was interrupted.
-async fn watch(running: &mut Running) -> Result<bool, LoadError> {
+/// Shows the load's progress until it ends or a stop signal comes. Returns that signal.
+async fn watch(
+    running: &mut Running,
+    seconds: u64,
+    shutdown: &mut Shutdown,
+) -> Result<Option<StopSignal>, LoadError> {
     let mut ticks = tokio::time::interval(PROGRESS);
-    let shows = io::stderr().is_terminal();
-    let interrupted = loop {
+    let (progress, begun) = (Progress::new(Some(seconds)), Instant::now());
+    loop {
         tokio::select! {
-            ended = running.ended() => break ended.map(|()| false),
+            ended = running.ended() => return ended.map(|()| None),
             // What was done by then is still worth printing.
-            Ok(()) = tokio::signal::ctrl_c() => break Ok(true),
-            _ = ticks.tick(), if shows => eprint!("{CLEAR}{}", running.report().progress()),
+            signal = shutdown.recv() => return Ok(Some(signal)),
+            _ = ticks.tick(), if progress.is_visible() => {
+                progress.update(begun.elapsed().as_secs(), || running.report().progress());
+            }
         }
-    };
-    if shows {
-        eprint!("{CLEAR}");
     }
-    interrupted
 }
 
-/// To the line's beginning, and all of it gone.
-const CLEAR: &str = "\r\x1b[K";
 /// Connections that are made at a time: fewer than a node asks to validate their address.
 const AT_ONCE: usize = 16;
 const PROGRESS: Duration = Duration::from_millis(500);

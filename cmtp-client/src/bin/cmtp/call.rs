@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{Channel, Client, NodeUrl, Pending, Request};
+use cmtp_client::{Channel, Client, NodeUrl, Pending, Request, text};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
@@ -20,10 +20,10 @@ use tokio::time::{Instant, timeout};
 use crate::call::exchange::{Came, Scene};
 use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
 use crate::connect;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::standing::Wanted;
 use crate::terminal::{self, say};
-use crate::{duration, header, standing};
+use crate::{header, standing};
 
 /// Call a target of a node, verify the answer, and print its body.
 ///
@@ -128,8 +128,10 @@ impl Call {
             let client = caller.client(self.retry.map(|_| NOTICE_LOSS))?;
             let begun = Instant::now();
             let connecting = self.connect(client, &caller);
-            let Some(channel) = until_interrupted(connecting).await else {
-                return Ok(Exit::Interrupted);
+            let mut shutdown = catch_signals()?;
+            let channel = match shutdown.or(connecting).await {
+                Ok(channel) => channel,
+                Err(signal) => return Ok(Exit::stopped_by(signal)),
             };
             let channel = channel.inspect_err(|_| {
                 if pending.is_some() {
@@ -146,27 +148,27 @@ impl Call {
             let scene = Scene { channel: &channel, asked: &asked, style, policy, until };
             let exchange = self.exchange(&scene, request, pending);
             // What is dropped is cancelled, and closing waits until the node was told.
-            let outcome = until_interrupted(exchange).await;
+            let outcome = shutdown.or(exchange).await;
             let node = channel.node().await;
             let checked = match &outcome {
                 // Whoever broke the connection off did it, perhaps, because of what the node showed.
-                Some(Err(_)) => standing::check_log(&channel, false).await,
-                Some(Ok(Came::Refused(refusal))) if refusal.is_to_a_stranger() => Ok(()),
-                Some(Ok(_)) => standing::check_log(&channel, knows_log).await,
-                None => Ok(()),
+                Ok(Err(_)) => standing::check_log(&channel, false).await,
+                Ok(Ok(Came::Refused(refusal))) if refusal.is_to_a_stranger() => Ok(()),
+                Ok(Ok(_)) => standing::check_log(&channel, knows_log).await,
+                Err(_) => Ok(()),
             };
             channel.close().await;
             checked?;
             match outcome {
-                Some(Ok(Came::Whole)) => Ok(Exit::Success),
-                Some(Ok(Came::Cut(why))) => {
+                Ok(Ok(Came::Whole)) => Ok(Exit::Success),
+                Ok(Ok(Came::Cut(why))) => {
                     say!("cmtp: the stream was cut before its end: {why}");
                     if caller.has_token() {
                         say!("{LASTING}");
                     }
                     Ok(Exit::Cut)
                 }
-                Some(Ok(Came::Refused(refusal))) => {
+                Ok(Ok(Came::Refused(refusal))) => {
                     match asked.kept_by(&refusal) {
                         Some(kept) => say!("{kept}"),
                         None => refusal.show(&caller, &called, node),
@@ -176,8 +178,8 @@ impl Call {
                     }
                     Ok(Exit::Refused)
                 }
-                Some(Err(failure)) => Err(failure),
-                None => Ok(Exit::Interrupted),
+                Ok(Err(failure)) => Err(failure),
+                Err(signal) => Ok(Exit::stopped_by(signal)),
             }
         })
     }
@@ -299,17 +301,8 @@ fn is_option(text: &str) -> bool {
 }
 
 /// Nodes take nothing that is good for longer.
-fn seconds(text: &str) -> Result<u64, String> {
-    duration::seconds(text, limits::NOT_AFTER_MAX)
-}
-
-/// `None` where Ctrl-C came first, and what was waited for is dropped.
-async fn until_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        done = work => Some(done),
-        // Where the signal can't be waited for it ends the process as it always did.
-        Ok(()) = tokio::signal::ctrl_c() => None,
-    }
+fn seconds(typed: &str) -> Result<u64, text::BadDuration> {
+    text::seconds(typed, limits::NOT_AFTER_MAX)
 }
 
 const AFTER: &str = "\

@@ -19,16 +19,15 @@ use anyhow::Context;
 use clap::Args;
 use cmtp_client::NodeUrl;
 use cmtp_codec::Pattern;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::caller::CallerArgs;
 use crate::door::gateway::Gateway;
 use crate::door::listener::{Socket, serve};
 use crate::door::page::Page;
 use crate::door::scope::Scope;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::login::at_node;
-use crate::terminal;
+use crate::terminal::{self, say};
 
 /// Let programs of this machine call a node by HTTP.
 ///
@@ -78,7 +77,7 @@ impl Door {
         let socket = socket.map_err(Failure::usage)?;
         at_node(&caller, &self.url, self.caller.pin, async |channel| {
             let (_socket, listener) = Socket::bind(&socket)?;
-            let mut ended = signal(SignalKind::terminate()).context("SIGTERM")?;
+            let mut shutdown = catch_signals()?;
             let gateway = Gateway::new(channel.clone(), scope, self.open);
             let place = terminal::printable(&socket.display().to_string());
             terminal::write_line(&format!("door to {} listens on {place}", self.url.authority()))?;
@@ -88,11 +87,8 @@ impl Door {
                 ),
                 false => None,
             };
-            tokio::select! {
-                never = serve(listener, gateway.router()) => match never {},
-                _ = tokio::signal::ctrl_c() => {}
-                _ = ended.recv() => {}
-            }
+            let Err(signal) = shutdown.or(serve(listener, gateway.router())).await;
+            say!("cmtp: stopped by {signal}");
             Ok(Exit::Success)
         })
     }

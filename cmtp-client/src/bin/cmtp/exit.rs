@@ -3,7 +3,8 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use anyhow::Error;
+use anyhow::{Context, Error};
+use cmtp_client::program::{Shutdown, StopSignal};
 
 use crate::terminal::say;
 
@@ -22,8 +23,25 @@ pub(crate) enum Exit {
     NotAuthentic = 5,
     /// A stream that ended before all of it came.
     Cut = 6,
-    /// Ctrl-C: 128 and the signal's number, as shells count.
+    /// SIGHUP. Shells report a signal as 128 plus its number.
+    HungUp = 129,
+    /// SIGINT.
     Interrupted = 130,
+    /// SIGTERM.
+    Terminated = 143,
+}
+
+impl Exit {
+    /// The exit for a stop signal. Names the signal on standard error, unless the user pressed Ctrl-C.
+    pub(crate) fn stopped_by(signal: StopSignal) -> Self {
+        let exit = match signal {
+            StopSignal::Interrupt => return Self::Interrupted,
+            StopSignal::Hangup => Self::HungUp,
+            _ => Self::Terminated,
+        };
+        say!("cmtp: stopped by {signal}");
+        exit
+    }
 }
 
 /// Why a command ends with something else than what it was to do.
@@ -81,6 +99,11 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::usage(error)
     }
+}
+
+/// Starts to catch the stop signals. A command calls this once.
+pub(crate) fn catch_signals() -> Outcome<Shutdown> {
+    Ok(Shutdown::listen().context("can't catch signals")?)
 }
 
 /// Says what went wrong, and ends.

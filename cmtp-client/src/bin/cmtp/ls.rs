@@ -84,14 +84,6 @@ impl Ls {
 }
 
 fn table(listed: &[Listed]) -> String {
-    let printable = |text: &str| terminal::printable(text);
-    let width = |of: fn(&Listed) -> &str| {
-        listed.iter().map(|it| printable(of(it)).chars().count()).max().unwrap_or_default()
-    };
-    let (target, does) = (width(|it| &it.target), width(|it| &it.does));
-    let line = |it: &Listed| {
-        let cells = (printable(&it.target), printable(&it.does), printable(&it.about));
-        format!("{:target$}  {:does$}  {}", cells.0, cells.1, cells.2).trim_end().to_owned() + "\n"
-    };
-    listed.iter().map(line).collect()
+    let cells = |it: &Listed| [&it.target, &it.does, &it.about].map(|it| terminal::printable(it));
+    cmtp_client::program::table(listed.iter().map(cells))
 }

@@ -32,9 +32,9 @@ pub(crate) struct Prove {
     url: NodeUrl,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Seconds to wait.
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::SERVICE_DEADLINE)]
-    timeout: u64,
+    /// How long to wait, such as 30s or 5m.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cmtp_client::text::duration)]
+    timeout: Duration,
 }
 
 impl Prove {
@@ -52,7 +52,7 @@ impl Prove {
         let saved = verify::replay(&bytes, pin, None).map_err(invalid)?;
         let caller = self.caller.caller()?;
         let home = caller.home.as_ref();
-        let patience = Duration::from_secs(self.timeout);
+        let patience = self.timeout;
         let client = caller.client(None)?;
         let channel = connect::connect(client, &self.url, pin, home, Some(patience)).await?;
         let asked = with_proof(&channel, saved.message.clone(), patience).await;

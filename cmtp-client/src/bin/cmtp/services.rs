@@ -10,11 +10,12 @@ use anyhow::{Context, anyhow, bail};
 use async_nats::{ConnectError, Event, StatusCode};
 use clap::Args;
 use cmtp_client::bus::{self, BusUrl};
+use cmtp_client::program;
 use cmtp_spec::binding;
 use futures::StreamExt;
 use serde_json::{Value, json};
 
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::terminal;
 
 /// List the services on a bus: what they are called, what they listen to, and how they do.
@@ -57,13 +58,11 @@ impl Services {
             .build()
             .context("no runtime")?;
         silence_library();
-        let found = runtime.block_on(async {
-            tokio::select! {
-                found = find(&url, Duration::from_millis(self.wait)) => found.map(Some),
-                _interrupted = tokio::signal::ctrl_c() => Ok(None),
-            }
-        });
-        let Some(found) = found.map_err(Failure::no_node)? else { return Ok(Exit::Interrupted) };
+        let finding = find(&url, Duration::from_millis(self.wait));
+        let found = match runtime.block_on(catch_signals()?.or(finding)) {
+            Ok(found) => found.map_err(Failure::no_node)?,
+            Err(signal) => return Ok(Exit::stopped_by(signal)),
+        };
         if self.json {
             let all: Vec<_> = found.iter().map(Found::to_json).collect();
             terminal::write_line(&format!("{:#}", terminal::Json(&Value::from(all))))?;
@@ -300,18 +299,10 @@ fn table(found: &[Found]) -> String {
             rows.push((row, actor.clone().filter(|_| shows_actor)));
         }
     }
-    let mut widths = vec![0; head.len()];
-    for (row, _) in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
+    let aligned = program::table(rows.iter().map(|(row, _)| row));
     let mut text = String::new();
-    for (row, actor) in &rows {
-        let cells: Vec<_> =
-            row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}")).collect();
-        text.push_str(cells.join("  ").trim_end());
-        text.push('\n');
+    for (line, (_, actor)) in aligned.split_inclusive('\n').zip(&rows) {
+        text.push_str(line);
         if let Some(actor) = actor {
             text.push_str(&format!("  actor {actor}\n"));
         }

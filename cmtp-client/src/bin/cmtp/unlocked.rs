@@ -11,7 +11,7 @@ use cmtp_client::{Home, Keyring, KeyringError, Passphrase, PersonaKeys, text};
 use zeroize::Zeroizing;
 
 use crate::terminal::say;
-use crate::{duration, kernel_keyring, passphrase};
+use crate::{kernel_keyring, passphrase};
 
 /// What the kernel holds for a home.
 pub(crate) struct Kept {
@@ -84,7 +84,7 @@ pub(crate) fn time_from_env() -> anyhow::Result<Option<u32>> {
 
 /// Reads a time for which an identity may stay unlocked.
 pub(crate) fn time(text: &str) -> Result<u32, String> {
-    let seconds = duration::seconds(text, TIME_MAX)?;
+    let seconds = text::seconds(text, TIME_MAX).map_err(|error| error.to_string())?;
     u32::try_from(seconds).map_err(|error| error.to_string())
 }
 

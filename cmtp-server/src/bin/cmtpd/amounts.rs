@@ -14,11 +14,7 @@ pub(crate) fn span(seconds: u64) -> String {
 
 /// With the unit that leaves one to three digits before the point.
 pub(crate) fn bytes(bytes: u64) -> String {
-    let units = [("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)];
-    #[expect(clippy::cast_precision_loss, reason = "two digits are shown")]
-    let exact = bytes as f64;
-    let unit = units.into_iter().find(|(_, size)| exact >= *size);
-    unit.map_or_else(|| format!("{bytes} B"), |(unit, size)| format!("{:.1} {unit}", exact / size))
+    bytesize::ByteSize(bytes).display().si().to_string()
 }
 
 /// As long as a request takes.

@@ -6,18 +6,18 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
 use cmtp_client::bus::{self, BusUrl};
 use cmtp_client::load::{Load, Report};
+use cmtp_client::program::Shutdown;
 use cmtp_client::{Channel, Client, ClientConfig, Identity, Trust};
 use cmtp_codec::{Fqmn, Pattern, PublicKey, Scope};
 use cmtp_server::{Bus, Grant, NodeKeys};
 use cmtp_spec::limits;
 use futures::StreamExt;
 use tempfile::TempDir;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::terminal::say;
@@ -68,7 +68,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     verify: u64,
     /// Seconds for which new requests are made.
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = RangedU64ValueParser::<u64>::new().range(1..=SECONDS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = |it: &str| cmtp_client::text::seconds(it, SECONDS_MAX))]
     seconds: u64,
     /// Print the result as JSON.
     #[arg(long)]
@@ -89,15 +89,9 @@ impl Bench {
         // Not by clap, which repeats what it can't read.
         let bus = self.bus.parse().context("--bus or CMTPD_BUS")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let report = runtime.block_on(async {
-            // Whatever ends this, what it started is dropped, and thereby ended.
-            let mut terminate = signal(SignalKind::terminate())?;
-            tokio::select! {
-                report = self.bench(&bus) => report,
-                _ = terminate.recv() => bail!("told to stop"),
-                _ = tokio::signal::ctrl_c() => bail!("interrupted"),
-            }
-        })?;
+        // Whatever ends this, what it started is dropped, and thereby ended.
+        let report = runtime.block_on(Shutdown::listen()?.or(self.bench(&bus)));
+        let report = report.map_err(|signal| anyhow!("stopped by {signal}"))??;
         say(if self.json { report.to_json().to_string() } else { report.to_string() })?;
         ensure!(report.is_clean(), "some requests were refused or lost");
         Ok(())
@@ -178,7 +172,7 @@ impl Node {
         let mut command = Command::new(program);
         command.args(["serve", "--listen", "127.0.0.1:0", "--config"]).arg(&file);
         command.arg("--data").arg(data.path()).stdin(Stdio::null()).stdout(Stdio::piped());
-        if std::env::var_os("RUST_LOG").is_none() {
+        if std::env::var_os("RUST_LOG").is_none_or(|filter| filter.is_empty()) {
             command.env("RUST_LOG", "warn");
         }
         let child = command.spawn().context("the node does not start")?;

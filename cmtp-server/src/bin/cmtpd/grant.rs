@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_client::text;
 use cmtp_codec::{Pattern, PublicKey, Scope};
 use cmtp_spec::limits;
 
@@ -27,7 +28,7 @@ use crate::terminal::{note, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Grant {
     /// DID of the identity: what `cmtp id show` prints.
-    #[arg(long, value_name = "DID", value_parser = cmtp_client::text::did)]
+    #[arg(long, value_name = "DID", value_parser = text::did)]
     to: PublicKey,
     /// Pattern of targets that may be read; may be repeated.
     #[arg(long, value_name = "PATTERN", required_unless_present = "write")]
@@ -35,7 +36,7 @@ pub(crate) struct Grant {
     /// Pattern of targets that may be written; may be repeated.
     #[arg(long, value_name = "PATTERN")]
     write: Vec<String>,
-    /// How long the token lives, 1s to 15m: a number of seconds, or with s or m.
+    /// Lifetime of the token, from 1s to 15m. For longer access, use a session: cmtp login.
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = lifetime)]
     ttl: Duration,
     #[command(flatten)]
@@ -81,18 +82,7 @@ pub(crate) fn patterns(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Patte
     texts.iter().map(parse).collect()
 }
 
-fn lifetime(text: &str) -> Result<Duration, String> {
-    let (number, unit) = match text.strip_suffix(['s', 'm']) {
-        Some(number) if text.ends_with('m') => (number, 60),
-        Some(number) => (number, 1),
-        None => (text, 1),
-    };
-    let number: u64 =
-        number.parse().map_err(|_| format!("{text}: expected such as 300s or 15m, the most"))?;
-    let seconds = number.saturating_mul(unit);
+fn lifetime(typed: &str) -> Result<Duration, text::BadDuration> {
     // [ADM-4] exp − iat MUST be at most `token-lifetime-max`.
-    if !(1..=limits::TOKEN_LIFETIME_MAX).contains(&seconds) {
-        return Err(format!("{text}: a token lives 1s to {}m", limits::TOKEN_LIFETIME_MAX / 60));
-    }
-    Ok(Duration::from_secs(seconds))
+    text::seconds(typed, limits::TOKEN_LIFETIME_MAX).map(Duration::from_secs)
 }

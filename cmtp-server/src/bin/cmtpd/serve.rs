@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
+use cmtp_client::program::Shutdown;
 use cmtp_client::session::{Login, LoginError};
 use cmtp_client::{Client, ClientConfig, ConnectError, TokenError, Trust, Untrusted};
 use cmtp_codec::PublicKey;
@@ -149,8 +150,7 @@ impl Serve {
 
 /// What the system tells the node.
 struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
+    shutdown: Shutdown,
     hangup: Signal,
 }
 
@@ -162,17 +162,12 @@ enum Command {
 
 impl Signals {
     fn new(hangup: Signal) -> std::io::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            hangup,
-        })
+        Ok(Self { shutdown: Shutdown::listen_as_server()?, hangup })
     }
 
     async fn next(&mut self) -> Command {
         tokio::select! {
-            _ = self.terminate.recv() => Command::Stop,
-            _ = self.interrupt.recv() => Command::Stop,
+            _ = self.shutdown.recv() => Command::Stop,
             _ = self.hangup.recv() => Command::Reload,
         }
     }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
+use cmtp_client::program::Shutdown;
 use cmtp_codec::log::Policy;
 use cmtp_server::{WitnessHttp, WitnessKey, raise_descriptor_limit};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::owner;
 use crate::serve::socket_address;
@@ -77,17 +77,13 @@ impl Witness {
 
 async fn serve(witness: Arc<cmtp_server::Witness>, listen: SocketAddr) -> anyhow::Result<()> {
     // Before it says that it listens, so that no signal is missed.
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut shutdown = Shutdown::listen()?;
     let key = witness.public().clone();
     let http = WitnessHttp::bind(witness, listen).await;
     let http =
         http.with_context(|| format!("can't listen on {listen}; choose another: --listen"))?;
     say(format_args!("cmtpd witness listens on http://{} as {key}", http.address()?))?;
-    tokio::select! {
-        never = http.run() => match never {},
-        // What is half done was answered to nobody.
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
-    }
+    // What is half done was answered to nobody.
+    let Err(_signal) = shutdown.or(http.run()).await;
+    Ok(())
 }

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::{Filter, Row, open_journal, rows};
 use cmtp_spec::{EntryType, Opcode};
-use jiff::Timestamp;
 
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
@@ -57,7 +57,7 @@ pub(crate) struct Which {
     /// The keys of an archive's records.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
-    /// Not before this time, such as 2026-11-24T18:00:00Z.
+    /// Not before this time, such as 2026-11-24 (UTC), 2026-11-24T18:00+01:00, or 2h for two hours ago.
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<u64>,
     /// Before this time.
@@ -148,8 +148,7 @@ impl Which {
 }
 
 fn time(text: &str) -> anyhow::Result<u64> {
-    let time: Timestamp = text.parse()?;
-    u64::try_from(time.as_microsecond()).map_err(|_negative| anyhow!("a time since 1970"))
+    Ok(u64::try_from(cmtp_client::text::time(text)?.duration_since(UNIX_EPOCH)?.as_micros())?)
 }
 
 fn statuses(text: &str) -> anyhow::Result<(u16, u16)> {

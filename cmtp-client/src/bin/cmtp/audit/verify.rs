@@ -1,6 +1,6 @@
 //! `cmtp audit verify`.
 
-use std::io::{self, IsTerminal, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,6 +11,7 @@ use cmtp_client::audit::{
     Audit, AuditError, AuditOptions, Decisions, has_private_keys, keep, read_key_list,
 };
 use cmtp_client::policy::IS_BUILT_IN;
+use cmtp_client::program::Progress;
 use cmtp_client::{
     Existing, Home, Identity, KnownNodes, Paint, Style, without_password, write_whole,
 };
@@ -134,6 +135,7 @@ impl Verify {
         let mut found = Found::default();
         let (mut skipped, mut executor) =
             (Skipped::default(), self.execute.then(Executor::default));
+        let progress = Progress::new(checkpoint.as_ref().map(|it| it.untrusted().size));
         loop {
             let has_more = audit.step_with(|commit, auditor| {
                 if let Some(executor) = &mut executor {
@@ -145,8 +147,10 @@ impl Verify {
                 break;
             }
             found.add(audit.findings());
-            progress(audit.entries(), &found);
+            let (entries, findings) = (audit.entries(), found.shown.len() + found.more);
+            progress.update(entries, || format!("{entries} entries, {findings} findings"));
         }
+        drop(progress);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         let (summary, findings) = audit.finish(now).map_err(failure)?;
@@ -367,16 +371,6 @@ impl Audited {
             "findings_not_shown": self.found.more,
             "unchecked": self.skipped.json(),
         })
-    }
-}
-
-/// Says on a terminal how far it is.
-fn progress(entries: u64, found: &Found) {
-    let mut err = io::stderr();
-    if err.is_terminal() {
-        let found = found.shown.len() + found.more;
-        // Who does not see it misses nothing.
-        let _unseen = write!(err, "\r{entries} entries, {found} findings\x1b[K");
     }
 }
 

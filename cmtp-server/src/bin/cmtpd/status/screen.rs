@@ -85,21 +85,10 @@ fn bus(bus: &Bus) -> String {
 
 /// Lines that fit beside the names; a word that is longer than one is cut.
 fn wrapped(text: &str) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let letters: Vec<char> = word.chars().collect();
-        for part in letters.chunks(WIDTH - NAME) {
-            let Some(line) = lines.last_mut() else { break };
-            let has = line.chars().count();
-            let part: String = part.iter().collect();
-            match has {
-                0 => *line = part,
-                _ if has + 1 + part.chars().count() <= WIDTH - NAME => *line += &format!(" {part}"),
-                _ => lines.push(part),
-            }
-        }
-    }
-    lines
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let options =
+        textwrap::Options::new(WIDTH - NAME).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::wrap(&text, options).into_iter().map(Into::into).collect()
 }
 
 const WIDTH: usize = 80;

@@ -1,0 +1,9 @@
+//! Shared parts of the command-line programs: stop signals, progress bars and tables.
+
+mod progress;
+mod shutdown;
+mod table;
+
+pub use self::progress::Progress;
+pub use self::shutdown::{Shutdown, StopSignal};
+pub use self::table::table;
