@@ -1,8 +1,7 @@
 //! What programs say of themselves, made from the definition of their command line: help, manual pages, completions.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{env, fs, io};
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command, CommandFactory, Parser};
@@ -10,8 +9,10 @@ pub use clap_complete::Shell;
 use clap_mangen::Man;
 
 /// Reads the command line; what it says in answer to a wrong one, or to `--help`, ends the program.
+///
+/// An environment variable that is set but empty counts as unset.
 pub fn parse<P: Parser>() -> P {
-    let mut matches = command::<P>().get_matches();
+    let mut matches = without_empty_variables(command::<P>()).get_matches();
     P::from_arg_matches_mut(&mut matches)
         .unwrap_or_else(|error| error.format(&mut command::<P>()).exit())
 }
@@ -56,6 +57,14 @@ pub fn completions(shell: Shell, command: &mut Command) -> Vec<u8> {
     let name = command.get_name().to_owned();
     clap_complete::generate(shell, command, name, &mut script);
     script
+}
+
+fn without_empty_variables(command: Command) -> Command {
+    let unless_empty = |argument: Arg| {
+        let value = argument.get_env().and_then(env::var_os);
+        if value.is_some_and(|value| value.is_empty()) { argument.env(None) } else { argument }
+    };
+    command.mut_args(unless_empty).mut_subcommands(without_empty_variables)
 }
 
 fn flowing(mut command: Command) -> Command {

@@ -4,7 +4,7 @@ use sd_notify::NotifyState;
 
 /// Whether one started the node.
 pub(crate) fn is_there() -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some()
+    std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
 }
 
 /// The node listens, and its services are up.
@@ -27,7 +27,9 @@ pub(crate) fn stopping() {
 
 /// Does nothing where `NOTIFY_SOCKET` is not set.
 fn tell(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+    if is_there()
+        && let Err(error) = sd_notify::notify(state)
+    {
         tracing::warn!(%error, "the service manager that NOTIFY_SOCKET names can't be told anything");
     }
 }
