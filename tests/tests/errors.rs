@@ -398,7 +398,7 @@ fn a_command_line_that_says_nothing_sensible() {
             vec!["/nowhere"],
         ),
         ("a header that is none", vec!["call", &echo, "-H", "x"], 2, vec!["accept: text/plain"]),
-        ("no time", vec!["call", &echo, "--timeout", "0"], 2, vec!["--timeout", "1..=3600"]),
+        ("no time", vec!["call", &echo, "--timeout", "0"], 2, vec!["--timeout", "from 1s to 1h"]),
         (
             "nowhere to save",
             vec!["call", &echo, "--save", "/nowhere/a.cmtp"],

@@ -188,7 +188,7 @@ fn who_wants_nothing_kept_is_asked_each_time() {
     }
     let mut show = home.typing(&["sesame"]);
     let shown = said(&show.args(["id", "show"]).env("CMTP_UNLOCKED_FOR", "long").output().unwrap());
-    assert!(shown.contains("CMTP_UNLOCKED_FOR=long: not in 1..="), "{shown}");
+    assert!(shown.contains("CMTP_UNLOCKED_FOR=long: \"long\" is not a duration"), "{shown}");
     assert!(shown.contains("did:key:z6Mk") && !is_open(&home), "{shown}");
 }
 

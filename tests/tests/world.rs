@@ -3,6 +3,7 @@
 mod callers;
 mod calls;
 mod copies;
+mod environment;
 mod http_services;
 mod life;
 mod texts;
