@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Fqmn, FqmnError};
-use cmtp_spec::{FieldIndex, JournalMode, Opcode, Status};
+use cmtp_spec::{FieldIndex, JournalMode, Opcode, Status, binding};
 use data_encoding::BASE64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -160,7 +160,7 @@ impl State {
     /// # Errors
     /// [`StateError`].
     pub async fn write(&self, key: &str, change: Change) -> Result<u64, StateError> {
-        let request = change.request(Request::new(target(Opcode::SW, key)?));
+        let request = write_request(key)?.and_then(|request| change.request(request));
         version_of(&self.ask(request).await?)
     }
 
@@ -178,7 +178,7 @@ impl State {
         let body = Value::from_iter(items).to_string();
         let fields =
             [("verb", "batch".to_owned()), ("content-type", "application/json".to_owned())];
-        let request = Request::new(target(Opcode::SW, above)?).body(body).saying(fields);
+        let request = write_request(above)?.and_then(|request| request.body(body).saying(fields));
         let Written { keys } = read(&self.ask(request).await?)?;
         Ok(keys.into_iter().map(|New { version }| version).collect())
     }
@@ -315,9 +315,17 @@ fn target(opcode: Opcode, key: &str) -> Result<Fqmn, StateError> {
     target.map_err(|error| StateError::Key(key.to_owned(), error))
 }
 
+/// [STT-11] A write is marked, so that a service with a route for its key does not get it.
+fn write_request(key: &str) -> Result<Result<Request, PrepareError>, StateError> {
+    let mark = [(binding::EXPECTED_SERVICE, "state".to_owned())];
+    Ok(Request::new(target(Opcode::SW, key)?).saying(mark))
+}
+
 fn version_of(answer: &Answer) -> Result<u64, StateError> {
     let version = answer.number(FieldIndex::STATE_VERSION);
-    version.ok_or_else(|| StateError::Malformed("it has no version".to_owned()))
+    version.ok_or_else(|| {
+        StateError::Malformed("it has no version, so a service answered and not State".to_owned())
+    })
 }
 
 fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, StateError> {

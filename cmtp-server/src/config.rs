@@ -9,6 +9,7 @@ mod log;
 mod retention;
 mod route;
 mod session;
+mod state;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -47,6 +48,7 @@ pub use crate::config::route::{Destination, RouteConfig};
 pub(crate) use crate::config::route::{is_passable, read_spelling, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
+pub use crate::config::state::StateSettings;
 use crate::limits::Limits;
 
 /// What a node is told.
@@ -86,6 +88,8 @@ pub struct Config {
     pub journal: JournalSettings,
     /// When they expire.
     pub retention: RetentionSettings,
+    /// The keys that State accepts.
+    pub state: StateSettings,
     /// How the transparency log is kept.
     pub log: LogSettings,
     /// Where the journal's entries go, too.
@@ -125,6 +129,7 @@ impl Config {
             http_hosts: Vec::new(),
             journal: JournalSettings::default(),
             retention: RetentionSettings::default(),
+            state: StateSettings::default(),
             log: LogSettings::default(),
             audit: AuditSettings::default(),
             session: SessionSettings::default(),
@@ -144,8 +149,10 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] names the file, the key and the cure.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let text = text::read(&text::path(path)?, FILE_MAX)?;
-        let config = Self::from_toml(&text).map_err(|error| error.in_file(path))?;
+        let found = text::path(path)?;
+        let text = text::read(&found, FILE_MAX)?;
+        let mut config = Self::from_toml(&text).map_err(|error| error.in_file(path))?;
+        config.find_files_in(found.parent().unwrap_or(&found));
         for remark in &config.remarks {
             tracing::warn!(file = %path.display(), "{remark}");
         }
@@ -178,6 +185,10 @@ impl Config {
         if let Some(retention) = file.retention {
             let span = retention.span();
             config.retention = retention.into_inner().settings().map_err(at(span))?;
+        }
+        if let Some(state) = file.state {
+            let span = state.span();
+            config.state = state.into_inner().checked().map_err(at(span))?;
         }
         if let Some(log) = file.log {
             let span = log.span();
@@ -217,9 +228,28 @@ impl Config {
         }
         for route in file.route {
             let span = route.span();
-            config.routes.push(RouteConfig::from_entry(route.into_inner()).map_err(at(span))?);
+            let route = RouteConfig::from_entry(route.into_inner());
+            config.routes.push(route.map_err(|error| error.in_route(text, span.start))?);
         }
         Ok(config)
+    }
+
+    /// Looks in `folder` for each file with a relative path that the working directory does not have.
+    fn find_files_in(&mut self, folder: &Path) {
+        let of_routes = self.routes.iter_mut().filter_map(|route| match &mut route.to {
+            Destination::Http(http) => Some(http.files()),
+            _ => None,
+        });
+        let of_issuers = self.issuers.iter_mut().filter_map(|issuer| match &mut issuer.jwks {
+            KeySource::File(path) => Some(path),
+            _ => None,
+        });
+        for path in of_routes.flatten().chain(of_issuers) {
+            let beside = folder.join(&*path);
+            if !path.exists() && beside.exists() {
+                *path = beside;
+            }
+        }
     }
 
     /// Sets the largest body: what was asked for, or as much as the limits let.
@@ -281,6 +311,7 @@ impl Config {
                 segment_bytes: Some(self.journal.segment_bytes),
             })),
             retention: RetentionTable::of(self.retention).map(spanned),
+            state: self.state.prefixes.is_some().then(|| spanned(self.state.clone())),
             log: Some(spanned(LogTable::from(&self.log))),
             audit: Some(spanned(AuditTable::of(&self.audit))),
             session: Some(spanned(SessionTable::from(&self.session))),
@@ -387,6 +418,7 @@ struct File {
     http: Option<Spanned<HttpTable>>,
     journal: Option<Spanned<JournalTable>>,
     retention: Option<Spanned<RetentionTable>>,
+    state: Option<Spanned<StateSettings>>,
     log: Option<Spanned<LogTable>>,
     audit: Option<Spanned<AuditTable>>,
     session: Option<Spanned<SessionTable>>,
@@ -626,7 +658,14 @@ mod tests {
                 "kafka:x",
                 "\"local:SERVICE\"",
             ),
-            ("[[route]]\ntarget = \"0xS:a**\"\nto = \"nats\"", 1, "0xS:a**", "%2A"),
+            ("[[route]]\ntarget = \"0xS:a**\"\nto = \"nats\"", 2, "0xS:a**", "%2A"),
+            (
+                "[[route]]\ntarget = \"0xS:a\"\nto = \"http://[::1]/\"\nmethods = [\"put\"]",
+                4,
+                "put",
+                "GET and HEAD",
+            ),
+            ("[state]\nprefixes = [\"a:b\"]", 1, "a:b", "one element"),
             ("[[route]]\ntarget = \"0xS:**\"\nto = \"nats:$SYS.x\"", 1, "$SYS.x", "choose another"),
             (
                 "[[route]]\ntarget = \"0xS:**\"\nto = \"nats:_INBOX_x.y\"",
@@ -638,7 +677,7 @@ mod tests {
             ("[[route]]\ntarget = \"0xS:**\"\nto = \"nats:a b\"", 1, "a b", ""),
             (
                 "[[route]]\ntarget = \"0xS:**\"\nto = \"nats:a\"\nactors = [\"bob\"]",
-                1,
+                4,
                 "bob",
                 "did:key",
             ),
@@ -649,23 +688,23 @@ mod tests {
                 "bus-auth",
                 "",
             ),
-            ("[[route]]\ntarget = \"0xAW:box:*\"\nto = \"local:state\"", 1, "0xAW:box:*", "0xSW"),
+            ("[[route]]\ntarget = \"0xAW:box:*\"\nto = \"local:state\"", 2, "0xAW:box:*", "0xSW"),
             (
                 "[[route]]\ntarget = \"0xS:x\"\nto = \"nats\"\ntimeout-ms = 0",
-                1,
+                4,
                 "timeout-ms = 0",
                 "at least 1",
             ),
             (
                 "[[route]]\ntarget = \"0xS:x\"\nto = \"nats\"\njournal = \"none\"",
-                1,
+                4,
                 "journal mode \"none\"",
                 "\"async\"",
             ),
             // [NAT-3]
             (
                 "[[route]]\ntarget = \"0xS:**\"\nto = \"nats:x\"\nheaders = [\"nats-msg-id\"]",
-                1,
+                4,
                 "nats-msg-id",
                 "never pass",
             ),

@@ -263,6 +263,7 @@ crate::registry! {
         VERSION_CONFLICT = 0x019c, "version-conflict", "Compare-and-set met another version.";
         BODY_TOO_LARGE = 0x019d, "body-too-large", "The body is above the node's limit.";
         TARGET_TOO_LONG = 0x019e, "target-too-long", "The target or its subject is above its limit.";
+        UNSUPPORTED_MEDIA_TYPE = 0x019f, "unsupported-media-type", "The body has a content coding that the service does not accept.";
         WRONG_AUDIENCE = 0x01a5, "wrong-audience", "The origin was made for another node.";
         ID_REUSED = 0x01a6, "id-reused", "The id belongs to other bytes.";
         PAUSED = 0x01a7, "paused", "Its owner has paused the contract.";
@@ -728,6 +729,8 @@ pub mod binding {
     pub const HTTP_METHOD: &str = "http-method";
     /// Literal private field of an origin: the query that an HTTP service is asked with.
     pub const HTTP_QUERY: &str = "http-query";
+    /// Literal field of an origin: `state` if no other service may get the request.
+    pub const EXPECTED_SERVICE: &str = "cmtp-expect";
     /// Literal private field of an assemble layer: F of its entry `changes`, in hexadecimal.
     pub const CONTRACT_CHANGES: &str = "changes";
     /// Literal private field of an assemble layer: the edition of chapter 30's rules that the call ran under, in decimal.
@@ -896,6 +899,7 @@ impl Status {
             Self::VERSION_CONFLICT => Some(remedies::FIX_REQUEST),
             Self::BODY_TOO_LARGE => Some(remedies::SEND_LESS),
             Self::TARGET_TOO_LONG => Some(remedies::SEND_LESS),
+            Self::UNSUPPORTED_MEDIA_TYPE => Some(remedies::FIX_REQUEST),
             Self::WRONG_AUDIENCE => Some(remedies::USE_AUDIENCE),
             Self::ID_REUSED => Some(remedies::NEW_ID),
             Self::PAUSED => Some(remedies::ASK_OPERATOR),

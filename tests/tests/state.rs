@@ -1,5 +1,7 @@
 //! What a node keeps in its State, as people use it and when many write at once. `cmtp-spec/spec/27-state.md`.
 
+mod routing;
+
 use std::process::Output;
 use std::sync::Arc;
 

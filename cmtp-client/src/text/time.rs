@@ -96,7 +96,7 @@ pub enum BadDuration {
         text: String,
     },
     /// Too short, too long, or not whole seconds.
-    #[error("{text:?} is out of range; use whole seconds from 1s to {}", format_duration(*max))]
+    #[error("{text:?} is out of range; use whole seconds from 1s{}", up_to(*max))]
     Range {
         /// The text.
         text: String,
@@ -111,6 +111,10 @@ pub enum BadDuration {
 pub struct BadTime {
     /// The text.
     pub text: String,
+}
+
+fn up_to(max: Duration) -> String {
+    if max.as_secs() == u64::MAX { String::new() } else { format!(" to {}", format_duration(max)) }
 }
 
 const DAY: u64 = 24 * 60 * 60;

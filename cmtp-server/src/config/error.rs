@@ -247,6 +247,14 @@ pub enum ConfigError {
         /// What is wrong with it.
         error: IssuerSettingsError,
     },
+    /// A prefix of State that is not one element of a target.
+    #[error(
+        "state.prefixes: {prefix:?} is not one element of a key; for keys such as config:color, list \"config\""
+    )]
+    StatePrefix {
+        /// The prefix.
+        prefix: String,
+    },
     /// A route to a service that speaks HTTP.
     #[error("route target {target:?}: {error}")]
     Http {
@@ -341,6 +349,35 @@ impl ConfigError {
             _ => line.to_owned(),
         };
         Self::OnLine { line: number + 1, shown, source: Box::new(self) }
+    }
+
+    /// Points to the line of the wrong key in the route that starts at byte `table`, or else to the route's first line.
+    pub(super) fn in_route(self, text: &str, table: usize) -> Self {
+        let mut lines = text.get(table..).unwrap_or_default().split_inclusive('\n');
+        let mut at = table + lines.next().map_or(0, str::len);
+        for line in lines.take_while(|line| !line.trim_start().starts_with('[')) {
+            if line.split_once('=').is_some_and(|(key, _)| Some(key.trim()) == self.route_key()) {
+                return self.on_line_of(text, at);
+            }
+            at += line.len();
+        }
+        self.on_line_of(text, table)
+    }
+
+    /// The key of a route that this error is about. Never `to`, whose line may have a password in any form.
+    const fn route_key(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Target { .. } | Self::State { .. } | Self::WriteOpcode { .. } => "target",
+            Self::Timeout { .. } => "timeout-ms",
+            Self::JournalMode { .. } => "journal",
+            Self::Actor { .. } => "actors",
+            Self::BusAuth { .. } => "bus-auth",
+            Self::About { .. } => "about",
+            Self::Header { .. } => "headers",
+            Self::Http { error: HttpRouteError::Methods { .. }, .. } => "methods",
+            Self::Http { error: HttpRouteError::Refusals, .. } => "refusals",
+            _ => return None,
+        })
     }
 
     pub(super) fn in_file(self, path: &Path) -> Self {

@@ -64,7 +64,9 @@ impl HttpRoute {
         let (server, path) = read_url(&entry.to)?;
         let usual = if serves_writes { &WRITES[..] } else { &READS[..] };
         let usual = || usual.iter().map(|&method| method.to_owned()).collect();
-        let methods = entry.methods.clone().unwrap_or_else(usual);
+        let upper =
+            |methods: &Vec<String>| methods.iter().map(|it| it.to_ascii_uppercase()).collect();
+        let methods: Vec<String> = entry.methods.as_ref().map_or_else(usual, upper);
         let is_right = |method: &String| is_method(method) && is_read(method) != serves_writes;
         if methods.is_empty() || !methods.iter().all(is_right) {
             return Err(HttpRouteError::Methods { serves_writes });
@@ -126,6 +128,11 @@ impl HttpRoute {
         let read = |(name, path): (&String, &PathBuf)| Ok((name.clone(), read_secret(path)?));
         let send = self.send.iter().map(read).collect::<Result<_, HttpRouteError>>()?;
         Ok(HttpSecrets { secret, send })
+    }
+
+    /// The paths of the files that the route reads.
+    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        self.secret.iter_mut().chain(self.send.values_mut())
     }
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {

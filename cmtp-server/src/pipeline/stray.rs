@@ -38,10 +38,19 @@ pub(crate) fn stray(
     if word.starts_with("0x") {
         return None;
     }
-    let others = alike(word);
-    let others = others.iter().filter_map(|it| with(it));
-    let mut others = others.chain(above(target));
-    let meant = others.find(|it| serves(routes, it) && may(it))?;
+    if let Some(prefixes) = &route.prefixes {
+        if prefixes.iter().any(|prefix| prefix == word) {
+            return None;
+        }
+        // [STT-12] A node that confines State MUST reject a write to a new key outside its addresses and prefixes.
+        let hint = meant_service(routes, target, word, &may)
+            .map(|meant| format!("; did you mean {}?", meant.target()));
+        let hint = hint.unwrap_or_else(|| {
+            format!(". To store it in State, use an address such as {opcode}:0x001:{resource}, or have {word:?} added to state.prefixes")
+        });
+        return refusal(format!("this node has no route for {}{hint}", target.target()));
+    }
+    let meant = meant_service(routes, target, word, &may)?;
     // A route for this word alone takes no other one.
     let is_meant = with(&format!("{word}~")).and_then(|other| routes.find(&other));
     if !is_meant.is_some_and(|other| std::ptr::eq(other, route)) {
@@ -52,6 +61,20 @@ pub(crate) fn stray(
         target.target(),
         meant.target()
     ))
+}
+
+/// A service's target that is spelled almost like `target`, whose first element is `word`, and that the caller may call.
+fn meant_service(
+    routes: &Routes,
+    target: &Fqmn,
+    word: &str,
+    may: impl Fn(&Fqmn) -> bool,
+) -> Option<Fqmn> {
+    let (opcode, resource) = target.target().split_once(':')?;
+    let rest = &resource[word.len()..];
+    let with = |word: String| Fqmn::parse_target(&format!("{opcode}:{word}{rest}")).ok();
+    let mut others = alike(word).into_iter().filter_map(with).chain(above(target));
+    others.find(|it| serves(routes, it) && may(it))
 }
 
 /// Whether a service other than State answers there.

@@ -23,6 +23,24 @@ pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal>
     text(origin, name)?.map(|text| text.parse().map_err(bad)).transpose()
 }
 
+/// [STT-13] A node MUST reject a request to State or to a channel that repeats one of their literal fields.
+pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
+    let mut seen = [false; UNIQUE.len()];
+    for field in origin.fields() {
+        let known = UNIQUE.iter().zip(&mut seen).find(|(name, _)| **name == field.name.as_str());
+        if known.is_some_and(|(_, is_seen)| std::mem::replace(is_seen, true)) {
+            let detail = format!("the field {} is repeated; send it once", field.name);
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        }
+    }
+    Ok(())
+}
+
+/// The literal fields of chapters 27 and 29.
+const UNIQUE: [&str; 13] = [
+    AFTER, VERB, "at-once", "delay", "events", "from", "group", "key", "limit", "reason", "to",
+    "ttl", "version",
+];
 /// The field that says what a request is about, where that is more than its target.
 pub(crate) const VERB: &str = "verb";
 /// The field that carries the `next` of a listing's previous page.

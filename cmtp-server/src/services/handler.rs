@@ -10,6 +10,7 @@ use crate::services::assembly::Assembly;
 use crate::services::events::channels::Channels;
 use crate::services::events::implied::{self, Implied};
 use crate::services::evidence::log::LogService;
+use crate::services::fields;
 use crate::services::http::HttpService;
 use crate::services::iam::standing::Standing;
 use crate::services::order::Command;
@@ -77,6 +78,18 @@ impl Handler {
     /// Whether a request is about what the service keeps below its target.
     pub(crate) fn is_asked_below(&self, target: &Fqmn, origin: &Layer) -> bool {
         self.is_state() && state::is_below(target, origin)
+    }
+
+    /// Rejects a request with fields that this service would ignore or misread.
+    pub(crate) fn check_fields(&self, target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
+        match self {
+            Self::State(_) => {
+                fields::check_unique(origin).and_then(|()| state::check_whole(target, origin))
+            }
+            Self::Channels(_) => fields::check_unique(origin)
+                .and_then(|()| state::check_not_expected(target, origin)),
+            _ => state::check_not_expected(target, origin),
+        }
     }
 
     /// A second target that the caller must be authorized for.

@@ -38,6 +38,8 @@ pub(crate) struct Route {
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
     about: Option<String>,
+    /// For the default route to State: the first elements that new keys may have besides addresses, if it is confined.
+    pub(crate) prefixes: Option<Vec<String>>,
 }
 
 impl Routes {
@@ -52,7 +54,17 @@ impl Routes {
             let pattern = Pattern::parse(pattern)
                 .map_err(|_built_in| RouteError::no_service(pattern, &local.own))?;
             let (subject, about) = (Subject::Local, None);
-            Ok(Route { pattern, serves_writes, subject, service, timeout, journal, about })
+            let prefixes = config.state.prefixes.clone().filter(|_| Handler::is_state(&service));
+            Ok(Route {
+                pattern,
+                serves_writes,
+                subject,
+                service,
+                timeout,
+                journal,
+                about,
+                prefixes,
+            })
         };
         let (usual, mode) = (Duration::from_secs(limits::SERVICE_DEADLINE), config.journal.mode);
         let sessions = || Handler::Repeatable(local.shared.sessions.clone());
@@ -144,6 +156,7 @@ impl Route {
             timeout: route.timeout,
             journal: route.journal.unwrap_or(config.journal.mode),
             about: route.about.clone(),
+            prefixes: None,
         })
     }
 
@@ -159,6 +172,7 @@ impl Route {
 
     /// Where a request goes, or `None` where the service is in the process.
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<Option<String>, Refusal> {
+        self.service.check_fields(target, origin)?;
         if !matches!(self.subject, Subject::Http(_)) {
             refuse_query(origin)?;
         }

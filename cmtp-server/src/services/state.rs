@@ -3,6 +3,7 @@
 //! The journal has the values, each once; the index says which entry has which version of which key.
 
 mod batch;
+mod checks;
 mod cursor;
 mod list;
 mod rows;
@@ -23,6 +24,7 @@ use crate::services::iam::standing::Standing;
 use crate::services::order::{Command, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::batch::{Batch, is_batch};
+pub(crate) use crate::services::state::checks::{check_not_expected, check_whole};
 use crate::services::state::list::Verb;
 use crate::services::state::rows::Version;
 pub(crate) use crate::services::state::rows::{Held, Rows};

@@ -53,7 +53,7 @@ pub(crate) struct Get {
 ///
 ///   cmtp put cmtp://127.0.0.1/0x001:color blue
 ///   cmtp put cmtp://127.0.0.1/0x001:photo @photo.jpg
-///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30
+///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30s
 ///
 /// Exit codes: 0; 1 where a condition does not hold, or the node refuses; 2 for usage; 3 where there is no node.
 #[derive(Args)]
@@ -77,8 +77,8 @@ struct NewValue {
     /// Only if nothing is kept there.
     #[arg(long, conflicts_with = "if_version")]
     if_absent: bool,
-    /// Seconds after which the value goes by itself.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Time after which the value expires, such as 30s, 5m or 7d.
+    #[arg(long, value_name = "TIME", value_parser = |it: &str| cmtp_client::text::seconds(it, u64::MAX))]
     ttl: Option<u64>,
 }
 

@@ -11,7 +11,8 @@ use crate::terminal::{note, write_out};
 
 /// Write a configuration file that has every key, its default and what it is for.
 ///
-/// As it is written, the file changes nothing: take the # away before what you set. One that is there stays as it is.
+/// The file sets only state.prefixes, so that a write to a target without a route fails. Remove the # before any other key
+/// that you want to set. An existing file is never overwritten.
 ///
 ///   cmtpd init                     writes cmtpd.toml
 ///   cmtpd init /etc/cmtpd/cmtpd.toml
@@ -66,9 +67,10 @@ mod tests {
     }
 
     #[test]
-    fn the_file_changes_nothing_and_every_key_in_it_can_be_set() {
-        let default = Config::default().to_toml();
-        assert_eq!(Config::from_toml(CONFIGURATION).unwrap().to_toml(), default);
+    fn the_file_only_confines_state_and_every_key_in_it_can_be_set() {
+        let mut expected = Config::default();
+        expected.state.prefixes = Some(Vec::new());
+        assert_eq!(Config::from_toml(CONFIGURATION).unwrap().to_toml(), expected.to_toml());
         Config::from_toml(&all_set()).unwrap().check().unwrap();
     }
 

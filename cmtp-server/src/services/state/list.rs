@@ -107,6 +107,9 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
 
 fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
     let limit = number(call.origin, LIMIT)?.unwrap_or(PAGE).min(PAGE);
+    if limit == 0 {
+        return Err(Refusal::new(Status::BAD_REQUEST, "the field limit is 0; use 1 to 1000"));
+    }
     Ok(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
