@@ -102,3 +102,31 @@ fn a_refusal_says_what_to_do() {
     node.restart();
     assert_eq!(door.curl(&["http://d/0xS:echo", "-d", "back"]), b"back");
 }
+
+#[test]
+fn a_write_that_reached_no_service_has_a_warning() {
+    let node = Node::start("");
+    let door = Door::open(&node, &["--write", "0xS:**"]);
+    let post = |target| door.ask(&format!("POST /{target} {HOST}\ncontent-length: 1"), b"x");
+    for status in [201, 200] {
+        let answer = post("0xSW:invoices:7");
+        assert_eq!(answer.status, status);
+        assert!(answer.header("cmtp-warning").unwrap().contains("no service"));
+    }
+    assert_eq!(post("0xSW:0x001:7").header("cmtp-warning"), None);
+}
+
+#[test]
+fn a_partial_or_compressed_value_is_not_stored() {
+    let node = Node::start("");
+    let door = Door::open(&node, &["--write", "0xS:**"]);
+    for (header, status, kind) in [
+        ("content-range: bytes 0-0/10", 400, "cmtp:problem:bad-request"),
+        ("content-encoding: gzip", 415, "cmtp:problem:unsupported-media-type"),
+    ] {
+        let answer =
+            door.ask(&format!("PUT /0xSW:0x001:a {HOST}\ncontent-length: 1\n{header}"), b"x");
+        assert_eq!((answer.status, answer.problem("type")), (status, kind.into()));
+    }
+    assert_eq!(door.ask(&format!("GET /0xS:0x001:a {HOST}"), b"").status, 404);
+}

@@ -11,6 +11,7 @@ mod question;
 mod recent;
 mod scope;
 mod target;
+mod warnings;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -39,6 +39,7 @@ mod standing;
 mod state;
 mod terminal;
 mod unlocked;
+mod unrouted;
 mod verify;
 mod work;
 

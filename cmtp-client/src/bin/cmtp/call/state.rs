@@ -1,10 +1,11 @@
 //! What a person is told of the node's State: it answers where no service does, and takes a write without a body for a removal.
 
-use cmtp_codec::{Element, Field, Fqmn};
+use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 
 use crate::refusal::Refusal;
 use crate::terminal::say;
+use crate::unrouted;
 
 /// What is asked of a target, which may be State's.
 pub(super) struct Asked<'a> {
@@ -82,13 +83,7 @@ impl Asked<'_> {
                 "kept at {target}: the slash at its end makes it another key than {without}"
             ));
         }
-        let is_address = matches!(self.target.elements().nth(1), Some(Element::Segment(word)) if word.starts_with("0x"));
-        (!is_address).then(|| {
-            format!(
-                "no service takes {target}: the node keeps it in its own State, where {}:{resource} reads it",
-                opcode.trim_end_matches('W')
-            )
-        })
+        unrouted::warning(self.target)
     }
 }
 

@@ -23,6 +23,7 @@ use crate::door::problem::Problem;
 use crate::door::question::{Question, allowed};
 use crate::door::recent::{Exchange, ONE_MAX, Recent};
 use crate::door::scope::Scope;
+use crate::door::warnings::Warnings;
 use crate::door::{answer, guard, target};
 
 /// The way to one node.
@@ -31,6 +32,7 @@ pub(crate) struct Gateway {
     channel: Channel,
     scope: Scope,
     recent: Recent,
+    warnings: Warnings,
     /// What is wrong with the node's log, from when it was seen on: another connection begins without knowing.
     broken: OnceLock<Arc<LogBroken>>,
 }
@@ -58,7 +60,7 @@ impl Gateway {
     /// With `is_shown` the last exchanges are kept for a page.
     pub(crate) fn new(channel: Channel, scope: Scope, is_shown: bool) -> Arc<Self> {
         let (recent, broken) = (Recent::new(is_shown), Default::default());
-        Arc::new(Self { channel, scope, recent, broken })
+        Arc::new(Self { channel, scope, recent, warnings: Warnings::default(), broken })
     }
 
     /// The last exchanges that went through this door.
@@ -85,7 +87,7 @@ impl Gateway {
         let failed = |error: ChannelError| Problem::of_error(&error, is_write);
         let connection = self.channel.connect_within(PATIENCE).await.map_err(failed)?;
         let body_max = connection.settings().body_max;
-        let question = Question::read(target, head, body, body_max).await?;
+        let question = Question::read(target.clone(), head, body, body_max).await?;
         let prepared = self.channel.prepare(question.request.clone()).await.map_err(failed)?;
         let came = match is_write {
             true => self.write(&prepared).await,
@@ -97,7 +99,9 @@ impl Gateway {
         self.scope.check_resolved(came.resolved())?;
         let mut response = match came {
             Came::Whole(answer) => {
-                let response = answer::whole(&answer, &question);
+                let mut response = answer::whole(&answer, &question);
+                self.warnings.check_token(&answer);
+                self.warnings.add(&target, &answer, response.headers_mut());
                 let (method, status) = (question.method.as_str(), response.status().as_u16());
                 self.recent.add(|| Exchange::new(&prepared, method, status).with(&answer));
                 response

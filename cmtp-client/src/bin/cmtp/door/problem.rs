@@ -88,6 +88,9 @@ impl Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut body = Map::new();
+        // RFC 9457 section 4.2.1: without a type, the title would have to be HTTP's reason phrase.
+        let name = self.title.to_ascii_lowercase().replace(' ', "-");
+        body.insert("type".to_owned(), json!(format!("cmtp:problem:{name}")));
         body.insert("title".to_owned(), json!(self.title));
         body.insert("status".to_owned(), json!(self.status.as_u16()));
         let mut say = |name: &str, value: Option<Value>| {

@@ -39,6 +39,12 @@ impl Question {
         let request::Parts { method, uri, headers, .. } = head;
         let is_write = target.is_write();
         check_method(&target, &method)?;
+        // RFC 9110 section 14.5: the part would be taken for the whole.
+        if is_write && headers.contains_key(header::CONTENT_RANGE) {
+            return Err(Problem::bad_request(
+                "partial writes are not supported; send the whole body, without Content-Range",
+            ));
+        }
         let wants_exchange = accepts_exchange(&headers);
         let id = single(&headers, &IDEMPOTENCY_KEY)?.map(message_id).transpose()?;
         let mut request = Request::new(target);

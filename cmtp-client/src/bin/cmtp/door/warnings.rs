@@ -1,0 +1,53 @@
+//! Warnings about writes that reached no service, and about the door's own token.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use cmtp_client::Answer;
+use cmtp_codec::Fqmn;
+use cmtp_spec::{FieldIndex, Status, Step};
+
+use crate::terminal::{printable, say};
+use crate::unrouted;
+
+/// Warns in each response, and once per prefix on standard error.
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    logged: Mutex<HashSet<String>>,
+    is_token_rejected: AtomicBool,
+}
+
+impl Warnings {
+    /// Logs when the node starts to reject the door's token.
+    pub(super) fn check_token(&self, answer: &Answer) {
+        let is_rejected =
+            answer.status() == Status::TOKEN_INVALID && answer.refused_at() == Some(Step::ADMIT);
+        let was_rejected = self.is_token_rejected.swap(is_rejected, Ordering::Relaxed);
+        if is_rejected && !was_rejected {
+            let cause = printable(answer.detail().unwrap_or_default());
+            say!(
+                "cmtp: the node rejects the door's token: {cause}. Restart the door with a new token, or with a session (cmtp login)"
+            );
+        }
+    }
+
+    /// Warns if State stored a write to `target` that does not start with an address.
+    pub(super) fn add(&self, target: &Fqmn, answer: &Answer, headers: &mut HeaderMap) {
+        let is_stored = answer.is_success() && answer.number(FieldIndex::STATE_VERSION).is_some();
+        let Some(prefix) = unrouted::prefix(target).filter(|_| is_stored) else { return };
+        headers
+            .insert(WARNING, HeaderValue::from_static("stored in State; no service received it"));
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() < LOGGED_MAX
+            && logged.insert(prefix.to_owned())
+            && let Some(warning) = unrouted::warning(target)
+        {
+            say!("cmtp: {}", printable(&warning));
+        }
+    }
+}
+
+const WARNING: HeaderName = HeaderName::from_static("cmtp-warning");
+const LOGGED_MAX: usize = 1000;

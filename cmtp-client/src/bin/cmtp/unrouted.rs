@@ -1,0 +1,23 @@
+//! The warning for a write that State stored although a service may have been meant.
+
+use cmtp_codec::{Element, Fqmn};
+use cmtp_spec::Opcode;
+
+/// The first element of a State write, unless it is an address.
+pub(crate) fn prefix(target: &Fqmn) -> Option<&str> {
+    match target.elements().nth(1)? {
+        Element::Segment(word) if target.opcode() == Opcode::SW && !word.starts_with("0x") => {
+            Some(word)
+        }
+        _ => None,
+    }
+}
+
+/// The warning for a key that State has created, unless it starts with an address.
+pub(crate) fn warning(target: &Fqmn) -> Option<String> {
+    prefix(target)?;
+    let (target, (_, key)) = (target.target(), target.target().split_once(':')?);
+    Some(format!(
+        "no service takes {target}: the node keeps it in its own State, where 0xS:{key} reads it"
+    ))
+}
