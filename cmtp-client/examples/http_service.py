@@ -54,7 +54,7 @@ class Greeter(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    SECRET = open(sys.argv[1], "rb").read().strip()
+    SECRET = open(sys.argv[1], "rb").read().removeprefix(b"\xef\xbb\xbf").strip()
     server = ThreadingHTTPServer(("127.0.0.1", int(sys.argv[2]) if len(sys.argv) > 2 else 8080), Greeter)
     print(f"greeter listens on {server.server_port}", flush=True)
     server.serve_forever()

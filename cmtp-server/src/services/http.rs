@@ -16,7 +16,9 @@ use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
 use cmtp_spec::{BusAuth, FieldIndex, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http_body_util::Full;
-use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, VIA,
+};
 use hyper::{Method, Request};
 
 use crate::clock;
@@ -140,10 +142,15 @@ impl HttpService {
         {
             headers.insert("idempotency-key", key);
         }
+        // RFC 9110 section 7.6.3. A caller's `via` is signed, so it is extended first.
+        if headers.contains_key(VIA) {
+            headers.append(VIA, NODE);
+        }
         if let Some(signer) = &self.signer {
             signer.sign(&mut headers, (asked, body), (clock::now(), told.deadline));
         }
         headers.extend(self.send.iter().cloned());
+        headers.entry(VIA).or_insert(NODE);
         // They were read as a URL, or are `localhost`.
         if let Ok(host) = HeaderValue::from_str(&self.connections.server.authority) {
             headers.insert(HOST, host);
@@ -162,3 +169,6 @@ fn idempotency_key(call: &Call<'_>) -> String {
     let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
     BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0)
 }
+
+/// The node's entry in the header `via`.
+const NODE: HeaderValue = HeaderValue::from_static("CMTP/0 cmtpd");

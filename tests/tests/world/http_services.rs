@@ -335,6 +335,38 @@ fn who_calls_is_signed_by_a_secret_of_node_and_service() {
     }
 }
 
+#[test]
+fn a_route_works_as_people_write_and_save_it() {
+    // The secret has a byte-order mark and is beside the configuration file, and the method is in lower case.
+    let (data, home) = (tempfile::tempdir().unwrap(), Home::new());
+    let secret = data.path().join("greeter.secret");
+    fs::write(&secret, format!("\u{feff}{}\r\n", "a".repeat(32))).unwrap();
+    let example = root().join("cmtp-client/examples/http_service.py");
+    let service = Service::start(Command::new("python3").arg(example).arg(&secret).arg("0"));
+    let config = format!(
+        "[[route]]\ntarget = \"0xS:greeter\"\nto = \"http://127.0.0.1:{}/hello\"\nmethods = [\"get\"]\nsecret = {{ file = \"greeter.secret\" }}",
+        service.port()
+    );
+    let node = Node::start_in(data.path(), &config, &[]);
+    let token = node.grant(&home.did, &["--scope", "0xS:**"]);
+    let output = Scene { node, home, token }.call("0xS:greeter", &[]);
+    assert!(text(&output.stdout).starts_with("Hello, did:key:"), "{output:?}");
+}
+
+#[test]
+fn the_node_adds_itself_to_via() {
+    let service = echo(&["0"]);
+    let to = format!("http://127.0.0.1:{}/", service.port());
+    let scene = Scene::new(&routes("echoes", &to, "headers = [\"via\"]"));
+    for (arguments, via) in
+        [(&[][..], "CMTP/0 cmtpd"), (&["-H", "via: 1.1 edge"], "1.1 edge, CMTP/0 cmtpd")]
+    {
+        let seen: serde_json::Value =
+            serde_json::from_slice(&scene.call("0xS:echoes", arguments).stdout).unwrap();
+        assert_eq!(seen["headers"]["via"], via);
+    }
+}
+
 #[tokio::test]
 async fn who_calls_is_signed_by_a_key_that_services_look_up() {
     // [HTP-7] [HTP-11]
