@@ -48,13 +48,17 @@ pub enum ConnectError {
     )]
     Refused,
     /// Nobody answers in time.
-    #[error("nobody answers at {address}; is the node running there?")]
+    #[error(
+        "nobody answers at {address}; is the node running there? Firewalls must allow UDP to that port"
+    )]
     TimedOut {
         /// The address that was called.
         address: SocketAddr,
     },
     /// Nobody answered for as long as the caller waited.
-    #[error("nobody answered in time on port {port} of {host}; is the node running there?")]
+    #[error(
+        "nobody answered in time on port {port} of {host}; is the node running there? Firewalls must allow UDP to that port"
+    )]
     Unanswered {
         /// The name or address that was called.
         host: String,

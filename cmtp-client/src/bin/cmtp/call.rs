@@ -97,11 +97,11 @@ pub(crate) struct Call {
     /// Print the tree of layers to stderr.
     #[arg(short, long)]
     verbose: bool,
-    /// Seconds for which the request is good, 1 to 3600; without an answer by then the call ends with 3.
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::SERVICE_DEADLINE, value_parser = seconds)]
+    /// How long the request is valid, 1s to 1h; without an answer by then the call ends with 3.
+    #[arg(long, value_name = "TIME", default_value_t = limits::SERVICE_DEADLINE, value_parser = seconds)]
     timeout: u64,
-    /// Send the same request again where that is safe, for so many seconds, 1 to 3600, for which it is then good.
-    #[arg(long, value_name = "SECONDS", conflicts_with = "timeout", value_parser = seconds)]
+    /// Send the same request again where that is safe, for this long (1s to 1h). It stays valid as long.
+    #[arg(long, value_name = "TIME", conflicts_with = "timeout", value_parser = seconds)]
     retry: Option<u64>,
     /// Keep the request in a file until it has its final answer; if the file is there, send what is in it, and nothing new.
     #[arg(long, value_name = "FILE")]
@@ -211,7 +211,7 @@ impl Call {
         connected.unwrap_or_else(|_elapsed| {
             let (place, seconds) = (self.url.authority(), self.timeout);
             Err(Failure::no_node(anyhow!(
-                "{place}: nobody answered within {seconds} s; is the node running there, and does it answer others?"
+                "{place}: nobody answered within {seconds} s; check that the node runs and that its UDP port is open"
             )))
         })
     }

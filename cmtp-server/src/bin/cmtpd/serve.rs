@@ -216,9 +216,7 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
         // Both go into one journal there, whose lines are all to be JSON.
         tracing::info!(%address, %did, "cmtpd listens");
     } else {
-        say(format_args!(
-            "cmtpd listens on {address} as {did} (pin it: cmtp call --pin {did} cmtp://{address}/0xS:echo)"
-        ))?;
+        say(format_args!("cmtpd listens on {address} as {did} ({})", how_to_call(address, did)))?;
     }
     service_manager::ready();
     let keeping = tokio::spawn({
@@ -265,6 +263,15 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
         Some(reason) => Err(anyhow!("the journal failed: {reason}")),
         None => Ok(()),
     }
+}
+
+/// A first call. Nobody can call an unspecified address such as 0.0.0.0.
+fn how_to_call(address: SocketAddr, did: impl std::fmt::Display) -> String {
+    if !address.ip().is_unspecified() {
+        return format!("pin it: cmtp call --pin {did} cmtp://{address}/0xS:echo");
+    }
+    let port = address.port();
+    format!("open UDP port {port}, then: cmtp call --pin {did} cmtp://THIS-HOST:{port}/0xS:echo")
 }
 
 /// Brings the node up in its order: IAM listens already; the node opens a session of its own there, as everybody does, and
