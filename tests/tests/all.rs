@@ -29,6 +29,7 @@ mod keys;
 mod lifecycle;
 mod linearizability;
 mod log;
+mod long_running;
 mod manual;
 mod mine;
 mod nats;
