@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use cmtp_client::{Existing, NodeUrl, Request, text, write_whole};
+use cmtp_client::{Answer, Existing, NodeUrl, Request, text, write_whole};
 use cmtp_codec::Fqmn;
 use cmtp_contract::{check_message, method_of};
 use cmtp_spec::limits;
 
-use crate::ask::{ask, target};
+use crate::ask::{act, target, written};
 use crate::caller::CallerArgs;
 use crate::exit::Outcome;
 use crate::terminal::{self, BodyOut};
@@ -23,7 +23,7 @@ pub(crate) struct Call {
     /// Of a method: `greet Ada` is the message {"greet":["Ada"]}. A single JSON object stands in place of the list
     #[arg(allow_negative_numbers = true)]
     arguments: Vec<String>,
-    /// Keep the exchange in this file, for `cmtp verify` and `cmtp audit replay`.
+    /// Keep the exchange in this file, even if the call fails, for `cmtp verify` and `cmtp audit replay`.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
     #[command(flatten)]
@@ -34,16 +34,23 @@ impl Call {
     pub(super) fn run(self, opcode: &str) -> Outcome {
         self.save.iter().try_for_each(|path| terminal::check_folder("--save", path))?;
         let (target, request) = self.request(opcode)?;
-        ask((&self.caller, &self.url), &target, request, |answer| {
-            let mut out = BodyOut::new();
-            out.write(&answer.body().unwrap_or_default())?;
-            out.end()?;
-            if let Some(path) = &self.save {
-                write_whole(path, &answer.to_saved().to_stored(), Existing::Replace)
-                    .with_context(|| format!("it was done, and not saved to {}", path.display()))?;
-            }
-            Ok(None)
+        act((&self.caller, &self.url), &target, async |channel| {
+            let answer = channel.call(request).await;
+            let saved = answer.as_ref().map_or(Ok(()), |answer| self.save(answer));
+            let answer = written(&target, answer).inspect_err(|_rejected| {
+                if let Err(error) = &saved {
+                    terminal::write_error(format_args!("warning: {error:#}"));
+                }
+            })?;
+            print(&answer)?;
+            Ok(saved.context("the call succeeded")?)
         })
+    }
+
+    fn save(&self, answer: &Answer) -> anyhow::Result<()> {
+        let Some(path) = &self.save else { return Ok(()) };
+        write_whole(path, &answer.to_saved().to_stored(), Existing::Replace)
+            .with_context(|| format!("the exchange was not saved to {}", path.display()))
     }
 
     fn request(&self, opcode: &str) -> anyhow::Result<(Fqmn, Request)> {
@@ -71,6 +78,13 @@ impl Call {
         };
         Ok((target.clone(), Request::new(target)))
     }
+}
+
+fn print(answer: &Answer) -> anyhow::Result<()> {
+    let mut out = BodyOut::new();
+    out.write(&answer.body().unwrap_or_default())?;
+    out.end()?;
+    Ok(())
 }
 
 /// JSON as it was typed, or that of `@FILE`.
