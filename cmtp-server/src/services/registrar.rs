@@ -1,6 +1,7 @@
 //! Names: those of the configuration, and those that callers registered. `cmtp-spec/spec/28-names.md`.
 
 mod erasure;
+mod lookalikes;
 mod names;
 mod record;
 mod spelling;
@@ -14,12 +15,14 @@ use serde_json::json;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, text};
-use crate::services::order::{Command, View, behind, unreadable};
+use crate::services::order::{View, behind, unreadable};
 pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase};
+pub(crate) use crate::services::registrar::lookalikes::index_lookalikes;
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
 pub(crate) use crate::services::registrar::record::{Record, name_write};
-use crate::services::registrar::write::Change;
+pub(crate) use crate::services::registrar::spelling::followed;
+use crate::services::registrar::spelling::registered_form;
 use crate::services::service::{Call, Reply};
 use crate::storage::index::Index;
 
@@ -32,15 +35,10 @@ impl Registrar {
         Self(index)
     }
 
-    /// What is registered under `name`, and in force.
+    /// What is registered under any spelling of `name`, and in force.
     pub(crate) fn find(&self, name: &str) -> Result<Option<Record>, Refusal> {
-        let record = Record::read(&View::durable(&self.0), name)?;
+        let record = Record::read(&View::durable(&self.0), &registered_form(name))?;
         Ok(record.filter(|record| record.is_in_force(clock::now())))
-    }
-
-    /// What a write is to the order of all.
-    pub(crate) fn command(call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
-        Ok(Box::new(Change::read(call)?))
     }
 
     /// Answers `0xR:list` with the caller's own names, and `0xR:whois:NAME` with who has one.

@@ -1,6 +1,6 @@
 //! `cmtp name`: names that callers register. `cmtp-spec/spec/28-names.md`.
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use cmtp_client::{NodeUrl, Request};
 use cmtp_codec::Fqmn;
@@ -13,7 +13,8 @@ use crate::terminal;
 
 /// Register names, and see who has one.
 ///
-/// A name stands for a target, for a year. First come, first served; 30 days behind its end only its owner may have it again.
+/// A name stands for a target, for a year. First come, first served; for 30 days after it expires, only its owner may have it again.
+/// A name that looks like one in use is rejected.
 ///
 ///   cmtp name register cmtp://127.0.0.1/helloWorld.mcom 0xS:0x001:hello_world
 ///   cmtp call cmtp://127.0.0.1/helloworld.mcom
@@ -121,8 +122,9 @@ impl NameArgs {
     fn ask(&self, before: &str, behind: &str) -> Outcome {
         let path = self.url.path.trim_start_matches("0xR:");
         // [NAM-6] On the wire a name is as in the DNS: small letters, and xn--… for others.
-        let name = idna::domain_to_ascii(path).with_context(|| format!("{path:?} is no name"));
-        let name = name.map_err(Failure::usage)?;
+        let name = idna::domain_to_ascii(path).map_err(|_has_no_details| {
+            Failure::usage(anyhow!("{path:?} is not a valid domain name; {INVALID_NAME}"))
+        })?;
         show((&self.caller, &self.url), &format!("{before}{name}{behind}"), self.json)
     }
 }
@@ -154,3 +156,6 @@ fn line(name: &Value) -> String {
         None => format!("{} is free", text("name")),
     }
 }
+
+const INVALID_NAME: &str =
+    "check it for invisible characters, mixed writing directions and invalid xn-- labels";

@@ -6,6 +6,7 @@ use std::io;
 use cmtp_codec::journal::{self, Erasure};
 use cmtp_spec::Opcode;
 
+use crate::services::registrar::lookalikes;
 use crate::services::registrar::record::{NAMES, OWNERS, Record, name_write};
 use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::Journal;
@@ -59,8 +60,12 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let keys: Option<Vec<Vec<u8>>> =
         index.get(&hint)?.and_then(|it| serde_json::from_slice(&it.value).ok());
     let mut rows = vec![Row { key: hint, value: None }];
-    let mut visit = |key, kept: Kept| {
+    let mut visit = |key: Vec<u8>, kept: Kept| {
         if erasure.pieces.contains(&kept.entry) || erasure.void.contains(&kept.entry) {
+            if let Some(name) = key.strip_prefix(&[NAMES]) {
+                let key = lookalikes::key(&String::from_utf8_lossy(name));
+                rows.push(Row { key, value: None });
+            }
             rows.push(Row { key, value: None });
         }
     };

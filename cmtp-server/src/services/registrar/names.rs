@@ -2,21 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use cmtp_codec::{Element, Fqmn};
+use cmtp_codec::{Element, Fqmn, FqmnError};
 use cmtp_spec::{Opcode, Status, limits};
 
 use crate::refusal::Refusal;
+use crate::services::order::Command;
 use crate::services::registrar::Registrar;
+use crate::services::registrar::lookalikes::skeleton;
+use crate::services::registrar::spelling::respell;
+use crate::services::registrar::write::Change;
+use crate::services::service::Call;
 
 /// The names that this node knows: the operator's, and those that callers registered.
 pub(crate) struct Names {
     configured: BTreeMap<String, Fqmn>,
+    /// The configured names by their skeletons.
+    skeletons: BTreeMap<String, String>,
     registered: Registrar,
 }
 
 impl Names {
-    pub(crate) const fn new(configured: BTreeMap<String, Fqmn>, registered: Registrar) -> Self {
-        Self { configured, registered }
+    pub(crate) fn new(configured: BTreeMap<String, Fqmn>, registered: Registrar) -> Self {
+        let skeletons = configured.keys().map(|name| (skeleton(name), name.clone())).collect();
+        Self { configured, skeletons, registered }
     }
 
     /// The names of the configuration, each with what it stands for.
@@ -24,8 +32,19 @@ impl Names {
         self.configured.iter().map(|(name, stands_for)| (name.as_str(), stands_for))
     }
 
+    /// Returns a configured name that looks like `name`.
+    pub(super) fn configured_lookalike(&self, name: &str) -> Option<&str> {
+        self.skeletons.get(&skeleton(name)).map(String::as_str)
+    }
+
+    /// Parses a write to the Registrar.
+    pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
+        self.check_write(call.target)?;
+        Ok(Box::new(Change::read(call, self)?))
+    }
+
     /// [NAM-4] Refuses a write to the Registrar that is about a name of the operator's.
-    pub(crate) fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
+    fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
         match target.target().split(':').nth(2).filter(|name| self.configured.contains_key(*name)) {
             Some(name) => {
                 let detail = format!("{name} is a name of this node's operator");
@@ -35,18 +54,22 @@ impl Names {
         }
     }
 
-    /// The target with its name in lower case, as the Registrar looks it up; `None` if that changes nothing.
+    /// The target with its name in registered form; `None` if that changes nothing, or if [`Names::resolve`] rejects it.
     pub(crate) fn canonical(&self, target: &Fqmn) -> Option<Fqmn> {
-        if target.opcode() != Opcode::R {
-            return None;
-        }
-        let (opcode, rest) = target.target().split_once(':')?;
-        let (name, tail) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
-        let lower = name.to_ascii_lowercase();
-        if lower == name || self.configured.contains_key(name) {
-            return None;
-        }
-        Fqmn::parse_target(&format!("{opcode}:{lower}{tail}")).ok()
+        self.respelled(target)?.ok()
+    }
+
+    fn respelled(&self, target: &Fqmn) -> Option<Result<Fqmn, FqmnError>> {
+        let position = match (target.opcode(), target.elements().nth(1)?) {
+            (Opcode::R, Element::Segment(name)) if self.configured.contains_key(name) => {
+                return None;
+            }
+            (Opcode::R, Element::Segment("whois")) | (Opcode::E, Element::Opcode(Opcode::R)) => 2,
+            (Opcode::R, _) => 1,
+            _ => return None,
+        };
+        let respelled = respell(target.target(), position);
+        (respelled != target.target()).then(|| Fqmn::parse_target(&respelled))
     }
 
     /// What `target` stands for if it is a name, else `None`. `seen` holds the names that the request came through.
@@ -55,6 +78,13 @@ impl Names {
         target: &Fqmn,
         seen: &mut Vec<String>,
     ) -> Result<Option<Fqmn>, Refusal> {
+        // [NAM-8] Otherwise a target that is too long in registered form would escape the policies.
+        self.respelled(target).transpose().map_err(|error| {
+            Refusal::new(
+                error.status(),
+                format!("with its name in registered form, the target is invalid: {}", error.kind),
+            )
+        })?;
         if target.opcode() != Opcode::R {
             return Ok(None);
         }
@@ -70,11 +100,7 @@ impl Names {
         // [NAM-4] The operator's names come first.
         let stands_for = match self.configured.get(&name) {
             Some(stands_for) => stands_for.clone(),
-            None => self
-                .registered
-                .find(&name.to_ascii_lowercase())?
-                .and_then(|it| it.target)
-                .ok_or_else(missing)?,
+            None => self.registered.find(&name)?.and_then(|it| it.target).ok_or_else(missing)?,
         };
         // [PRC-9] A node MUST NOT resolve the same name twice, nor more than `resolve-max` times.
         if seen.contains(&name) || seen.len() as u64 >= limits::RESOLVE_MAX {
@@ -98,4 +124,4 @@ impl Names {
 /// What the Registrar itself answers: names that can be registered have a dot.
 const VERBS: [&str; 2] = ["list", "whois"];
 /// Which names there are is not for every caller to know.
-const SPELLING: &str = "capital letters count, and so does a / at the end";
+const SPELLING: &str = "a / at the end counts, and so do capital letters in the operator's names";

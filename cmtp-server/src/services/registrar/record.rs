@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::clock::on_calendar;
 use crate::refusal::Refusal;
 use crate::services::order::{View, done};
+use crate::services::registrar::lookalikes;
 use crate::services::registrar::write::GRACE;
 use crate::services::service::Reply;
 use crate::storage::index::Row;
@@ -87,11 +88,11 @@ impl Record {
         Reply { status, ..Reply::ok("application/json", self.json().to_string()) }
     }
 
-    /// The name's row, and one by which its owner finds it; those of former owners stay.
+    /// The name's row, one by which its owner finds it, and one for its skeleton. The rows of former owners stay.
     pub(crate) fn rows(&self) -> Vec<Row> {
         let name = Row { key: row(&self.name), value: Some(self.value()) };
         let key = [&names_of(&self.owner)[..], self.name.as_bytes()].concat();
-        vec![name, Row { key, value: Some(Vec::new()) }]
+        vec![name, Row { key, value: Some(Vec::new()) }, lookalikes::row(self)]
     }
 
     /// What stands in the name's row.

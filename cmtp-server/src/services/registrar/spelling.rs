@@ -1,7 +1,41 @@
-//! Which texts can be registered as names.
+//! Which texts can be registered as names, and which other spellings refer to them.
 
-use unicode_security::confusable_detection::skeleton;
+use std::borrow::Cow;
+
+use cmtp_codec::Fqmn;
+use cmtp_spec::Opcode;
 use unicode_security::{RestrictionLevel, RestrictionLevelDetection};
+
+use crate::services::order::key;
+
+/// [NAM-8] Converts a name to lower case and A-labels (UTS 46). Text that spells no valid name stays as it is.
+pub(super) fn registered_form(name: &str) -> Cow<'_, str> {
+    // Early releases registered A-labels that UTS 46 rejects.
+    let converted = match name.is_ascii() {
+        true => Some(name.to_ascii_lowercase()),
+        false => idna::domain_to_ascii(name).ok(),
+    };
+    // The conversion can produce any ASCII character, such as a colon from a fullwidth one.
+    converted.filter(|it| check(it).is_ok()).map_or(Cow::Borrowed(name), Cow::Owned)
+}
+
+/// Returns `target` with its element at `position` in registered form.
+pub(super) fn respell(target: &str, position: usize) -> String {
+    let respelled = target.split(':').enumerate().map(|(at, element)| match at == position {
+        true => registered_form(element),
+        false => Cow::Borrowed(element),
+    });
+    Vec::from_iter(respelled).join(":")
+}
+
+/// [NAM-8] The target whose changes the feed `0xE:…` reports. A name in it is in registered form.
+pub(crate) fn followed(feed: &Fqmn) -> String {
+    let target = key(feed);
+    match target.split(':').next().and_then(Opcode::from_name) {
+        Some(Opcode::R) => respell(&target, 1),
+        _ => target,
+    }
+}
 
 /// Says why a text can't be a name: that is a domain name as it goes on the wire.
 pub(super) fn check(name: &str) -> Result<(), String> {
@@ -24,8 +58,8 @@ pub(super) fn check(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// [NAM-7] Says why people would take a name for something else.
-pub(super) fn check_looks(name: &str) -> Result<(), String> {
+/// [NAM-7] Rejects a name with an invalid A-label, or with one that mixes scripts.
+pub(super) fn check_letters(name: &str) -> Result<(), String> {
     name.split('.').filter(|label| label.starts_with("xn--")).try_for_each(check_label)
 }
 
@@ -38,8 +72,7 @@ fn check_label(label: &str) -> Result<(), String> {
     if !text.as_str().check_restriction_level(RestrictionLevel::HighlyRestrictive) {
         return Err(format!("{text} mixes letters that are not written together"));
     }
-    let looks: String = skeleton(&text).collect();
-    if looks.is_ascii() { Err(format!("{text} looks like {looks}")) } else { Ok(()) }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -60,26 +93,34 @@ mod tests {
     }
 
     #[test]
-    fn a_name_looks_like_itself() {
+    fn only_a_valid_name_is_respelled() {
+        // [NAM-8]
+        for (typed, registered) in [
+            ("Hello.MCOM", "hello.mcom"),
+            ("BÜCHER。mcom", "xn--bcher-kva.mcom"),
+            ("bu\u{308}cher.mcom", "xn--bcher-kva.mcom"),
+            ("XN--A.mcom", "xn--a.mcom"),
+            ("a.mcom：secret", "a.mcom：secret"),
+            ("WHOIS", "WHOIS"),
+        ] {
+            assert_eq!(registered_form(typed), registered);
+        }
+    }
+
+    #[test]
+    fn a_label_has_the_letters_of_one_script() {
         // [NAM-7] As people write them; clients make A-labels of them.
-        let checked = |text: &str| check_looks(&idna::domain_to_ascii(text).unwrap_or_default());
+        let checked = |text: &str| check_letters(&idna::domain_to_ascii(text).unwrap_or_default());
         for good in
             ["münchen.mcom", "日本語.mcom", "россия.mcom", "ελλάδα.mcom", "한국.mcom", "ישראל.mcom"]
         {
             assert_eq!(checked(good), Ok(()), "{good}");
         }
-        for (bad, says) in [
-            // Cyrillic letters, all or one of them.
-            ("аррӏе.mcom", "looks like apple"),
-            ("pаypal.mcom", "mixes letters"),
-            ("wıkipedia.mcom", "looks like wikipedia"),
-        ] {
-            let why = checked(bad).unwrap_err();
-            assert!(why.contains(says), "{bad}: {why}");
-        }
+        // The first a is Cyrillic.
+        assert!(checked("pаypal.mcom").unwrap_err().contains("mixes letters"));
         // Those that no letters stand behind, or others than they say.
         for label in ["xn--", "xn--a", "xn--hello-.mcom", "xn--zzzzzzz99999.mcom"] {
-            assert!(check_looks(&format!("{label}.mcom")).is_err(), "{label}");
+            assert!(check_letters(&format!("{label}.mcom")).is_err(), "{label}");
         }
     }
 }

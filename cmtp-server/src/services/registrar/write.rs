@@ -6,8 +6,10 @@ use uuid::Uuid;
 
 use crate::refusal::Refusal;
 use crate::services::order::{Command, Decision, View};
+use crate::services::registrar::Names;
+use crate::services::registrar::lookalikes;
 use crate::services::registrar::record::Record;
-use crate::services::registrar::spelling::{check, check_looks};
+use crate::services::registrar::spelling::{check, check_letters};
 use crate::services::service::Call;
 
 /// What somebody wants with a name.
@@ -16,6 +18,8 @@ pub(crate) struct Change {
     wanted: Wanted,
     caller: PublicKey,
     message: Uuid,
+    /// A name in the node's configuration that looks like this one.
+    configured_lookalike: Option<String>,
 }
 
 enum Wanted {
@@ -29,7 +33,7 @@ enum Wanted {
 
 impl Change {
     /// Reads `0xRW:VERB:NAME…`.
-    pub(crate) fn read(call: &Call<'_>) -> Result<Self, Refusal> {
+    pub(crate) fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let usage = || bad(USAGE.to_owned());
         let mut parts = call.target.target().splitn(4, ':').skip(1);
@@ -60,7 +64,19 @@ impl Change {
             wanted,
             caller: call.caller,
             message: Uuid::from_bytes(message),
+            configured_lookalike: names.configured_lookalike(name).map(str::to_owned),
         })
+    }
+
+    /// [NAM-7] Rejects a free name that people would confuse with one that is in use.
+    fn check_distinct(&self, view: &View<'_>, now: u64) -> Result<(), Refusal> {
+        check_letters(&self.name).map_err(|why| unfit(&self.name, &why))?;
+        let other = match (&self.configured_lookalike, lookalikes::find(view, &self.name, now)?) {
+            (Some(name), _) => format!("{name}, a name of this node's operator"),
+            (None, Some(name)) => format!("the registered name {name}"),
+            (None, None) => return Ok(()),
+        };
+        Err(unfit(&self.name, &format!("it looks like {other}; choose another")))
     }
 
     /// The name as it is, which has to be the caller's, also within its time of grace.
@@ -85,7 +101,7 @@ impl Command for Change {
                 }
                 None => {
                     // Who has one since before keeps it.
-                    check_looks(&self.name).map_err(|why| unfit(&self.name, &why))?;
+                    self.check_distinct(view, now)?;
                     let (name, owner, by) = (self.name.clone(), self.caller, self.message);
                     let target = Some(target.clone());
                     (Status::CREATED, Record { name, owner, target, since: now, by, until })
@@ -124,21 +140,38 @@ const DAY: u64 = 86_400_000_000;
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+    use crate::node_keys::NodeKeys;
     use crate::storage::index::Index;
+
+    /// Returns whether the registration succeeds.
+    fn register(index: &Index, name: &str, caller: u8, now: u64) -> bool {
+        let change = Change {
+            name: name.to_owned(),
+            wanted: Wanted::Register(Fqmn::parse_target("0xS:echo").unwrap()),
+            caller: NodeKeys::from_seed(&[caller; 32]).unwrap().public(),
+            message: Uuid::nil(),
+            configured_lookalike: None,
+        };
+        let decided = change.decide(&View::durable(index), now);
+        decided.map(|it| index.merge(it.rows.into_iter().map(|row| (0, row)), 1)).is_ok()
+    }
 
     #[test]
     fn a_name_is_its_owners_for_a_while_behind_its_end() {
         // [NAM-3]
         let index = Index::default();
-        let register = |caller: u8, now: u64| {
-            let wanted = Wanted::Register(Fqmn::parse_target("0xS:echo").unwrap());
-            let (name, caller) = ("a.mcom".to_owned(), PublicKey([caller; 32]));
-            let change = Change { name, wanted, caller, message: Uuid::nil() };
-            let decided = change.decide(&View::durable(&index), now);
-            decided.map(|it| index.merge(it.rows.into_iter().map(|row| (0, row)), 1)).is_ok()
-        };
+        let register = |caller, now| register(&index, "a.mcom", caller, now);
         assert!(register(1, 0) && !register(2, PERIOD - 1));
         assert!(!register(2, PERIOD + GRACE - 1) && register(1, PERIOD + GRACE - 1));
         assert!(!register(2, 2 * (PERIOD + GRACE) - 2) && register(2, 2 * (PERIOD + GRACE) - 1));
+    }
+
+    #[test]
+    fn a_name_blocks_its_lookalikes_until_its_grace_period_ends() {
+        // [NAM-7] The expired name sorts first, and must not hide the taken one.
+        let (index, end) = (Index::default(), PERIOD + GRACE);
+        assert!(register(&index, "11.mcom", 1, 0) && !register(&index, "ll.mcom", 2, end - 1));
+        assert!(register(&index, "ll.mcom", 2, end));
+        assert!(!register(&index, "1l.mcom", 3, end) && !register(&index, "11.mcom", 1, end));
     }
 }

@@ -1,0 +1,109 @@
+//! Names that people confuse with each other: those with the same skeleton (UTS 39, section 4).
+
+use std::io;
+
+use unicode_security::UNICODE_VERSION;
+use unicode_security::confusable_detection;
+
+use crate::refusal::Refusal;
+use crate::services::order::{View, behind};
+use crate::services::registrar::record::{NAMES, Record};
+use crate::storage::index::{Index, Row};
+
+/// The text that a name has in common with its look-alikes.
+pub(super) fn skeleton(name: &str) -> String {
+    // Early releases registered invalid A-labels. They convert with replacement characters.
+    let (text, _validity) = idna::domain_to_unicode(name);
+    // Names resolve in any letter case, and the prototype of 0 is a capital O.
+    confusable_detection::skeleton(&text).map(|letter| letter.to_ascii_lowercase()).collect()
+}
+
+/// Returns a name that is taken and looks like `name`.
+pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<String>, Refusal> {
+    let prefix = prefix(name);
+    let (mut from, end) = (prefix.clone(), behind(prefix.clone()));
+    // Only expired names are skipped, and a skeleton gains at most one of those a year.
+    while let Some((key, ..)) = view.first(&from..&end)? {
+        let other = Record::read(view, &String::from_utf8_lossy(&key[prefix.len()..]))?;
+        if let Some(other) = other.filter(|other| other.is_taken(now)) {
+            return Ok(Some(other.name));
+        }
+        from = [&key[..], &[0]].concat();
+    }
+    Ok(None)
+}
+
+/// The row that lists a name under its skeleton, or removes it once the name is released.
+pub(super) fn row(record: &Record) -> Row {
+    Row { key: key(&record.name), value: record.target.is_some().then(Vec::new) }
+}
+
+pub(super) fn key(name: &str) -> Vec<u8> {
+    [&prefix(name), name.as_bytes()].concat()
+}
+
+/// Lists all names under their skeletons, if the index has none or has those of another Unicode version.
+pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
+    let (major, minor, patch) = UNICODE_VERSION;
+    let version = format!("{major}.{minor}.{patch}").into_bytes();
+    if index.get(VERSION)?.is_some_and(|kept| kept.value == version) {
+        return Ok(());
+    }
+    for stale in index.all(SKELETONS) {
+        index.change([Row { key: stale?.0, value: None }]);
+    }
+    for name in index.all(NAMES) {
+        let (_, kept) = name?;
+        index.merge(Record::parse(&kept.value).map(|it| (kept.entry, row(&it))), index.next());
+    }
+    // Last, so that the work is repeated after a crash.
+    index.change([Row { key: VERSION.to_vec(), value: Some(version) }]);
+    Ok(())
+}
+
+fn prefix(name: &str) -> Vec<u8> {
+    [&[SKELETONS], skeleton(name).as_bytes(), &[0]].concat()
+}
+
+/// First byte of these rows in the index.
+const SKELETONS: u8 = b'L';
+/// The key of the row with the Unicode version that the skeletons were computed with.
+const VERSION: &[u8] = &[SKELETONS];
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_codec::Fqmn;
+    use cmtp_codec::journal::Erasure;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::node_keys::NodeKeys;
+    use crate::services::registrar::{erase, record};
+
+    #[test]
+    fn old_names_get_skeletons_that_go_with_their_erasure() {
+        // [NAM-7]
+        let name = Record {
+            name: "paypal.mcom".to_owned(),
+            owner: NodeKeys::from_seed(&[7; 32]).unwrap().public(),
+            target: Some(Fqmn::parse_target("0xS:echo").unwrap()),
+            since: 0,
+            by: Uuid::nil(),
+            until: 9,
+        };
+        let index = Index::default();
+        let old = [
+            Row { key: record::row(&name.name), value: Some(name.value()) },
+            Row { key: b"Lother\0paypal.mcom".to_vec(), value: Some(Vec::new()) },
+            Row { key: VERSION.to_vec(), value: Some(b"1.0.0".to_vec()) },
+        ];
+        index.merge(old.map(|row| (5, row)), 6);
+        index_lookalikes(&index).unwrap();
+        let keys = || Vec::from_iter(index.all(SKELETONS).map(|row| row.unwrap().0));
+        assert_eq!(keys(), [VERSION, &key(&name.name)]);
+        assert_eq!(find(&View::durable(&index), "paypa1.mcom", 0), Ok(Some(name.name)));
+        index.change(erase(&index, &Erasure { pieces: vec![5], ..Erasure::default() }).unwrap());
+        assert_eq!(keys(), [VERSION]);
+    }
+}
