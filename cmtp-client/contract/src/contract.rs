@@ -92,6 +92,13 @@ impl Contract {
     }
 }
 
+impl Code {
+    /// CosmWasm's `code_id`: the first 8 bytes of the digest.
+    pub(crate) fn id(self) -> u64 {
+        u64::from_be_bytes(std::array::from_fn(|at| self.0.0[at]))
+    }
+}
+
 impl TryFrom<String> for Code {
     type Error = &'static str;
 

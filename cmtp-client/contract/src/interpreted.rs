@@ -41,7 +41,8 @@ struct Running<S>(S);
 impl Interpreted {
     fn new(module: &[u8]) -> Result<Self, Error> {
         let mut config = Config::default();
-        config.floats(false).ignore_custom_sections(true).consume_fuel(true);
+        // [CON-21] The feature `deterministic` of wasmi makes NaNs canonical.
+        config.ignore_custom_sections(true).consume_fuel(true);
         // A lazy engine takes fuel for translating from whoever calls first.
         config.compilation_mode(CompilationMode::Eager).fuel_cost(CustomFuelCosts {
             bytes_copied_per_fuel: 1,

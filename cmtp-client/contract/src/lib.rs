@@ -14,6 +14,7 @@ mod host;
 pub mod interpreted;
 mod lifecycle;
 mod message;
+mod migration;
 #[cfg_attr(not(feature = "wasmtime"), path = "native_disabled.rs")]
 pub mod native;
 mod offline;

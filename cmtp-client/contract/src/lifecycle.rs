@@ -83,7 +83,7 @@ impl Call {
         let settings = match self.edition {
             Edition::First => serde_json::from_slice(body),
             // [CON-2] Settings that are not an object MUST be rejected.
-            Edition::Second => serde_json::from_slice(body).map(|Object(settings)| settings),
+            _ => serde_json::from_slice(body).map(|Object(settings)| settings),
         };
         settings.map_err(|error| Stop::failed(error.to_string()))
     }
@@ -95,7 +95,8 @@ impl Call {
     }
 
     fn deploy(self: &Rc<Self>, module: &Bytes) -> Result<(Option<Code>, Bytes), Stop> {
-        rules::check(module).map_err(|it| Stop::new(Status::CODE_REFUSED, it.to_string()))?;
+        rules::check_under(self.edition, module)
+            .map_err(|it| Stop::new(Status::CODE_REFUSED, it.to_string()))?;
         let code = Code(Digest::of(module));
         self.rows.borrow_mut().set(rows::code(&code.0), Some(module.clone()))?;
         // [CON-5] Code that can't start MUST be refused.
@@ -180,6 +181,14 @@ impl Call {
                 "{name} has not declared its reads yet; pass --reads PATTERN, or --no-reads if it reads nothing"
             )));
         }
+        // [CON-20] A message that `migrate` would never see MUST be rejected.
+        if message.as_deref().is_some_and(|message| !is_empty_object(message))
+            && let Some(version) = self.migration(contract.code, code)?.unchanged_version()
+        {
+            return Err(Stop::failed(format!(
+                "the migrate version stays {version}, so migrate does not run; remove the message, or raise migrate_version"
+            )));
+        }
         let days = if let Rule::OwnerAfter(days) = contract.upgrade { days } else { 0 };
         let not_before = self.time.get().saturating_add(u64::from(days) * 24 * HOUR);
         let reads = self.declare(reads.or_else(|| contract.reads.clone()))?;
@@ -211,12 +220,16 @@ impl Call {
             };
             early.map_or(Ok(()), |detail| Err(Stop::new(Status::VERSION_CONFLICT, detail)))?;
         }
+        let migration = self.migration(contract.code, code)?;
         let contract = Contract { code, version, announced: None, reads, ..contract };
         self.keep(&contract)?;
+        if migration.unchanged_version().is_some() {
+            return Ok(());
+        }
         if message.is_none() && !self.program(code)?.exports("migrate") {
             return Ok(());
         }
-        let info = format!(r#"{{"sender":"{}","old_migrate_version":null}}"#, contract.owner);
+        let info = migration.info(&contract.owner);
         let arguments = [message.as_deref().unwrap_or("{}").as_bytes(), info.as_bytes()];
         self.respond(contract, "migrate", &arguments, 0).map(drop)
     }
@@ -253,6 +266,10 @@ fn can_read(module: &[u8]) -> bool {
         Payload::ExportSection(all) => all.into_iter().flatten().any(|it| it.name == "reply"),
         _ => false,
     })
+}
+
+fn is_empty_object(json: &RawValue) -> bool {
+    json.get().bytes().filter(|byte| !byte.is_ascii_whitespace()).eq(*b"{}")
 }
 
 /// Bytes of a name.

@@ -86,6 +86,8 @@ fn config() -> Config {
     let mut config = Config::new();
     config.consume_fuel(true).epoch_interruption(true).max_wasm_stack(512 << 10);
     config.wasm_backtrace_max_frames(None).generate_address_map(false).native_unwind_info(false);
+    // [CON-21] Processors differ in the bits of a NaN, which a contract can read.
+    config.cranelift_nan_canonicalization(true);
     config
 }
 

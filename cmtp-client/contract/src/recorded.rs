@@ -72,6 +72,11 @@ impl<'a> Recorded<'a> {
         };
         parse().ok_or(RecordedError::Malformed)
     }
+
+    /// The number of the edition that the call ran under.
+    pub const fn edition(&self) -> u32 {
+        self.request.edition as u32
+    }
 }
 
 /// The target that the call went to.

@@ -6,7 +6,9 @@ use wasmparser::{
     BinaryReaderError, FunctionBody, Operator, Parser, Payload, ValType, Validator, WasmFeatures,
 };
 
+use crate::edition::Edition;
 use crate::host::IMPORTS;
+use crate::migration;
 
 /// Why a module is not taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +25,10 @@ pub struct Refused {
 /// # Errors
 /// The first rule that it breaks.
 pub fn check(module: &[u8]) -> Result<(), Refused> {
+    check_under(Edition::CURRENT, module)
+}
+
+pub(crate) fn check_under(edition: Edition, module: &[u8]) -> Result<(), Refused> {
     within(module.len() as u64, limits::CONTRACT_CODE_MAX, "bytes")?;
     if !module.starts_with(b"\0asm") {
         return Err(refused("this is no WebAssembly module: expected a .wasm file"));
@@ -48,7 +54,12 @@ pub fn check(module: &[u8]) -> Result<(), Refused> {
     }
     let types = Validator::new_with_features(FEATURES).validate_all(module)?;
     check_imports(types.as_ref())?;
-    check_exports(types.as_ref())
+    check_exports(types.as_ref())?;
+    if edition >= Edition::Third {
+        check_capabilities(types.as_ref())?;
+        migration::version(module).map_err(|invalid| refused(invalid.to_string()))?;
+    }
+    Ok(())
 }
 
 fn check_function(body: &FunctionBody<'_>) -> Result<(), Refused> {
@@ -56,13 +67,9 @@ fn check_function(body: &FunctionBody<'_>) -> Result<(), Refused> {
     within(locals.sum::<Result<_, _>>()?, limits::CONTRACT_ITEMS_MAX, "locals in a function")?;
     for operator in body.get_operators_reader()?.into_iter_with_offsets() {
         let (operator, offset) = operator?;
-        let reason = match (operator, body.as_bytes().get(offset - body.range().start)) {
-            (Operator::TableGrow { .. }, _) => "a table may not grow",
-            // Conversions from floats, which the validator lets pass in code that is never reached.
-            (_, Some(0xa8..=0xab | 0xae..=0xbf)) => "floating-point instruction disallowed",
-            _ => continue,
-        };
-        return Err(Refused { offset: Some(offset), ..refused(reason) });
+        if matches!(operator, Operator::TableGrow { .. }) {
+            return Err(Refused { offset: Some(offset), ..refused("a table may not grow") });
+        }
     }
     Ok(())
 }
@@ -104,15 +111,18 @@ fn check_exports(types: TypesRef<'_>) -> Result<(), Refused> {
         if !is_right {
             return Err(refused(format!("it exports {name} with another type than the ABI's")));
         }
-        // [CON-9] What needs a chain is refused by name.
-        if let Some(required) = name.strip_prefix("requires_")
-            && required != "iterator"
-            && !required.starts_with("cosmwasm_")
-        {
-            return Err(refused(format!("it requires {required}, which needs a chain")));
-        }
     }
     missing.first().map_or(Ok(()), |name| Err(refused(format!("it does not export {name}"))))
+}
+
+/// [CON-9] A module that requires an unknown capability MUST be rejected.
+fn check_capabilities(types: TypesRef<'_>) -> Result<(), Refused> {
+    let exports = types.core_exports().into_iter().flatten();
+    let mut required = exports.filter_map(|(name, _)| name.strip_prefix("requires_"));
+    let Some(unknown) = required.find(|name| !CAPABILITIES.contains(name)) else { return Ok(()) };
+    Err(refused(format!(
+        "it requires the capability {unknown}, which a node does not have; build it without that feature"
+    )))
 }
 
 /// Whether it is a function that takes one of these numbers of `i32`.
@@ -154,9 +164,22 @@ impl From<BinaryReaderError> for Refused {
     }
 }
 
-/// WebAssembly 2.0 without floats, SIMD and references to the host's objects.
-const FEATURES: WasmFeatures = WasmFeatures::WASM2
-    .difference(WasmFeatures::FLOATS)
-    .difference(WasmFeatures::SATURATING_FLOAT_TO_INT)
-    .difference(WasmFeatures::SIMD)
-    .difference(WasmFeatures::GC_TYPES);
+/// WebAssembly 2.0 without SIMD and references to the host's objects.
+const FEATURES: WasmFeatures =
+    WasmFeatures::WASM2.difference(WasmFeatures::SIMD).difference(WasmFeatures::GC_TYPES);
+
+/// The features of cosmwasm-std 3.0. Any dependency can enable one, so a feature does not show that the contract needs a chain.
+const CAPABILITIES: [&str; 12] = [
+    "iterator",
+    "staking",
+    "stargate",
+    "ibc2",
+    "cosmwasm_1_1",
+    "cosmwasm_1_2",
+    "cosmwasm_1_3",
+    "cosmwasm_1_4",
+    "cosmwasm_2_0",
+    "cosmwasm_2_1",
+    "cosmwasm_2_2",
+    "cosmwasm_3_0",
+];

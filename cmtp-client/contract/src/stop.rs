@@ -58,7 +58,8 @@ impl Stop {
 
     /// [CON-9] What needs a chain is refused by name.
     pub(crate) fn not_offered(what: &str) -> Self {
-        Self::new(Status::NOT_IMPLEMENTED, format!("a node does not offer contracts {what}"))
+        let detail = format!("the contract needs {what}, which no node supports; tell its author");
+        Self::new(Status::NOT_IMPLEMENTED, detail)
     }
 
     /// Stops a call that has more than `max` of something.

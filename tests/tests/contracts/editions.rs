@@ -1,17 +1,23 @@
-//! A data folder from a node that ran the first edition of the rules. `make.sh` in the archive lists its contents.
+//! Data folders from nodes that ran earlier editions of the rules. `make.sh` in each archive lists its contents.
 
+use std::fs;
 use std::process::Command;
 
 use cmtp_tests::{CONTRACT_PRIORITY, Home, Node, Verdict, copy, root, stdout_of};
 
-use super::scene::{ALL, has, printed, stop};
+use super::scene::{ALL, Shell, has, printed, stop};
+
+fn unpack(name: &str) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = root().join(format!("tests/compat/{name}.tar.gz"));
+    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(&folder));
+    folder
+}
 
 #[test]
 fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     // [CON-18] [CON-19] [STT-10]
-    let folder = tempfile::tempdir().unwrap();
-    let archive = root().join("tests/compat/edition-1.tar.gz");
-    stdout_of(Command::new("tar").arg("xzf").arg(archive).current_dir(&folder));
+    let folder = unpack("edition-1");
     let home = Home::empty();
     copy(&folder.path().join("home"), &home.file(""));
     let mut node = Node::start_in(&folder.path().join("node"), "", &CONTRACT_PRIORITY);
@@ -53,4 +59,34 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     let audit = Verdict::of(node.data(), &node.did, "--decide --policies journal --execute");
     audit.assert_sound();
     assert_eq!((audit.count("executed"), audit.unchecked()), (20, Vec::new()));
+}
+
+#[test]
+fn second_edition_calls_replay_and_the_names_of_that_release_stay() {
+    // [CON-19] [CON-20] [NAM-7]
+    let (folder, data) = (unpack("edition-2"), tempfile::tempdir().unwrap());
+    let mut home = Home::empty();
+    copy(&folder.path().join("node"), data.path());
+    copy(&folder.path().join("home"), &home.file(""));
+    home.did = stdout_of(home.command().args(["id", "show"])).trim().to_owned();
+    // The names in the archive expire after a year.
+    let made: i64 = fs::read_to_string(folder.path().join("made")).unwrap().trim().parse().unwrap();
+    let now = i64::try_from(cmtp_tests::wire::now() / 1_000_000).unwrap();
+    let mut shell = Shell::open(data, home, "", made + 60 - now);
+
+    let probe = folder.path().join("probe.wasm");
+    shell.ok(&format!("cmtp contract upgrade $NODE/probe {} --version 4.0.0", probe.display()));
+    let log = shell.ok(r#"cmtp contract query $NODE/probe '{"do":[["get","migrations"]]}'"#);
+    assert_eq!(log, "log none none", "only the two old upgrades ran migrate");
+    shell.ok(r#"cmtp contract call $NODE/future '{"do":[["put","a","1"]]}'"#);
+    for name in ["coöp.mcom", "соӧр.mcom"] {
+        shell.ok(&format!("cmtp name register $NODE/{name} 0xS:echo"));
+        assert_eq!(shell.ok(&format!("cmtp call $NODE/{name} --data hi")), "hi");
+    }
+    has(&shell.run("cmtp name register $NODE/paypa1.mcom 0xS:echo"), "name paypal.mcom");
+    stop(&mut shell.node);
+
+    let audit = Verdict::of(shell.node.data(), &shell.node.did, "--decide --execute");
+    audit.assert_sound();
+    assert_eq!((audit.count("executed"), audit.unchecked()), (12, Vec::new()));
 }

@@ -231,7 +231,7 @@ fn a_signed_call_that_is_applied_after_its_time_is_found() {
 #[test]
 fn a_call_of_an_unknown_or_earlier_edition_is_reported_as_not_executed() {
     // [AUD-16] [CON-19]
-    for edition in [Some("9"), None] {
+    for edition in [Some("9"), Some("2"), None] {
         let mut operator = Operator::new();
         let call = operator.run("0xAW:a", COUNT);
         let index = operator.record(Call { edition, ..call });

@@ -104,7 +104,7 @@ async fn a_message_that_fails_takes_back_its_own_changes_and_a_limit_takes_back_
         (
             "always",
             json!({ "bank": { "send": {} } }),
-            "501 a node does not offer contracts the message bank.send",
+            "501 the contract needs the message bank.send",
             "3 1",
         ),
         ("always", paying, "501 ", "3 1"),
@@ -170,6 +170,29 @@ async fn a_contract_gets_no_further_than_its_caller() {
     assert_eq!(ada.does("0xA:a", json!([["state", "0x001:never"]])).await, "none");
     assert!(node.cmtpd(&["erase", "--redact", "--of", "0xS:0x001:shut", "--yes"]).status.success());
     has(&ada.does("0xA:a", json!([["state", "0x001:shut"]])).await, "410 ");
+}
+
+#[tokio::test]
+async fn the_sdk_tells_the_types_of_json_apart() {
+    let node = start("");
+    let (ada, _) = probes(&node).await;
+    for (getter, json, expected) in [
+        ("text", r#""null""#, "null"),
+        ("text", "-1.50e3", "-1.50e3"),
+        ("text", "null", "400 expected a string or a number, found null"),
+        ("text", "true", "400 expected a string or a number, found true"),
+        ("text", "[1]", "400 expected a string or a number, found an array"),
+        ("text", "{}", "400 expected a string or a number, found an object"),
+        ("text", "nul", "400 not JSON: no value at 0"),
+        ("text", "", "400 not JSON: no value at 0"),
+        ("is-null", "null", "true"),
+        ("is-null", r#""null""#, "false"),
+        ("is-true", "true", "true"),
+        ("is-true", "false", "false"),
+        ("is-true", r#""true""#, "400 expected true or false, found a string"),
+    ] {
+        assert_eq!(ada.does("0xA:a", json!([[getter, json]])).await, expected, "{getter} {json}");
+    }
 }
 
 #[tokio::test]

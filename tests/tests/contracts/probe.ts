@@ -10,10 +10,18 @@ export function instantiate(env: Region, info: Region, message: Region): Region 
 
 export function execute(env: Region, info: Region, message: Region): Region {
   caller = sdk.sender(info);
-  return migrate(env, message);
+  return write(env, message);
 }
 
-export function migrate(env: Region, message: Region): Region {
+/** Once the row `migrations` exists, each migration appends its `old_migrate_version`. */
+export function migrate(env: Region, message: Region, info: Region): Region {
+  const log = sdk.load("migrations");
+  const old = read(info).get("old_migrate_version");
+  if (log.length) sdk.save("migrations", `${log} ${old.isNull ? "none" : old.text}`);
+  return write(env, message);
+}
+
+function write(env: Region, message: Region): Region {
   const said = steps(env, read(message));
   return response.length ? region(response) : sdk.reply(said);
 }
@@ -43,6 +51,9 @@ function step(env: Region, words: string[]): string {
   if (verb == "scan") return scan(a, b, I32.parseInt(c));
   if (verb == "env") return env.text();
   if (verb == "method") return sdk.readCall(region(a)).names[0];
+  if (verb == "text") return sdk.parse(a).text;
+  if (verb == "is-true") return sdk.parse(a).isTrue.toString();
+  if (verb == "is-null") return sdk.parse(a).isNull.toString();
   if (verb == "sender") return caller;
   if (verb == "state") return sdk.state(a, "none");
   if (verb == "query") return sdk.queryOther(a, b);

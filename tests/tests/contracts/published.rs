@@ -4,7 +4,7 @@ use cmtp_tests::until;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use super::scene::{ALL, Person, executed_again, has, start};
+use super::scene::{ALL, Person, executed_again, has, on_both_engines, start};
 
 fn binary(message: &Value) -> String {
     BASE64.encode(message.to_string().as_bytes())
@@ -81,4 +81,23 @@ async fn a_token_a_stake_a_group_and_a_multisig_work_together() {
         bob.json("0xA:board", json!({ "reverse_proposals": {} })).await["proposals"][0]["title"],
         "third"
     );
+}
+
+#[tokio::test]
+async fn cw1_whitelist_forwards_the_calls_of_its_admins() {
+    // [CON-9] It exports `requires_staking`.
+    on_both_engines(async |node| {
+        let (ada, bob) = (Person::new(node, ALL).await, Person::new(node, ALL).await);
+        let message = json!({ "admins": [ada.did], "mutable": true });
+        let proxy = ada.install("proxy", "cw1_whitelist", json!({ "message": message })).await;
+        let greeter = ada.install("greeter", "greeter", json!({})).await;
+        let greet = binary(&json!({ "greet": ["Ada"] }));
+        let greet = json!({ "wasm": { "execute": { "contract_addr": greeter, "msg": greet, "funds": [] } } });
+        let (target, forward) = (format!("0xAW:{proxy}"), json!({ "execute": { "msgs": [greet] } }));
+        has(&bob.says(&target, &forward).await, "400 Unauthorized");
+        ada.json(&target, json!({ "update_admins": { "admins": [bob.did] } })).await;
+        has(&executed_again(node, &bob.send(&target, forward.to_string()).await), "0: executed again");
+        assert_eq!(ada.says("0xA:greeter:count", "").await, "1");
+    })
+    .await;
 }

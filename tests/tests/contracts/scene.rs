@@ -22,6 +22,18 @@ pub fn start(config: &str) -> Node {
     Node::start_wrapped(config, &CONTRACT_PRIORITY)
 }
 
+/// Runs `test` on a node that compiles contracts, then on one that interprets them.
+pub async fn on_both_engines<T>(test: impl AsyncFn(&Node) -> T) -> [T; 2] {
+    let on = async |interprets: bool| {
+        let variable = format!("CMTPD_INTERPRET={interprets}");
+        let node = Node::start_wrapped("", &[&CONTRACT_PRIORITY[..], &["env", &variable]].concat());
+        let result = test(&node).await;
+        assert_eq!(node.wakes("contract-clock").is_empty(), interprets, "the other engine ran");
+        result
+    };
+    [on(false).await, on(true).await]
+}
+
 pub struct Person {
     pub caller: Caller,
     pub connection: Connection,
@@ -63,12 +75,14 @@ impl Person {
     }
 
     /// Returns the contract's address. Unless `settings` has `reads`, the contract declares none.
-    pub async fn install(&self, name: &str, module: &str, mut settings: Value) -> String {
-        settings["code"] = code(module).into();
-        assert_eq!(
-            said(&self.deploy(&built(module)).await),
-            json!({ "code": code(module) }).to_string()
-        );
+    pub async fn install(&self, name: &str, module: &str, settings: Value) -> String {
+        self.install_module(name, &built(module), settings).await
+    }
+
+    pub async fn install_module(&self, name: &str, module: &[u8], mut settings: Value) -> String {
+        let code = Digest::of(module).to_string();
+        assert_eq!(said(&self.deploy(module).await), json!({ "code": code }).to_string());
+        settings["code"] = code.into();
         let made = self.json(&format!("0xAW:code:instantiate:{name}"), settings).await;
         made["address"].as_str().unwrap().to_owned()
     }
@@ -122,24 +136,32 @@ pub struct Shell {
     pub node: Node,
     pub home: Home,
     clock: Clock,
+    /// Seconds from the true time to the start.
+    offset: i64,
     token: String,
     _data: tempfile::TempDir,
 }
 
 impl Shell {
     pub fn new(config: &str) -> Self {
-        let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
+        Self::open(tempfile::tempdir().unwrap(), Home::new(), config, 0)
+    }
+
+    /// Starts a node on `data`, with its clock `offset` seconds from the true time.
+    pub fn open(data: tempfile::TempDir, home: Home, config: &str, offset: i64) -> Self {
+        let clock = Clock::new();
+        clock.set(&format!("{offset:+}"));
         let config =
             format!("[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n{config}");
         let node = clock.start_wrapped(data.path(), &config, &CONTRACT_PRIORITY).unwrap();
-        let mut shell = Self { node, home: Home::new(), clock, token: String::new(), _data: data };
+        let mut shell = Self { node, home, clock, offset, token: String::new(), _data: data };
         shell.at(0);
         shell
     }
 
     /// It is so many hours after the start.
-    pub fn at(&mut self, hours: u64) {
-        self.clock.set(&format!("+{hours}h"));
+    pub fn at(&mut self, hours: u32) {
+        self.clock.set(&format!("{:+}", self.offset + 3600 * i64::from(hours)));
         self.token = self.ok(&format!("cmtpd grant --to $ME {ALL} 2>/dev/null"));
     }
 

@@ -1,11 +1,40 @@
 //! `cmtp contract`, from a new folder to an audit.
 
 use std::fs;
+use std::path::PathBuf;
 
 use cmtp_tests::modules::built;
 use cmtp_tests::{Home, root};
 
 use super::scene::{Shell, has, printed, stop};
+
+/// A folder in which an author runs `cmtp contract`.
+pub struct Workshop(Home);
+
+impl Workshop {
+    pub fn new() -> Self {
+        Self(Home::empty())
+    }
+
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.0.file(name)
+    }
+
+    pub fn run(&self, line: &str) -> String {
+        let mut command = self.0.command();
+        // Where cosmwasm-std is built already.
+        let built = format!("{}/published", std::env::var("CARGO_TARGET_DIR").unwrap());
+        command.env("CARGO_TARGET_DIR", built);
+        printed(command.arg("contract").args(line.split(' ')).current_dir(self.file("")))
+    }
+
+    /// Replaces the first `from` in a file, and returns its `FILE:LINE`.
+    pub fn edit(&self, file: &str, from: &str, to: &str) -> String {
+        let text = fs::read_to_string(self.file(file)).unwrap();
+        fs::write(self.file(file), text.replacen(from, to, 1)).unwrap();
+        format!("{file}:{}", text.lines().position(|it| it.contains(from)).unwrap() + 1)
+    }
+}
 
 #[test]
 fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
@@ -59,42 +88,30 @@ fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
 }
 
 #[test]
-fn a_test_that_fails_and_a_float_are_named_by_their_lines() {
-    let home = Home::empty();
-    let contract = |line: &str| {
-        let mut command = home.command();
-        // Where cosmwasm-std is built already.
-        command.env(
-            "CARGO_TARGET_DIR",
-            format!("{}/published", std::env::var("CARGO_TARGET_DIR").unwrap()),
-        );
-        printed(command.arg("contract").args(line.split(' ')).current_dir(home.file("")))
-    };
-    let edit = |file: &str, from: &str, to: &str| {
-        let text = fs::read_to_string(home.file(file)).unwrap();
-        fs::write(home.file(file), text.replacen(from, to, 1)).unwrap();
-        format!("{file}:{}", text.lines().position(|it| it.contains(from)).unwrap() + 1)
-    };
-    for language in ["as", "rust"] {
-        has(&contract(&format!("new {language} --lang {language}")), "0: made");
+fn a_call_that_fails_is_saved() {
+    let shell = Shell::new("");
+    shell.ok("cmtp contract deploy $NODE/greeter $BUILT/greeter.wasm");
+    for verb in ["call", "query"] {
+        let line = format!("cmtp contract {verb} $NODE/greeter wave --save {verb}.cmtp");
+        has(&shell.run(&line), "1: 400");
+        let verified = shell.run(&format!("cmtp verify {verb}.cmtp --pin {}", shell.node.did));
+        assert!(verified.starts_with("0: ") && verified.contains("400"), "{verified}");
     }
-    has(&contract("new as"), "has files already");
-    std::os::unix::fs::symlink(std::env::var("NODE_PATH").unwrap(), home.file("as/node_modules"))
-        .unwrap();
-    fs::copy(root().join("tests/published/Cargo.lock"), home.file("rust/Cargo.lock")).unwrap();
-    has(&contract("test rust"), "0: 6 passed, 0 failed");
-    let line = edit("as/calls.txt", "=> 2", "=> 3");
-    has(&contract("test as"), &format!("1: {line}\n  expected  3\n  came      2"));
-    for (file, from, to) in [
-        ("as/contract.ts", "${name}", "${parseInt(name)}"),
-        ("rust/src/lib.rs", "+ 1", "+ (name.len() as f64).sqrt() as u64"),
-    ] {
-        let line = edit(file, from, to);
-        has(
-            &contract(&format!("build {}", file.split('/').next().unwrap())),
-            &format!("{line}: a node refuses this: floating"),
-        );
-    }
+}
+
+#[test]
+fn a_test_that_fails_and_a_rejected_instruction_are_named_by_their_lines() {
+    let workshop = Workshop::new();
+    has(&workshop.run("new as"), "0: made");
+    has(&workshop.run("new as"), "has files already");
+    let modules = std::env::var("NODE_PATH").unwrap();
+    std::os::unix::fs::symlink(modules, workshop.file("as/node_modules")).unwrap();
+    let line = workshop.edit("as/calls.txt", "=> 2", "=> 3");
+    has(&workshop.run("test as"), &format!("1: {line}\n  expected  3\n  came      2"));
+    workshop.edit("as/asconfig.json", r#""runtime""#, r#""enable": ["simd"], "runtime""#);
+    let simd = "v128.store(64, i32x4.splat(name.length)); return reply(`";
+    let line = workshop.edit("as/contract.ts", "return reply(`", simd);
+    has(&workshop.run("build as"), &format!("{line}: a node refuses this: "));
 }
 
 #[test]

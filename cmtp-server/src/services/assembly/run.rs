@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cmtp_client::entropy;
 use cmtp_codec::Field;
 use cmtp_contract::{Allowance, Context, EDITION, Outcome, Stop, rows};
-use cmtp_spec::{EntryType, FieldIndex, Status, binding};
+use cmtp_spec::{EntryType, FieldIndex, Status, binding, remedies};
 use serde::de::IgnoredAny;
 use tokio::runtime::Handle;
 
@@ -170,5 +170,10 @@ fn content_type(body: &[u8]) -> Option<&'static str> {
 }
 
 pub(super) fn refusal(Stop { status, detail }: Stop) -> Refusal {
-    Refusal::new(status, detail)
+    let refusal = Refusal::new(status, detail);
+    match status {
+        // [CON-9] The contract needs a chain, which the operator cannot provide.
+        Status::NOT_IMPLEMENTED => refusal.with_remedy(remedies::FIX_REQUEST),
+        _ => refusal,
+    }
 }

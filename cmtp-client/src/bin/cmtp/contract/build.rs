@@ -17,7 +17,7 @@ use crate::terminal;
 
 /// Compile a contract to contract.wasm, and check it by the rules of a node.
 ///
-/// Where an instruction is refused, such as one with floats, the line is named that brought it in. The first build in
+/// Where an instruction is refused, such as a SIMD instruction, the line is named that brought it in. The first build in
 /// AssemblyScript runs `npm install`. Rust needs `rustup target add wasm32-unknown-unknown`.
 ///
 ///   cmtp contract build greeter
@@ -80,12 +80,7 @@ fn build(folder: &Path) -> Outcome<Vec<u8>> {
             false => culprit::by_source_map(&debug, &scratch.path().join(format!("{MODULE}.map"))),
         });
         let place = line.map_or(folder.to_owned(), |line| folder.join(line));
-        let cure = if why.reason.contains("float") { "; compute with whole numbers" } else { "" };
-        return Err(refused(anyhow!(
-            "{}: a node refuses this: {}{cure}",
-            place.display(),
-            why.reason
-        )));
+        return Err(refused(anyhow!("{}: a node refuses this: {}", place.display(), why.reason)));
     }
     let path = folder.join(MODULE);
     write_whole(&path, &module, Existing::Replace).with_context(|| path.display().to_string())?;

@@ -66,7 +66,7 @@ fn suspects(module: &[u8]) -> Vec<usize> {
                 Ok(Operator::Call { function_index }) => {
                     calls.entry(function_index).or_default().push(place)
                 }
-                Ok(other) if has_floats(&other) || refused == Some(place.0) => found.push(place),
+                Ok(_) if refused == Some(place.0) => found.push(place),
                 Ok(_) => {}
                 Err(_simd) => {
                     found.push(place);
@@ -82,9 +82,4 @@ fn suspects(module: &[u8]) -> Vec<usize> {
         at += 1;
     }
     found.into_iter().map(|(offset, _)| offset).collect()
-}
-
-fn has_floats(operator: &Operator<'_>) -> bool {
-    let name = format!("{operator:?}");
-    name.contains("F32") || name.contains("F64")
 }
