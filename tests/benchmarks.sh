@@ -58,6 +58,13 @@ engines() {
     cargo test --release --workspace --test all --locked -- contracts::hostile:: --nocapture --ignored
 }
 
+named_suite cosmwasm "cw721-base and the Rust template on cosmwasm-std 3, in both engines"
+cosmwasm() {
+    tests/install cosmwasm
+    cargo build --workspace --locked --bins --test all
+    RUST_LOG=warn cargo test --workspace --test all --locked -- contracts::cosmwasm:: --ignored
+}
+
 named_suite fuel "10,000 calls use the same fuel with the previous wasmtime release"
 fuel() {
     tests/install contracts

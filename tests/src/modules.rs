@@ -151,7 +151,7 @@ fn storming() -> Vec<Hostile> {
         ("debug", 1, "", region(u32::MAX, 9), Status::BAD_REQUEST),
         ("abort", 1, "", large.clone(), Status::BAD_REQUEST),
         ("query_chain", 1, "i32", key, Status::BAD_REQUEST),
-        ("query_chain", 1, "i32", region(64, 9), Status::NOT_IMPLEMENTED),
+        ("query_chain", 1, "i32", region(64, 9), budget),
         ("ed25519_verify", 3, "i32", signed.clone(), fuel),
         ("secp256k1_verify", 3, "i32", signed.clone(), fuel),
         ("secp256r1_recover_pubkey", 3, "i64", signed, fuel),
@@ -182,6 +182,13 @@ fn failing() -> Vec<Hostile> {
         "(if (i32.eq (memory.grow (i32.const -1)) (i32.const -1)) (then unreachable))",
     ];
     let mut all = Vec::from(traps.map(|it| case("(table 1 funcref)", it, Status::BAD_REQUEST)));
+    for (integer, sign) in [("i32", "s"), ("i32", "u"), ("i64", "s"), ("i64", "u")] {
+        for float in ["f32", "f64"] {
+            let trap = |it| format!("(drop ({integer}.trunc_{float}_{sign} ({float}.const {it})))");
+            let traps = ["nan", "-nan:0x1234", "-inf", "0x1p64"].map(trap);
+            all.extend(traps.map(|it| case("", &it, Status::BAD_REQUEST)));
+        }
+    }
     let edited = |from: &str, to: &str, more: &str, code: &str| {
         let module = wat::parse_str(text(more, code).replace(from, to)).expect(to);
         (to.to_owned(), module, Status::BAD_REQUEST)
@@ -201,24 +208,7 @@ fn failing() -> Vec<Hostile> {
 }
 
 fn forbidden() -> Vec<Hostile> {
-    let mut code = Vec::new();
-    for (float, nan) in [("f32", "nan"), ("f64", "-nan:0x1234")] {
-        for operator in ["add", "sub", "mul", "div", "min", "max", "copysign", "eq", "lt"] {
-            code.push(format!(
-                "(drop ({float}.{operator} ({float}.const {nan}) ({float}.const 0)))"
-            ));
-        }
-        for operator in ["load", "convert_i32_s", "convert_i32_u"] {
-            code.push(format!("(drop ({float}.{operator} (i32.const 0)))"));
-        }
-        code.extend([
-            format!("(local {float})"),
-            format!("unreachable i64.trunc_{float}_u drop"),
-            format!("unreachable i32.trunc_sat_{float}_s drop"),
-        ]);
-    }
-    let others = [
-        "(drop (f32.reinterpret_i32 (i32.const -1)))",
+    let forbidden = [
         "(drop (v128.const i64x2 0 0))",
         "(drop (i8x16.splat (i32.const 0)))",
         "(local v128)",
@@ -232,11 +222,9 @@ fn forbidden() -> Vec<Hostile> {
         "(i32.const 1)",
         "(br 9)",
     ];
-    code.extend(others.map(str::to_owned));
+    let mut code = Vec::from(forbidden.map(str::to_owned));
     code.push(format!("(local{})", " i64".repeat(40_000)));
     let fields = [
-        "(global f64 (f64.const nan))",
-        "(func (param f32))",
         "(tag)",
         "(type (struct))",
         "(memory 1)",
@@ -248,8 +236,8 @@ fn forbidden() -> Vec<Hostile> {
         r#"(import "env" "db_read" (global i32))"#,
         r#"(import "env" "abort" (func (param i32 i32 i32 i32)))"#,
         r#"(import "env" "debug" (func $d (param i32))) (func $s (call $d (i32.const 16))) (start $s)"#,
-        r#"(func (export "requires_staking"))"#,
-        r#"(func (export "requires_stargate"))"#,
+        r#"(func (export "requires_osmosis"))"#,
+        r#"(func (export "requires_cosmwasm_9_9"))"#,
         r#"(func (export "reply"))"#,
     ];
     let many = [

@@ -32,6 +32,7 @@ mod log;
 mod long_running;
 mod manual;
 mod mine;
+mod names;
 mod nats;
 mod nats_py;
 mod operator;

@@ -74,6 +74,7 @@ impl Known {
     ) -> Result<Self, RebuildError> {
         let index = &**kept.index();
         groups::take_over(kept)?;
+        registrar::index_lookalikes(index)?;
         let mut erased = ErasedProgress { found, notes: None };
         let mut forgotten = writes::forgotten(index)?;
         let (mut taken, mut was_far) = (Ok(()), false);

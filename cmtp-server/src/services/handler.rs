@@ -147,9 +147,7 @@ impl Handler {
         match self {
             Self::State(state) => Some(state.command(call)),
             Self::Channels(channels) => Some(channels.command(call)),
-            Self::Registrar(_) => {
-                Some(names.check_write(call.target).and_then(|()| Registrar::command(call)))
-            }
+            Self::Registrar(_) => Some(names.command(call)),
             _ => None,
         }
     }

@@ -18,7 +18,7 @@ use crate::services::events::changes::router::{Next, Router, Subscription, write
 use crate::services::events::lines::SEGMENT;
 use crate::services::events::recent::Recent;
 use crate::services::iam::standing::Standing;
-use crate::services::order::key;
+use crate::services::registrar;
 use crate::services::service::{Call, Reply};
 use crate::share::pot::Portion;
 use crate::storage::journal::Follower;
@@ -62,7 +62,7 @@ impl Feeds {
         standing: Standing,
         room: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
-        let (target, journal) = (key(call.target), self.recent.journal());
+        let (target, journal) = (registrar::followed(call.target), self.recent.journal());
         let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
         let next = from.map(|from| from.number((0, there), |entry| time_of(journal, entry)));
         let next = next.transpose()?.unwrap_or(there);

@@ -7,6 +7,7 @@ use crate::refusal::Refusal;
 use crate::services::events::groups::GROUP;
 use crate::services::fields::{VERB, text};
 use crate::services::order::key;
+use crate::services::registrar;
 use crate::services::service::Call;
 
 /// A target that the pipeline authorizes like the requested one, for as long as the request lasts.
@@ -23,7 +24,7 @@ pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
     let (target, purpose) = match (is_feed(call.target), is_write) {
         (true, true) => return Err(bad("a change feed can't be published to".to_owned())),
         // [EVT-3] A follower of changes MUST be allowed to read their target.
-        (true, false) => (path, "following these changes"),
+        (true, false) => (registrar::followed(call.target), "following these changes"),
         (false, true) => {
             let group = path.rsplit_once(':');
             let Some(((channel, _), _verb)) = group.zip(text(call.origin, VERB)?) else {

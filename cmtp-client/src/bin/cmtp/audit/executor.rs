@@ -6,7 +6,7 @@ use cmtp_codec::audit::{Auditor, Finding, UncheckedReason, What};
 use cmtp_codec::journal::{Commit, Record, read_links};
 use cmtp_codec::{Digest, Link};
 use cmtp_contract::{Changes, Recorded, RecordedError};
-use cmtp_spec::{EntryType, binding};
+use cmtp_spec::EntryType;
 
 use crate::audit::history::{Execution, History};
 
@@ -16,8 +16,8 @@ pub(super) struct Executor {
     history: History,
     /// The index of each call's outcome, by the hash of its signed origin.
     calls: HashMap<Digest, u64>,
-    /// Whether a call has named its edition.
-    has_editions: bool,
+    /// The latest edition that a call has run under.
+    edition: u32,
 }
 
 impl Executor {
@@ -65,10 +65,9 @@ impl Executor {
             Err(RecordedError::UnknownEdition) => return Err(UncheckedReason::NotUnderstood),
             Err(invalid) => return Ok(Some(What::OtherExecution(invalid.to_string()))),
         };
-        // [CON-19] A node that knows editions must not return to the laxer rules of the first.
-        let has_edition = call.assemble.literal(binding::CONTRACT_EDITION).is_some();
-        self.has_editions |= has_edition;
-        if self.has_editions && !has_edition {
+        // [CON-19] A node must not return to the rules of an earlier edition.
+        self.edition = self.edition.max(call.edition());
+        if call.edition() < self.edition {
             return Err(UncheckedReason::NotUnderstood);
         }
         let origin = links.first().and_then(Link::layer).ok_or(UncheckedReason::Unreadable)?;
