@@ -1,7 +1,6 @@
 //! Streamed answers that are read line by line.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_spec::FieldIndex;
 
 use crate::call::CallError;
 use crate::ending::Ending;
@@ -47,9 +46,9 @@ impl Lines {
         self.line_end().is_some()
     }
 
-    /// [EVT-4] The number that a stream of events begins with, once the node has signed it.
-    pub(crate) fn first_sequence(&self) -> Option<u64> {
-        self.streaming.head()?.number(FieldIndex::SEQUENCE)
+    /// The stream that the lines come from.
+    pub(crate) const fn streaming(&mut self) -> &mut Streaming {
+        &mut self.streaming
     }
 
     fn line_end(&self) -> Option<usize> {

@@ -143,6 +143,12 @@ impl Streaming {
         self.ending.as_ref().map_or_else(|| self.deciding(), Ending::deciding)
     }
 
+    /// Whether the response has ended as an error, without any data.
+    pub(crate) fn is_rejected(&self) -> bool {
+        !self.reading.has_segments()
+            && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
+    }
+
     /// The targets that the node resolved the request's name to, in order. Empty if the request's target is not a name.
     ///
     /// The list is complete and verified once the first sealed chunk has arrived.
@@ -169,27 +175,41 @@ impl Streaming {
             if let Some(chunk) = self.reading.chunk() {
                 return Ok(Some(chunk));
             }
-            if self.refused.is_some() {
-                Box::pin(self.show_another()).await?;
-            }
             if self.ending.is_some() {
                 return Ok(None);
             }
-            if self.token == TokenShown::Asked {
-                Box::pin(self.show_token()).await?;
-            }
-            let needs_keeper = self.needs_keeper();
-            tokio::select! {
-                biased;
-                ending = self.reading.advance() => match ending? {
-                    Some(ending) => self.end(ending),
-                    None if self.reading.has_segments() => self.keep_session(),
-                    None => {}
-                },
-                // A stream on which nothing comes for long.
-                () = self.authenticator.session_due(), if needs_keeper => self.keep_session(),
-            }
+            self.advance().await?;
         }
+    }
+
+    /// Waits until [`Streaming::head`] is final, and takes no chunk. May be dropped and called again.
+    pub(crate) async fn wait_for_head(&mut self) -> Result<(), CallError> {
+        while self.ending.is_none() && !(self.reading.has_segments() && self.deciding().is_some()) {
+            self.advance().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the next part of a response that has not ended, or sends the request again with another token.
+    async fn advance(&mut self) -> Result<(), CallError> {
+        if self.refused.is_some() {
+            return Box::pin(self.show_another()).await;
+        }
+        if self.token == TokenShown::Asked {
+            Box::pin(self.show_token()).await?;
+        }
+        let needs_keeper = self.needs_keeper();
+        tokio::select! {
+            biased;
+            ending = self.reading.advance() => match ending? {
+                Some(ending) => self.end(ending),
+                None if self.reading.has_segments() => self.keep_session(),
+                None => {}
+            },
+            // A stream on which nothing comes for long.
+            () = self.authenticator.session_due(), if needs_keeper => self.keep_session(),
+        }
+        Ok(())
     }
 
     /// Waits for the end, verified. Chunks that were not taken before are lost.

@@ -9,4 +9,6 @@ pub(crate) mod implied;
 pub(crate) mod jetstream;
 mod line;
 mod lines;
+mod options;
+mod position;
 mod recent;

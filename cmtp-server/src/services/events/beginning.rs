@@ -1,13 +1,12 @@
 //! Where who follows wants to begin: with a number, or with what came at a time or later.
 
-use cmtp_codec::{Entry, Field, Layer};
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_codec::{Entry, Layer};
+use cmtp_spec::Status;
 use jiff::Timestamp;
 
 use crate::refusal::Refusal;
 use crate::services::fields::text;
 use crate::services::order::unreadable;
-use crate::services::service::{Reply, Segments};
 use crate::storage::journal::Follower;
 
 /// What a field of an origin says of it.
@@ -61,13 +60,6 @@ impl Beginning {
 pub(crate) fn time_of(journal: &Follower, entry: u64) -> Result<u64, Refusal> {
     let found = journal.entries(entry, 1).map_err(|error| unreadable(&error))?;
     Ok(found.first().and_then(Entry::from_bytes).map_or(u64::MAX, |it| it.time))
-}
-
-/// [EVT-4] A stream of lines. `first` is the number that it begins with, if the request left that to the node.
-pub(super) fn reply(lines: Segments, first: Option<u64>) -> Reply {
-    let mut reply = Reply::lines(lines);
-    reply.fields.extend(first.map(|first| Field::number(FieldIndex::SEQUENCE, first)));
-    reply
 }
 
 /// The field of an origin that says which number comes first.

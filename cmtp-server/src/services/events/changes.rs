@@ -12,10 +12,11 @@ use futures::{StreamExt, stream};
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{self, Beginning, FROM, time_of};
+use crate::services::events::beginning::{Beginning, FROM, time_of};
 use crate::services::events::changes::change::Write;
 use crate::services::events::changes::router::{Next, Router, Subscription, writes};
 use crate::services::events::lines::SEGMENT;
+use crate::services::events::position::{History, Times};
 use crate::services::events::recent::Recent;
 use crate::services::iam::standing::Standing;
 use crate::services::registrar;
@@ -66,6 +67,9 @@ impl Feeds {
         let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
         let next = from.map(|from| from.number((0, there), |entry| time_of(journal, entry)));
         let next = next.transpose()?.unwrap_or(there);
+        let times = |entry| Ok(Some(Times { published: time_of(journal, entry)?, erased: None }));
+        let history = History { journal, last: there.saturating_sub(1), times: &times };
+        let start = history.start(call.origin, next)?;
         let feed = Feed {
             recent: Arc::clone(&self.recent),
             subscription: self.router.subscribe(&target),
@@ -76,7 +80,7 @@ impl Feeds {
             next,
         };
         let lines = stream::try_unfold(feed, Feed::line).boxed();
-        Ok(beginning::reply(lines, from.is_none().then_some(next)))
+        Ok(start.reply(lines))
     }
 }
 

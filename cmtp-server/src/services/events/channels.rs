@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cmtp_codec::journal::Record;
-use cmtp_codec::{Digest, Entry, Field, Fqmn, Layer};
+use cmtp_codec::journal::{Erasure, Record};
+use cmtp_codec::{Digest, Field, Fqmn, Layer};
 use cmtp_spec::{FieldIndex, Opcode, Status};
 use futures::stream;
 use tokio::sync::watch;
@@ -14,6 +14,8 @@ use crate::services::events::changes::Feeds;
 use crate::services::events::groups::{self, Change, GROUP, Groups};
 use crate::services::events::implied::is_feed;
 use crate::services::events::lines::{Event, Lines};
+use crate::services::events::options;
+use crate::services::events::position::{History, Times};
 use crate::services::fields::{VERB, text};
 use crate::services::iam::standing::Standing;
 use crate::services::order::{Command, Decision, View, behind, done, key, unreadable};
@@ -102,7 +104,13 @@ impl Channels {
         if let Some(verb) = text(call.origin, VERB)? {
             return Ok(Box::new(Change::read(self, call, verb)?));
         }
-        Ok(Box::new(Publish { channels: self.clone(), channel: key(call.target) }))
+        let channel = key(call.target);
+        // [EVT-9] Nobody could read the event.
+        if channel == AUDIT {
+            let detail = "the channel audit is the node's own; publish on another channel";
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        }
+        Ok(Box::new(Publish { channels: self.clone(), channel }))
     }
 
     /// Answers a read. A stream charges its memory to the address of `room`.
@@ -112,6 +120,7 @@ impl Channels {
         standing: &Standing,
         room: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
+        options::check(call)?;
         if is_feed(call.target) {
             return self.feeds.follow(call, standing.clone(), room);
         }
@@ -134,10 +143,13 @@ impl Channels {
         let last = self.last(&View::durable(self.rows.index()), &channel)?;
         let from = Beginning::read(call.origin, FROM)?;
         let next = from.map_or(Ok(last + 1), |from| self.begin(&channel, last, from))?.max(1);
+        let times = |sequence| self.times(&channel, sequence);
+        let history = History { journal: &self.journal, last, times: &times };
+        let start = history.start(call.origin, next)?;
         let (signal, account) = (self.watch(&channel), Arc::clone(room.account()));
         let tail = Tail { channels: self.clone(), channel, next, signal, account };
         let lines = self.lines.send(stream::try_unfold(tail, Tail::events), room);
-        Ok(beginning::reply(lines, from.is_none().then_some(next)))
+        Ok(start.reply(lines))
     }
 
     /// The number of the newest event; 0 where there is none.
@@ -163,13 +175,34 @@ impl Channels {
     /// The number of the event that somebody wants to begin with, of a channel whose last is `last`.
     pub(crate) fn begin(&self, channel: &str, last: u64, from: Beginning) -> Result<u64, Refusal> {
         let (view, rows) = (View::durable(self.rows.index()), events(channel));
-        from.number((1, last + 1), |sequence| {
-            // What was erased has the time of what came behind it.
+        from.number((self.expired(&view, channel)? + 1, last + 1), |sequence| {
+            if let Some(times) = self.times(channel, sequence)? {
+                return Ok(times.published);
+            }
+            // An event that left no trace counts with the time of the next one.
             let from = [&rows[..], &sequence.to_be_bytes()].concat();
             let found = view.first(&from..&behind(rows.clone()))?;
             let entry = found.and_then(|(_, entry, _)| entry);
             entry.map_or(Ok(u64::MAX), |entry| beginning::time_of(&self.journal, entry))
         })
+    }
+
+    /// The times of an event; `None` if it has expired or does not exist.
+    fn times(&self, channel: &str, sequence: u64) -> Result<Option<Times>, Refusal> {
+        let view = View::durable(self.rows.index());
+        let time_of = |entry| beginning::time_of(&self.journal, entry);
+        let row = view.first_of(&[&events(channel)[..], &sequence.to_be_bytes()].concat())?;
+        if let Some((_, Some(entry), _)) = row {
+            return Ok(Some(Times { published: time_of(entry)?, erased: None }));
+        }
+        let Some(note) = self.rows.erasure(&view, &erased_in(channel), sequence)? else {
+            return Ok(None);
+        };
+        let note = self.journal.piece(note).map_err(|error| unreadable(&error))?;
+        Ok(Some(Times {
+            published: published_at(&self.journal, &note)?,
+            erased: Some(note.entry.time),
+        }))
     }
 
     /// The next event from `next` on, and those that follow it without a gap, `max` in all at most.
@@ -200,8 +233,10 @@ impl Channels {
         let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
         for sequence in first..end {
             if let Some(entry) = self.rows.erasure(&view, &erased_in(channel), sequence)? {
-                let time = self.journal.read(entry, 1).await.map_err(|it| unreadable(&it))?;
-                let time = time.first().and_then(Entry::from_bytes).map_or(0, |it| it.time);
+                let journal = self.journal.clone();
+                let time = move |note: &Record| published_at(&journal, note);
+                let time = self.journal.decode(entry, Some(account), time).await;
+                let time = time.map_err(|error| unreadable(&error))??;
                 return Ok(vec![Event::erased(sequence, time)]);
             }
         }
@@ -258,6 +293,12 @@ pub(super) fn published(piece: &Record) -> Option<(String, u64, Layer)> {
     Some((key(&target), sequence, origin))
 }
 
+/// [EVT-1] When the event was published that an erasure note names.
+fn published_at(journal: &Follower, note: &Record) -> Result<u64, Refusal> {
+    let entry = Erasure::read(note).and_then(|erasure| erasure.pieces.first().copied());
+    entry.map_or(Ok(note.entry.time), |entry| beginning::time_of(journal, entry))
+}
+
 /// An event, and that it is the channel's last.
 fn rows(channel: &str, sequence: u64) -> Vec<Row> {
     let number = sequence.to_be_bytes();
@@ -308,6 +349,8 @@ fn newest(channel: &str) -> Vec<u8> {
 
 /// Events that are read at a time: each read waits for a turn of a runtime that may be busy.
 const PAGE: usize = 256;
+/// The name under which the node streams its journal.
+const AUDIT: &str = "audit";
 /// First bytes of the rows in the index.
 const EVENTS: u8 = b'v';
 const LAST: u8 = b'w';

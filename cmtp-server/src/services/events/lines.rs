@@ -172,7 +172,7 @@ impl Lines {
 }
 
 impl Event {
-    /// The placeholder for an event that was erased at `time`.
+    /// The placeholder for an erased event that was published at `time`.
     pub(super) fn erased(sequence: u64, time: u64) -> Self {
         Self { sequence, key: None, text: Text::Short(line::erased(sequence, time)), more: None }
     }

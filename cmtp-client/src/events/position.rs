@@ -1,0 +1,33 @@
+//! A follower's position, as the field `previous` carries it.
+
+use std::fmt;
+use std::time::SystemTime;
+
+use jiff::Timestamp;
+
+/// An event's number and time. A restored node reuses numbers, but not both together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    pub(super) sequence: u64,
+    pub(super) time: Option<Timestamp>,
+}
+
+impl Position {
+    pub(super) fn new(sequence: u64, time: Option<SystemTime>) -> Self {
+        Self { sequence, time: time.and_then(|time| time.try_into().ok()) }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (sequence, time) = text.split_once(' ').unwrap_or((text, ""));
+        Some(Self { sequence: sequence.parse().ok()?, time: time.parse().ok() })
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.sequence)?;
+        self.time.map_or(Ok(()), |time| write!(f, " {time}"))
+    }
+}
+
+pub(super) const PREVIOUS: &str = "previous";
