@@ -13,8 +13,8 @@ use aws_lc_rs::rand;
 use data_encoding::HEXLOWER;
 
 pub use self::sealing::{OpenedKeys, SealError, SealingKey, seal_keys};
-use self::url::Reach;
 pub use self::url::{BusUrl, BusUrlError, without_credentials};
+use self::url::{Reach, has_encoded_login};
 
 /// Connects to a bus; `url` is as [`BusUrl`] has it, and `name` is what the servers' operator sees.
 ///
@@ -40,7 +40,13 @@ pub async fn connect_with(
     reach.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
     let (servers, is_tls) = (reach.servers.clone(), reach.is_tls);
     let options = complete(reach.into_options());
-    let client = options.clone().connect(&servers).await?;
+    let client = options.clone().connect(&servers).await.map_err(|error| match error.kind() {
+        kind @ ConnectErrorKind::AuthorizationViolation if has_encoded_login(url) => {
+            let hint = "the password was percent-decoded; if it has a literal %, percent-encode that as %25";
+            ConnectError::with_source(kind, hint)
+        }
+        _ => error,
+    })?;
     if is_tls || !client.server_info().tls_required {
         return Ok(client);
     }

@@ -12,6 +12,7 @@ use percent_encoding::percent_decode_str;
 ///
 /// `tls://ann:secret@one:4222,tls://two:4222?ca=/etc/bus/ca.pem`: servers with commas between, `user:password@` or `token@` before a
 /// host, and options behind a question mark: the files `creds`, `nkey`, `ca`, `cert` and `key`, the prefix `inbox`, and `tls=first`.
+/// A password or token is percent-decoded; `/`, `#`, `?` and `@` may also be written as they are.
 /// However it is shown, its credentials and options are not; [`BusUrl::reveal`] alone gives them away.
 ///
 /// ```
@@ -61,7 +62,13 @@ impl BusUrl {
 impl Reach {
     /// Reads a URL; files that it names are not looked at.
     pub(super) fn read(url: &str) -> Result<Self, BusUrlError> {
-        let (servers, options) = url.split_once('?').unwrap_or((url, ""));
+        let (servers, options) = split_options(url);
+        let reach = Self::from_parts(servers, options);
+        // These "options" may be the rest of a password, so the error must quote neither part.
+        reach.map_err(|error| if options.contains('@') { BusUrlError::Ambiguous } else { error })
+    }
+
+    fn from_parts(servers: &str, options: &str) -> Result<Self, BusUrlError> {
         let (mut addresses, mut logins) = (Vec::new(), BTreeSet::new());
         for server in split(servers) {
             let (address, login) = read_server(server)?;
@@ -161,23 +168,42 @@ impl fmt::Debug for Login {
 ///
 /// It goes by the text, since what is shown may be no URL, and a password that is not escaped can make one of another shape.
 pub fn without_credentials(url: &str) -> String {
-    let servers = match url.rsplit_once('?') {
-        // Else the question mark may stand in a password.
-        Some((servers, options)) if !options.contains('@') => servers,
-        _ => url,
+    let servers = match Reach::read(url) {
+        Err(BusUrlError::Ambiguous) => url,
+        _ => split_options(url).0,
     };
     let servers: Vec<_> = split(servers).into_iter().map(shown).collect();
     servers.join(",")
 }
 
-fn shown(url: &str) -> String {
-    let (scheme, rest) = match url.split_once("://") {
-        Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-            (&url[..scheme.len() + 3], rest)
-        }
-        _ => ("", url),
+/// Splits a URL into servers and options. A `?` is part of a password if an `@` follows it, unless it begins with `name=`: the path
+/// of a file may have an `@` too.
+fn split_options(url: &str) -> (&str, &str) {
+    let is_name = |name: &str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_lowercase());
+    let are_options = |rest: &str| {
+        !rest.contains('@')
+            || rest.trim_start_matches('&').split_once('=').is_some_and(|(name, _)| is_name(name))
     };
-    let server = rest.rsplit('@').next().unwrap_or(rest);
+    let mut splits = url.match_indices('?').map(|(at, _)| (&url[..at], &url[at + 1..]));
+    splits.find(|(_, rest)| are_options(rest)).unwrap_or((url, ""))
+}
+
+/// Splits a server into its scheme with `://`, its user information, and the rest.
+///
+/// A URL parser would end the user information at a `/`, `?` or `#`, and take a part of the password for the host or port.
+fn split_login(server: &str) -> (&str, &str, &str) {
+    let (scheme, rest) = match server.split_once("://") {
+        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+            server.split_at(scheme.len() + 3)
+        }
+        _ => ("", server),
+    };
+    let (login, host) = rest.rsplit_once('@').unwrap_or(("", rest));
+    (scheme, login, host)
+}
+
+fn shown(url: &str) -> String {
+    let (scheme, _login, server) = split_login(url);
     // A server has no path, and nothing else that could be a secret.
     let server = server.split(['/', '?', '#']).next().unwrap_or(server);
     let server = match server.rsplit_once(':') {
@@ -207,20 +233,28 @@ fn split(servers: &str) -> Vec<&str> {
 /// Takes user information out of a server's URL, which the library logs and does not use.
 fn read_server(server: &str) -> Result<(ServerAddr, Login), BusUrlError> {
     let bad = || BusUrlError::Server { server: shown(server) };
-    let address: ServerAddr = server.parse().map_err(|_syntax| bad())?;
+    let (scheme, login, host) = split_login(server);
+    let address: ServerAddr = format!("{scheme}{host}").parse().map_err(|_syntax| bad())?;
     // Other schemes would be taken for NATS without TLS.
     if !matches!(address.scheme(), "nats" | "tls") || address.host().is_empty() {
         return Err(bad());
     }
-    let login = match (address.username(), address.password()) {
-        (user, Some(password)) => Login::User(decoded(user.unwrap_or_default()), decoded(password)),
-        (Some(token), None) => Login::Token(decoded(token)),
-        (None, None) => Login::None,
+    let secret = |text: &str| {
+        let text = percent_decode_str(text).decode_utf8();
+        text.map(String::from).map_err(|_not_utf8| BusUrlError::Percent)
     };
-    let mut url = address.into_inner();
-    url.set_username("").and_then(|()| url.set_password(None)).map_err(|()| bad())?;
-    let address = ServerAddr::from_url(url).map_err(|_other_scheme| bad())?;
+    let login = match login.split_once(':').unwrap_or((login, "")) {
+        ("", "") => Login::None,
+        (token, "") => Login::Token(secret(token)?),
+        (user, password) => Login::User(secret(user)?, secret(password)?),
+    };
     Ok((address, login))
+}
+
+/// Whether percent-decoding changes the credentials of a URL.
+pub(super) fn has_encoded_login(url: &str) -> bool {
+    let mut logins = split(split_options(url).0).into_iter().map(|server| split_login(server).1);
+    logins.any(|login| decoded(login) != login)
 }
 
 fn decoded(text: &str) -> String {
@@ -260,6 +294,14 @@ pub enum BusUrlError {
     /// A certificate without its key, or the reverse.
     #[error("cert=FILE and key=FILE belong together: the client's certificate and its key")]
     HalfCertificate,
+    /// Invalid options that contain `@`, and so may be part of a password.
+    #[error(
+        "the URL is invalid and has an @ after a ?: percent-encode a ? in the password as %3F, or check the servers and options"
+    )]
+    Ambiguous,
+    /// Credentials that are not UTF-8 after percent-decoding.
+    #[error("the user, password or token has an invalid % escape: percent-encode each % as %25")]
+    Percent,
 }
 
 impl BusUrlError {
@@ -287,6 +329,10 @@ mod tests {
             ("nats://ann:se@cret@host", "nats://host"),
             ("nats://ann:se,cret@host", "nats://host"),
             ("nats://ann:12/secret@host:4222", "nats://host:4222"),
+            ("nats://ann:12#secret@host:4222", "nats://host:4222"),
+            ("nats://ann:12?secret@host?ca=/secret", "nats://host"),
+            ("nats://ann:12?secret=1@host", "nats://host"),
+            ("nats://ann:secret@host?creds=/secret@home", "nats://host"),
             ("ann:secret://secret@host", "host"),
             ("nats://ann:secret@one,nats://bob:secret@two", "nats://one,nats://two"),
             ("nats://ann:secret@one, two:4222", "nats://one,two:4222"),
@@ -317,6 +363,9 @@ mod tests {
             ("nats://x:y%2Cz@a,b", vec!["nats://a", "nats://b"], user("x", "y,z"), false),
             ("nats://x:y,z@a", vec!["nats://a"], user("x", "y,z"), false),
             ("nats://t%40k@a", vec!["nats://a"], Login::Token("t@k".into()), false),
+            ("nats://x:1/2#3?4@5%@a:1", vec!["nats://a:1"], user("x", "1/2#3?4@5%"), false),
+            ("nats://x:y?z@a?ca=/c@d", vec!["nats://a"], user("x", "y?z"), true),
+            ("nats://t/k=@a", vec!["nats://a"], Login::Token("t/k=".into()), false),
             // One server with TLS, and none is talked to without.
             ("nats://a,tls://b", vec!["nats://a", "tls://b"], Login::None, true),
             ("nats://a?ca=/x%20y", vec!["nats://a"], Login::None, true),
@@ -347,7 +396,10 @@ mod tests {
             ("nats://x:secret@a,nats://y:secret@b", "one user"),
             ("nats://a?credentials=/x", "\"credentials\""),
             ("nats://a?token=secret", "\"token\""),
-            ("nats://a:se?cret@b", "nats://"),
+            ("nats://a:se?cret=1@b", "percent-encode a ?"),
+            ("nats://a:1?secret=1@b", "percent-encode a ?"),
+            ("nats://a:secret%ff@b", "percent-encode each %"),
+            ("nats://a:1/secret@b:port", "\"nats://b\""),
             ("nats://a?SeCret=1", "\"…\""),
             ("nats://a?ca", "\"ca\""),
             ("nats://a?tls=no", "\"tls\""),
