@@ -1,41 +1,82 @@
 //! A stream on a real nats-server, and the commands that copy events to it and from it.
 
-use std::process::Command;
+use std::fs;
+use std::process::{Child, Command};
+use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::{self, Context, Message, stream};
 use futures::{Stream, StreamExt};
+use tempfile::NamedTempFile;
 
-use crate::{Home, NatsServer, Node};
+use crate::{Home, NatsServer, Node, reserve_port, signal, stop, until};
 
 /// A server with the stream `SHOP`, which has the subjects `shop.>`. Whatever fails here panics.
 pub struct Shop {
     /// It keeps the stream where it is killed.
     pub server: NatsServer,
-    home: Home,
+    /// The other servers of a cluster.
+    pub peers: Vec<NatsServer>,
+    /// The home of the commands, and the folder of the servers' files.
+    pub home: Home,
     token: String,
 }
 
 impl Shop {
     /// With somebody who may do everything with the node's events, and read its State.
     pub async fn new(node: &Node) -> Self {
+        Self::with(node, "", stream::Config::default()).await
+    }
+
+    /// With `settings` in the server's `jetstream` block, and the stream configured as in `config`.
+    pub async fn with(node: &Node, settings: &str, config: stream::Config) -> Self {
         let home = Home::new();
-        let server = NatsServer::start_with(&["-js", "-sd", &home.file("store").to_string_lossy()]);
+        let server = serve(&home, "only", settings, "");
+        Self::open(node, home, vec![server], config).await
+    }
+
+    /// With three servers, and three replicas of the stream.
+    pub async fn cluster(node: &Node) -> Self {
+        let home = Home::new();
+        let ports = [(); 3].map(|()| reserve_port());
+        let routes = ports.map(|port| format!("nats://127.0.0.1:{port}"));
+        let servers = ports.map(|port| {
+            let cluster = format!(
+                "cluster {{ name: shop, listen: \"127.0.0.1:{port}\", routes: {routes:?} }}"
+            );
+            serve(&home, &format!("server-{port}"), "", &cluster)
+        });
+        let config = stream::Config { num_replicas: 3, ..Default::default() };
+        Self::open(node, home, servers.into(), config).await
+    }
+
+    async fn open(
+        node: &Node,
+        home: Home,
+        mut peers: Vec<NatsServer>,
+        mut config: stream::Config,
+    ) -> Self {
         let token =
             node.grant(&home.did, &["--scope", "0xE:**", "--write", "0xE:**", "--scope", "0xS:**"]);
-        let shop = Self { server, home, token };
-        let config = stream::Config {
-            name: "SHOP".to_owned(),
-            subjects: vec!["shop.>".to_owned()],
-            ..Default::default()
-        };
-        shop.context().await.create_stream(config).await.expect("a stream");
+        let shop = Self { server: peers.remove(0), peers, home, token };
+        config.name = "SHOP".to_owned();
+        if config.subjects.is_empty() {
+            config.subjects = vec!["shop.>".to_owned()];
+        }
+        let context = shop.context().await;
+        // A cluster elects a leader first.
+        until("a stream", async || context.create_stream(config.clone()).await.is_ok()).await;
         shop
     }
 
     /// On a connection of its own.
     pub async fn context(&self) -> Context {
         jetstream::new(async_nats::connect(&self.server.url).await.expect("the server runs"))
+    }
+
+    /// The stream, with its current state.
+    pub async fn stream(&self) -> stream::Stream {
+        self.context().await.get_stream("SHOP").await.expect("the stream")
     }
 
     /// `cmtp jetstream export` or `import`.
@@ -52,9 +93,67 @@ impl Shop {
         let consumer = self.context().await.create_consumer_on_stream(config, "SHOP").await;
         let messages = consumer.expect("a consumer").messages().await.expect("its messages");
         Box::pin(futures::stream::unfold(messages, async |mut messages| {
-            let next =
-                tokio::time::timeout(std::time::Duration::from_secs(60), messages.next()).await;
+            let next = tokio::time::timeout(Duration::from_secs(60), messages.next()).await;
             Some((next.expect("a message comes")?.expect("a message"), messages))
         }))
+    }
+}
+
+/// Starts a server with `settings` in its `jetstream` block, and `rest` after it.
+fn serve(home: &Home, name: &str, settings: &str, rest: &str) -> NatsServer {
+    let (store, file) = (home.file(name), home.file(&format!("{name}.conf")));
+    let config = format!(
+        "server_name: {name}\njetstream {{\nstore_dir: {store:?}\n{settings}\n}}\n{rest}\n"
+    );
+    fs::write(&file, config).expect("the configuration is written");
+    NatsServer::start_with(&["--config", &file.to_string_lossy()])
+}
+
+/// A command in the background, such as an export, with its standard error. It is killed when dropped. Whatever fails here panics.
+pub struct Bridge {
+    child: Child,
+    log: NamedTempFile,
+}
+
+impl Bridge {
+    /// Starts the command.
+    pub fn start(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().expect("a temporary file");
+        let child = command.stderr(log.reopen().expect("the file opens")).spawn();
+        Self { child: child.expect("cmtp starts"), log }
+    }
+
+    /// Its standard error so far.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.log.path()).expect("the log is text")
+    }
+
+    /// Waits until it has printed `text`.
+    pub async fn says(&self, text: &str) {
+        until(text, async || self.log().contains(text)).await;
+    }
+
+    /// Waits until it exits, and checks that it did so with this code and printed `text`.
+    pub async fn exits(mut self, code: i32, text: &str) {
+        until("cmtp exits", async || self.child.try_wait().expect("it was started").is_some())
+            .await;
+        assert_eq!(self.child.wait().expect("it has exited").code(), Some(code));
+        assert!(self.log().contains(text), "{text}");
+    }
+
+    /// Sends SIGTERM, waits for a clean exit, and returns its standard error.
+    pub async fn terminate(self) -> String {
+        signal(self.child.id(), "TERM");
+        let log = self.log.reopen().expect("the file opens");
+        self.exits(143, "").await;
+        std::io::read_to_string(log).expect("the log is text")
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        stop(&mut self.child);
+        // For the output of a failed test.
+        eprint!("{}", fs::read_to_string(self.log.path()).unwrap_or_default());
     }
 }

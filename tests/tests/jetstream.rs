@@ -1,21 +1,92 @@
 //! `cmtp jetstream`, between a real node and a real nats-server.
 
+mod cluster;
+mod export;
+mod import;
+mod password;
+
+use std::fs;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
+use async_nats::jetstream::Message;
 use cmtp_client::{Beginning, Channel, Events, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{Node, Running};
-use futures::StreamExt;
+use cmtp_tests::{Node, Running, stdout_of};
+use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 
 async fn scene() -> (Node, Shop, Channel) {
     let node = Node::start("");
-    let caller =
-        Caller::allowed(&node, &["--scope", "0xE:**", "--write", "0xE:**", "--write", "0xS:**"]);
-    let shop = Shop::new(&node).await;
-    (node, shop, caller.channel())
+    let (shop, channel) = (Shop::new(&node).await, connect(&node));
+    (node, shop, channel)
+}
+
+fn connect(node: &Node) -> Channel {
+    Caller::allowed(node, &["--scope", "0xE:**", "--write", "0xE:**", "--write", "0xS:**"])
+        .channel()
+}
+
+/// Publishes the numbers as events of the channel `orders`.
+async fn publish(channel: &Channel, numbers: RangeInclusive<u32>) {
+    for number in numbers {
+        assert!(channel.call(write("0xEW:orders", number.to_string())).await.unwrap().is_success());
+    }
+}
+
+/// Checks that the next messages are these numbers.
+async fn expect_messages(
+    messages: &mut (impl Stream<Item = Message> + Unpin),
+    numbers: RangeInclusive<u32>,
+) {
+    for number in numbers {
+        assert_eq!(messages.next().await.unwrap().payload, number.to_string());
+    }
+}
+
+/// Follows the channel `paid` from its first event.
+fn paid(node: &Node) -> Events {
+    Events::new(connect(node), Fqmn::parse("0xE:paid").unwrap(), Beginning::Event(1))
+}
+
+async fn next_event(events: &mut Events) -> cmtp_client::Event {
+    timeout(Duration::from_secs(60), events.next()).await.unwrap().unwrap().unwrap()
+}
+
+/// Checks that the next events are these numbers.
+async fn expect_events(events: &mut Events, numbers: RangeInclusive<u32>) {
+    for number in numbers {
+        assert_eq!(String::from_utf8(next_event(events).await.data()).unwrap(), number.to_string());
+    }
+}
+
+fn stop(node: &mut Node) {
+    node.signal("TERM");
+    assert!(node.wait().success());
+}
+
+/// Copies the data of a stopped node. Unlike a backup, such a copy does not know later that it was restored.
+fn snapshot(node: &mut Node, to: &Path) {
+    stop(node);
+    stdout_of(Command::new("cp").arg("-a").arg(node.data()).arg(to));
+    node.restart();
+}
+
+fn restore(node: &mut Node, from: &Path) {
+    stop(node);
+    fs::remove_dir_all(node.data()).unwrap();
+    stdout_of(Command::new("cp").arg("-a").arg(from).arg(node.data()));
+    fs::write(node.data().join("cmtpd.toml"), "").unwrap();
+    node.restart();
+}
+
+/// Makes the commands forget the node's checkpoints, like a new container. Otherwise the client itself may notice a restore.
+fn forget_checkpoints(shop: &Shop) {
+    fs::remove_dir_all(shop.home.file("logs")).unwrap();
 }
 
 fn write(target: &str, body: impl Into<bytes::Bytes>) -> Request {

@@ -7,16 +7,21 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use async_nats::jetstream::stream::Stream;
-use async_nats::jetstream::{self, Context};
+use async_nats::jetstream::context::RequestErrorKind;
+use async_nats::jetstream::response::Response;
+use async_nats::jetstream::{self, Context, ErrorCode};
 use clap::{Args, Subcommand};
-use cmtp_client::NodeUrl;
 use cmtp_client::bus::{self, BusUrl};
+use cmtp_client::{Channel, NodeUrl};
+use cmtp_codec::{Digest, Fqmn};
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::ask::Stopped;
 use crate::caller::CallerArgs;
 use crate::exit::{Failure, Outcome};
-use crate::terminal::printable;
+use crate::refusal::failed;
+use crate::terminal::{printable, say};
 
 /// Copy events to a stream of NATS JetStream, or from one.
 ///
@@ -49,6 +54,9 @@ struct Ends {
     /// The subject, of a stream that is there.
     #[arg(long)]
     subject: String,
+    /// The JetStream domain of the stream [default: that of the server]
+    #[arg(long, value_name = "NAME")]
+    domain: Option<String>,
     #[command(flatten)]
     caller: CallerArgs,
 }
@@ -73,40 +81,90 @@ impl<T: Into<Stopped>> From<T> for Halt {
 }
 
 impl Ends {
-    /// Finds the stream, and has `copy` begin anew whenever the bus was in its way.
-    async fn keep(
-        &self,
-        mut copy: impl AsyncFnMut(&Context, &Stream) -> Result<(), Halt>,
-    ) -> Result<(), Stopped> {
+    /// Connects to JetStream.
+    async fn connect(&self) -> Result<Context, Stopped> {
         let url: BusUrl = self.bus.parse().context("--bus")?;
         let client = bus::connect(url.reveal(), "cmtp jetstream").await;
         let client = client.with_context(|| format!("no bus at {url}"));
-        let context = jetstream::new(client.map_err(|it| Stopped::Failed(Failure::no_node(it)))?);
-        let missing = |error: &dyn Display| {
-            let error = printable(&error.to_string());
-            anyhow!(
-                "no stream has the subject {} ({error}); start nats-server with -js, and make one: nats stream add",
+        let client = client.map_err(|it| Stopped::Failed(Failure::no_node(it)))?;
+        Ok(match &self.domain {
+            Some(domain) => jetstream::with_domain(client, domain),
+            None => jetstream::new(client),
+        })
+    }
+
+    /// Returns a stable name for this combination of node, target and subject.
+    async fn fingerprint(&self, channel: &Channel, target: &Fqmn) -> Result<String, Stopped> {
+        let node = channel.connect().await.map_err(|it| Stopped::Failed(failed(it.into())))?.node();
+        let digest = Digest::of(format!("{node} {target} {}", self.subject).as_bytes()).to_string();
+        Ok(format!("{digest:.32}"))
+    }
+
+    /// Returns the name of the only stream that has the subject.
+    async fn find_stream(&self, context: &Context) -> Result<String, Stopped> {
+        match &self.streams(context).await?[..] {
+            [] => Err(anyhow!(
+                "no stream has the subject {}; create one: nats stream add",
                 self.subject
             )
-        };
-        let name = context.stream_by_subject(&self.subject).await.map_err(|it| missing(&it))?;
-        let mut said = None;
-        loop {
-            let copying = async {
-                copy(&context, &context.get_stream(&name).await.map_err(Halt::bus)?).await
-            };
-            match copying.await {
-                Ok(()) => return Ok(()),
-                Err(Halt::Stopped(stopped)) => return Err(stopped),
-                Err(Halt::Bus(why)) if said.as_ref() == Some(&why) => {}
-                Err(Halt::Bus(why)) => eprintln!(
-                    "cmtp: stream {}: {}; trying again",
-                    printable(&name),
-                    said.insert(why)
-                ),
-            }
-            tokio::time::sleep(AGAIN).await;
+            .into()),
+            [name] => Ok(name.clone()),
+            names => Err(anyhow!(
+                "several streams have subjects that match {}: {}; run one import for each, with --stream NAME",
+                self.subject,
+                printable(&names.join(", "))
+            )
+            .into()),
         }
+    }
+
+    /// Lists the streams whose subjects overlap with the subject.
+    async fn streams(&self, context: &Context) -> Result<Vec<String>, Stopped> {
+        #[derive(Deserialize)]
+        struct Names {
+            streams: Option<Vec<String>>,
+        }
+
+        let unavailable = |error: &dyn Display| {
+            anyhow!(
+                "can't look up the stream of {}: {}; start nats-server with -js, and check --domain",
+                self.subject,
+                printable(&error.to_string())
+            )
+        };
+        let filter = json!({ "subject": self.subject });
+        retry("JetStream", async || match context.request("STREAM.NAMES", &filter).await {
+            Ok(Response::Ok(Names { streams })) => Ok(streams.unwrap_or_default()),
+            // A cluster that is electing a leader gives this error, or no response.
+            Ok(Response::Err { error })
+                if error.error_code() == ErrorCode::CLUSTER_NOT_AVAILABLE =>
+            {
+                Err(Halt::bus(error))
+            }
+            Err(error) if error.kind() == RequestErrorKind::TimedOut => Err(Halt::bus(error)),
+            Ok(Response::Err { error }) => Err(unavailable(&error).into()),
+            Err(error) => Err(unavailable(&error).into()),
+        })
+        .await
+    }
+}
+
+/// Repeats `attempt` after each NATS error, and prints the error unless it is the same as the last.
+async fn retry<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, Halt>,
+) -> Result<T, Stopped> {
+    let mut said = None;
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(Halt::Stopped(stopped)) => return Err(stopped),
+            Err(Halt::Bus(why)) if said.as_ref() == Some(&why) => {}
+            Err(Halt::Bus(why)) => {
+                say!("cmtp: {}: {}; trying again", printable(what), said.insert(why));
+            }
+        }
+        tokio::time::sleep(AGAIN).await;
     }
 }
 

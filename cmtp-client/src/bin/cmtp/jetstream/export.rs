@@ -1,50 +1,82 @@
 //! `cmtp jetstream export`: the subject's last message says where to go on.
+//!
+//! One message is in flight at a time, and it names the subject's last sequence. `Nats-Expected-Last-Msg-Id` would allow more, but it
+//! refers to the whole stream, and a replicated stream takes a mismatch for a write error and stops for all of its publishers.
 
-use std::collections::VecDeque;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, anyhow};
+use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::Context;
 use async_nats::jetstream::context::PublishErrorKind;
-use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::stream::{LastRawMessageErrorKind, Stream};
+use async_nats::jetstream::message::{PublishMessage, StreamMessage};
+use async_nats::jetstream::stream::{Info, LastRawMessageErrorKind, RetentionPolicy, Stream};
 use clap::Args;
-use cmtp_client::{Beginning, Channel, Event, Events};
-use cmtp_codec::{Digest, Fqmn};
+use cmtp_client::{Beginning, Channel, Event, Events, EventsError, text};
+use cmtp_codec::Fqmn;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::ask::{Stopped, act};
 use crate::events::channel;
-use crate::exit::{Failure, Outcome};
-use crate::jetstream::{Ends, Halt};
-use crate::refusal::failed;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::jetstream::{Ends, Halt, retry};
+use crate::terminal::{printable, say};
 
 /// Copy the events of a channel, or the changes of what a node keeps, to JetStream: each once, in their order.
 ///
-/// It runs until it is stopped, and goes on behind the subject's last message, whichever side was down. Nobody else may
-/// publish on that subject. What is erased at the node later stays in the stream.
+/// It runs until it is stopped, and resumes after the subject's last message, whichever side was down. Nobody else may
+/// publish on that subject. What is erased at the node later stays in the stream. It reports events that expired before
+/// they were copied, and exits if a restore of the node has lost events that it copied.
 ///
 ///   cmtp jetstream export cmtp://127.0.0.1/orders --bus nats://127.0.0.1:4222 --subject orders.placed
 ///   cmtp jetstream export cmtp://127.0.0.1/0xS:0x001 --bus nats://127.0.0.1:4222 --subject changes
 ///
-/// Exit codes: 1 where the node refuses; 2 for usage, or a subject that it can't go on with; 3 where there is no node or
-/// no bus; 130 for Ctrl-C.
+/// Exit codes: 1 if the node rejects the request or was restored; 2 for usage, or a subject that it can't resume; 3 if
+/// there is no node or no NATS server; 130 for Ctrl-C, 143 for SIGTERM.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Export {
     #[command(flatten)]
     ends: Ends,
-    /// Leave out the events before this number.
+    /// Skip the events before this number.
+    ///
+    /// Use it for one start only. If it stays in a service's command, every start that finds the subject empty exports
+    /// these events again.
     #[arg(long, value_name = "NUMBER")]
     from: Option<u64>,
 }
 
-/// Events on their way to a subject.
-struct Outlet<'a> {
+/// A running export.
+struct Exporter<'a> {
     export: &'a Export,
-    /// What the ids of its messages begin with: it stands for node, channel and subject.
+    channel: &'a Channel,
+    target: &'a Fqmn,
+    context: Context,
+    /// The prefix of its message ids, which identifies node, channel and subject.
     source: String,
-    /// The event behind the last that the stream acknowledged.
-    next: Option<u64>,
+    /// Kept for when the stream discards the subject's last message.
+    position: Option<Position>,
+    /// The stream's last sequence when the export began. Later messages of the subject are from this run.
+    floor: u64,
+    /// Whether ids end with `floor`, because the server remembers the plain ids of an earlier run whose messages are gone.
+    is_repeat: bool,
+}
+
+/// Where the export continues in the channel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    /// At this event.
+    At(u64),
+    /// After an event that was copied. With its time, the node detects that a restore has reused the number.
+    After { event: u64, time: Option<SystemTime> },
+}
+
+/// The end of the subject.
+#[derive(Clone, Copy)]
+struct End {
+    /// The stream sequence of its last message, or 0.
+    sequence: u64,
+    position: Position,
 }
 
 impl Export {
@@ -57,107 +89,143 @@ impl Export {
             );
         }
         act((caller, url), &target, async |channel| {
-            let node =
-                channel.connect().await.map_err(|it| Stopped::Failed(failed(it.into())))?.node();
-            let source = Digest::of(format!("{node} {target} {subject}").as_bytes()).to_string();
-            let mut outlet = Outlet { export: &self, source: format!("{source:.32}@"), next: None };
-            self.ends
-                .keep(async |context, stream| {
-                    outlet.copy((channel, &target), context, stream).await
-                })
-                .await
+            let source = format!("{}@", self.ends.fingerprint(channel, &target).await?);
+            let context = self.ends.connect().await?;
+            let name = self.ends.find_stream(&context).await?;
+            let mut exporter = Exporter {
+                export: &self,
+                channel,
+                target: &target,
+                context,
+                source,
+                position: None,
+                floor: u64::MAX,
+                is_repeat: false,
+            };
+            retry(&format!("stream {name}"), async || exporter.copy(&name).await).await
         })
     }
 }
 
-impl Outlet<'_> {
-    async fn copy(
-        &mut self,
-        (channel, target): (&Channel, &Fqmn),
-        context: &Context,
-        stream: &Stream,
-    ) -> Result<(), Halt> {
-        let (mut last, next) = self.end(stream).await?;
-        let mut events = Events::new(channel.clone(), target.clone(), Beginning::Event(next));
-        let (mut waiting, mut window) = (VecDeque::new(), 1);
-        loop {
-            while waiting.is_empty() || waiting.len() < window && events.is_at_hand() {
-                let Some(event) = events.next().await? else { return Ok(()) };
-                waiting.push_back(event);
+impl Exporter<'_> {
+    async fn copy(&mut self, name: &str) -> Result<(), Halt> {
+        let stream = self.context.get_stream(name).await.map_err(Halt::bus)?;
+        // The sequence falls if the stream is created again, or loses messages in a power cut.
+        self.floor = self.floor.min(stream.cached_info().state.last_sequence);
+        let mut end = self.end(&stream).await?;
+        let (channel, target) = (self.channel.clone(), self.target.clone());
+        let mut events = match end.position {
+            Position::At(event) => Events::new(channel, target, Beginning::Event(event)),
+            Position::After { event, time } => Events::resume(channel, target, event, time),
+        };
+        while let Some(event) = events.next().await.map_err(|error| self.explain(error))? {
+            if let Some(gap) = event.expired_before() {
+                let (first, last) = gap.into_inner();
+                say!("cmtp: events {first} to {last} expired before they were exported");
             }
-            let taken = self.publish(context, waiting.iter().take(window), &mut last).await?;
-            if taken == 0 {
-                // The stream discarded its last message, or has others than we thought.
-                let (found, next) = self.end(stream).await?;
-                if found == last || waiting.front().is_none_or(|it| it.sequence() != next) {
-                    return Err(Halt::bus("the subject's last message is another than expected"));
-                }
-                last = found;
-            }
-            waiting.drain(..taken);
-            window = (2 * taken).clamp(1, WINDOW);
+            let sequence = self.store(&stream, &event, end).await?;
+            let position = Position::After { event: event.sequence(), time: event.time() };
+            (end, self.position) = (End { sequence, position }, Some(position));
         }
+        Ok(())
     }
 
-    /// The stream's sequence of the subject's last message, 0 where there is none, and the event that comes behind it.
-    async fn end(&self, stream: &Stream) -> Result<(u64, u64), Halt> {
-        let (subject, from) = (&self.export.ends.subject, self.export.from);
-        match stream.get_last_raw_message_by_subject(subject).await {
-            Ok(last) => {
-                let id = last.headers.get(async_nats::header::NATS_MESSAGE_ID);
-                let event =
-                    id.and_then(|id| id.as_str().strip_prefix(&self.source)?.parse::<u64>().ok());
-                let event = event.with_context(|| format!("the last message of {subject} is not from this channel of this node; choose a subject of its own"))?;
-                Ok((last.sequence, event.saturating_add(1).max(from.unwrap_or_default())))
-            }
+    fn explain(&self, error: EventsError) -> Halt {
+        let (EventsError::Diverged(_), Some(Position::After { .. })) = (&error, self.position)
+        else {
+            return error.into();
+        };
+        let error = anyhow!(
+            "{} has events that the node no longer has, so it was probably restored from a backup; export to a new \
+             subject, or purge this one and pass --from NUMBER. The node says: {}",
+            self.export.ends.subject,
+            printable(&error.to_string())
+        );
+        Stopped::Failed(Failure::new(Exit::Refused, error)).into()
+    }
+
+    /// Reads the end of the subject.
+    async fn end(&mut self, stream: &Stream) -> Result<End, Halt> {
+        let end = match stream.get_last_raw_message_by_subject(&self.export.ends.subject).await {
+            Ok(last) => End { sequence: last.sequence, position: self.position_after(&last)? },
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
-                let state = stream.get_info().await.map_err(Halt::bus)?.state;
-                let has_all = state.messages == state.last_sequence;
-                let next = if has_all { from.or(Some(1)) } else { self.next.or(from) };
-                Ok((0, next.with_context(|| format!("the stream has discarded messages, and has none of {subject} that says where to go on; say it: --from NUMBER"))?))
+                let info = stream.get_info().await.map_err(Halt::bus)?;
+                End { sequence: 0, position: self.position_in_empty(&info)? }
             }
-            Err(error) => Err(Halt::bus(error)),
+            Err(error) => return Err(Halt::bus(error)),
+        };
+        self.position = Some(end.position);
+        Ok(end)
+    }
+
+    fn position_after(&self, last: &StreamMessage) -> anyhow::Result<Position> {
+        let subject = &self.export.ends.subject;
+        let id = last.headers.get(NATS_MESSAGE_ID);
+        let event = id.and_then(|id| id.as_str().strip_prefix(&self.source)?.split('/').next());
+        let event = event.and_then(|event| event.parse::<u64>().ok());
+        let event = event.with_context(|| format!("the last message of {subject} is not from this channel of this node; choose a subject of its own"))?;
+        let time = last.headers.get(TIME).and_then(|time| text::time(time.as_str()).ok());
+        Ok(match self.export.from {
+            Some(from) if from > event.saturating_add(1) => Position::At(from),
+            _ => Position::After { event, time },
+        })
+    }
+
+    /// The position for a subject without messages.
+    fn position_in_empty(&self, info: &Info) -> anyhow::Result<Position> {
+        let (subject, from) = (&self.export.ends.subject, self.export.from);
+        let has_all = info.state.messages == info.state.last_sequence;
+        match (self.position, from) {
+            (Some(position), _) if !has_all => Ok(position),
+            (None, None) if info.config.retention != RetentionPolicy::Limits => Err(anyhow!(
+                "the stream of {subject} removes consumed messages (retention workqueue or interest), so a restart can't find \
+                 the last exported event; use a stream with retention limits, or pass --from NUMBER at each start"
+            )),
+            _ if has_all => Ok(Position::At(from.unwrap_or(1))),
+            (_, Some(from)) => {
+                say!(
+                    "cmtp: {subject} is empty and its stream has discarded messages; starting at event {from}, even if it was \
+                     exported before. Remove --from before the next start"
+                );
+                Ok(Position::At(from))
+            }
+            (_, None) => Err(anyhow!(
+                "the stream has discarded messages and has none of {subject}, so the last exported event is unknown; pass \
+                 --from NUMBER for one start"
+            )),
         }
     }
 
-    /// Publishes events side by side behind the message `last`, and says how many the stream took.
-    ///
-    /// Each names the one before it, so that none is taken behind one that was not.
-    async fn publish(
-        &mut self,
-        context: &Context,
-        events: impl Iterator<Item = &Event>,
-        last: &mut u64,
-    ) -> Result<usize, Halt> {
-        let (mut sent, mut before) = (Vec::new(), None);
-        for event in events {
-            let id = format!("{}{}", self.source, event.sequence());
-            let message = message(event).message_id(&id);
-            let message = match before.replace(id) {
-                Some(before) => message.expected_last_message_id(before),
-                None => message.expected_last_subject_sequence(*last),
-            };
-            sent.push((
-                event.sequence(),
-                context.send_publish(self.export.ends.subject.clone(), message).await,
-            ));
-        }
-        let mut taken = 0;
-        for (event, sent) in sent {
+    /// Stores an event after `end`, and returns its stream sequence.
+    async fn store(&mut self, stream: &Stream, event: &Event, mut end: End) -> Result<u64, Halt> {
+        loop {
+            let suffix = if self.is_repeat { format!("/{}", self.floor) } else { String::new() };
+            let message = message(event)
+                .message_id(format!("{}{}{suffix}", self.source, event.sequence()))
+                .expected_last_subject_sequence(end.sequence);
+            let sent = self.context.send_publish(self.export.ends.subject.clone(), message).await;
             match async { sent?.await }.await {
-                Ok(ack) => (*last, self.next, taken) = (ack.sequence, Some(event + 1), taken + 1),
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        PublishErrorKind::WrongLastMessageId | PublishErrorKind::WrongLastSequence
-                    ) =>
-                {
-                    break;
+                // The server remembers an id for its duplicate window, even after a purge, and has stored nothing.
+                Ok(ack) if ack.duplicate && ack.sequence <= self.floor => {
+                    if self.is_repeat {
+                        return Err(Halt::bus("the server took a new message for a duplicate"));
+                    }
+                    self.is_repeat = true;
                 }
-                Err(error) => return Err(Halt::bus(format_args!("event {event}: {error}"))),
+                Ok(ack) => return Ok(ack.sequence),
+                Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {
+                    // The stream may only have discarded the last message.
+                    let found = self.end(stream).await?;
+                    if found.sequence == end.sequence || found.position != end.position {
+                        return Err(Halt::bus("the subject's last message has changed"));
+                    }
+                    end = found;
+                }
+                Err(error) => {
+                    return Err(Halt::bus(format_args!("event {}: {error}", event.sequence())));
+                }
             }
         }
-        Ok(taken)
     }
 }
 
@@ -179,11 +247,10 @@ fn message(event: &Event) -> PublishMessage {
 
 const HEADERS: [(&str, &str); 6] = [
     ("sequence", "Cmtp-Sequence"),
-    ("time", "Cmtp-Time"),
+    ("time", TIME),
     ("from", "Cmtp-From"),
     ("key", "Cmtp-Key"),
     ("erased", "Cmtp-Erased"),
     ("content_type", "Content-Type"),
 ];
-/// Messages that wait for their acknowledgement, at most.
-const WINDOW: usize = 256;
+const TIME: &str = "Cmtp-Time";

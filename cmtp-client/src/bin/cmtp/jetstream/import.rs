@@ -2,117 +2,198 @@
 //!
 //! Its id is made of stream, sequence and a time that the durable consumer keeps in its metadata.
 
+mod consumer;
+mod gaps;
+mod history;
+
+use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use async_nats::jetstream::Message;
-use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
-use async_nats::jetstream::stream::Stream;
+use anyhow::anyhow;
+use async_nats::HeaderMap;
+use async_nats::jetstream::{Context, Message};
 use clap::Args;
-use cmtp_client::Request;
+use cmtp_client::{Channel, Request};
 use cmtp_codec::{Digest, Field, Fqmn};
 use cmtp_spec::limits;
 use futures::{StreamExt, TryStreamExt};
-use jiff::Timestamp;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use uuid::Builder;
 
-use crate::ask::{Stopped, act, written};
+use crate::ask::{Stopped, act_until_stopped, written};
 use crate::events::channel;
-use crate::exit::{Failure, Outcome};
-use crate::jetstream::{Ends, Halt};
-use crate::refusal::failed;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::jetstream::import::consumer::{Durable, Pull};
+use crate::jetstream::import::history::History;
+use crate::jetstream::{Ends, Halt, retry};
+use crate::terminal::printable;
 
 /// Publish the messages of a JetStream subject as events of a channel: each once, in their order.
 ///
 /// It runs until it is stopped, and goes on where a durable consumer is, which it makes. The subject may have * and >;
 /// that of each message is the event's key. Where it stood still for more than 45 minutes, what was under way may come
-/// twice, and it says so.
+/// twice, and it says so. It reports messages that the stream discarded before they were copied, and exits if the node
+/// was restored from a backup.
 ///
 ///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
 ///
-/// Exit codes: 1 where the node refuses; 2 for usage; 3 where there is no node or no bus; 130 for Ctrl-C.
+/// Exit codes: 1 if the node rejects a request or was restored; 2 for usage; 3 if there is no node or no NATS server;
+/// 130 for Ctrl-C, 143 for SIGTERM.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Import {
     #[command(flatten)]
     ends: Ends,
+    /// The stream to read. Needed for a mirror, for a stream with sources only, and if several streams match the subject.
+    #[arg(long, value_name = "NAME")]
+    stream: Option<String>,
+    /// Skip the messages before this stream sequence. It applies only when the consumer is created.
+    #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
+    from: Option<u64>,
     /// How many messages are under way at once, 1 to 256. More than one is faster, and the events may get another order.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     at_once: u16,
 }
 
+/// A running import.
+struct Importer<'a> {
+    channel: &'a Channel,
+    target: &'a Fqmn,
+    at_once: usize,
+    history: History,
+    /// Cancelled by a stop signal.
+    stop: &'a CancellationToken,
+}
+
 impl Import {
     pub(super) fn run(self) -> Outcome {
-        let Ends { url, caller, subject, .. } = &self.ends;
+        let Ends { url, caller, .. } = &self.ends;
         let target = channel(url, "0xEW").map_err(Failure::usage)?;
-        act((caller, url), &target, async |channel| {
-            let node =
-                channel.connect().await.map_err(|it| Stopped::Failed(failed(it.into())))?.node();
-            let name = Digest::of(format!("{node} {target} {subject}").as_bytes()).to_string();
-            let name = format!("cmtp-{name:.32}");
-            self.ends
-                .keep(async |_, stream| {
-                    loop {
-                        let (consumer, time) = self.consumer(stream, &name, &target).await?;
-                        let batch =
-                            consumer.batch().max_messages(BATCH).expires(WAIT).messages().await;
-                        let messages = batch.map_err(Halt::bus)?.map(|it| it.map_err(Halt::bus));
-                        messages
-                            .try_for_each_concurrent(usize::from(self.at_once), async |message| {
-                                written(
-                                    &target,
-                                    channel.call(request(&message, &target, time)?).await,
-                                )?;
-                                message.ack().await.map_err(Halt::bus)
-                            })
-                            .await?;
-                    }
-                })
-                .await
+        act_until_stopped((caller, url), &target, async |channel, shutdown| {
+            let mut durable = shutdown.or(self.open(channel, &target)).await??;
+            let stop = CancellationToken::new();
+            let importer = Importer {
+                channel,
+                target: &target,
+                at_once: self.at_once.into(),
+                history: History::default(),
+                stop: &stop,
+            };
+            let mut work = pin!(importer.run(&mut durable));
+            let signal = match shutdown.or(&mut work).await {
+                Ok(ended) => return ended,
+                Err(signal) => signal,
+            };
+            // A message that is published but not acknowledged would come twice after a long stop.
+            stop.cancel();
+            let _best_effort = shutdown.or(timeout(GRACE, work)).await;
+            Err(signal.into())
         })
     }
 
-    /// The durable consumer, and the time of its requests' ids, milliseconds since 1970.
-    async fn consumer(
-        &self,
-        stream: &Stream,
-        name: &str,
-        target: &Fqmn,
-    ) -> Result<(PullConsumer, u64), Halt> {
-        let now = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
-        let config = |time: u64| pull::Config {
-            durable_name: Some(name.to_owned()),
-            description: Some(format!("to {target}")),
-            filter_subject: self.ends.subject.clone(),
-            ack_policy: AckPolicy::Explicit,
-            ack_wait: ACK_WAIT,
-            max_ack_pending: self.at_once.into(),
-            metadata: [(TIME.to_owned(), time.to_string())].into(),
-            ..pull::Config::default()
+    async fn open(&self, channel: &Channel, target: &Fqmn) -> Result<Durable<'_>, Stopped> {
+        let name = format!("cmtp-{}", self.ends.fingerprint(channel, target).await?);
+        let context = self.ends.connect().await?;
+        let stream = match &self.stream {
+            Some(stream) => self.check_stream(&context, stream).await.map(|()| stream.clone())?,
+            None => self.ends.find_stream(&context).await?,
         };
-        let consumer = stream.get_or_create_consumer(name, config(now)).await.map_err(Halt::bus)?;
-        let info = consumer.cached_info();
-        let kept = info.config.metadata.get(TIME).and_then(|time| time.parse::<u64>().ok());
-        let kept =
-            kept.context("the consumer keeps no metadata: it takes nats-server 2.10 or later")?;
-        let time = id_time(kept, now, info.num_ack_pending);
-        if time != kept && info.num_ack_pending > 0 {
-            eprintln!(
-                "cmtp: {} messages were under way too long ago for the node to know them, and may come twice",
-                info.num_ack_pending
-            );
+        Ok(Durable::new(self, context, stream, name, format!("to {target}")))
+    }
+
+    /// Checks that a stream can have messages of the subject. The server would accept a consumer that never gets any.
+    async fn check_stream(&self, context: &Context, name: &str) -> Result<(), Stopped> {
+        if self.ends.streams(context).await?.iter().any(|found| found == name) {
+            return Ok(());
         }
-        if time == kept && info.config.max_ack_pending == i64::from(self.at_once) {
-            return Ok((consumer, time));
+        let stream = context.get_stream(name).await.map_err(|error| {
+            let error = printable(&error.to_string());
+            anyhow!("--stream {name}: {error}; list the streams: nats stream ls")
+        })?;
+        let config = &stream.cached_info().config;
+        if config.mirror.is_some() || config.sources.is_some() || config.subject_transform.is_some()
+        {
+            return Ok(());
         }
-        Ok((stream.create_consumer(config(time)).await.map_err(Halt::bus)?, time))
+        let (subject, has) = (&self.ends.subject, printable(&config.subjects.join(", ")));
+        Err(anyhow!("--stream {name} has no subject that matches {subject}; it has {has}").into())
     }
 }
 
-/// The time stays while messages may be delivered again, for as long as the node takes it.
-fn id_time(kept: u64, now: u64, pending: usize) -> u64 {
-    let lasts = if pending > 0 && kept <= now { VALID - 5 * RENEWED } else { RENEWED };
-    if Duration::from_millis(now.abs_diff(kept)) > lasts { now } else { kept }
+impl Importer<'_> {
+    async fn run(&self, durable: &mut Durable<'_>) -> Result<(), Stopped> {
+        let label = format!("stream {}", durable.stream());
+        let ended = retry(&label, async || self.copy(durable).await).await;
+        // If this fails, the next start has an older position and may report a gap that is none.
+        let _best_effort = timeout(GRACE, durable.save(&self.history)).await;
+        ended
+    }
+
+    async fn copy(&self, durable: &mut Durable<'_>) -> Result<(), Halt> {
+        // An idle import checks the node too: events that a restore has lost are missing either way.
+        while let Some(checked) =
+            self.stop.run_until_cancelled(self.history.check(self.channel)).await
+        {
+            checked?;
+            let pull = durable.prepare(&self.history).await?;
+            let imported = match self.history.is_restored() {
+                true => Ok(()),
+                false => self.import(&pull, durable).await,
+            };
+            if self.history.is_restored() {
+                return Err(restored(durable).into());
+            }
+            imported?;
+        }
+        Ok(())
+    }
+
+    /// Imports the messages of one pull request.
+    async fn import(&self, pull: &Pull, durable: &mut Durable<'_>) -> Result<(), Halt> {
+        let messages = pull.messages().await?.take_until(self.stop.cancelled());
+        let mut published = pin!(
+            messages
+                .map(|message| {
+                    let message = message.map_err(Halt::bus)?;
+                    Ok::<_, Halt>(self.publish(message, pull.id_time))
+                })
+                .try_buffered(self.at_once)
+        );
+        while let Some(sequence) = published.try_next().await? {
+            durable.imported(sequence);
+        }
+        Ok(())
+    }
+
+    /// Publishes and acknowledges a message, and returns its stream sequence.
+    async fn publish(&self, message: Message, id_time: u64) -> Result<u64, Halt> {
+        let request = request(&message, self.target, id_time)?;
+        let lost = || Halt::bus("the node was restored");
+        self.history.check(self.channel).await?;
+        if self.history.is_restored() {
+            return Err(lost());
+        }
+        let before = self.history.last_event();
+        let answer = written(self.target, self.channel.call(request).await)?;
+        self.history.published(before, &answer);
+        if self.history.is_restored() {
+            return Err(lost());
+        }
+        message.ack().await.map_err(Halt::bus)?;
+        Ok(message.info().map_err(Halt::bus)?.stream_sequence)
+    }
+}
+
+fn restored(durable: &Durable<'_>) -> Stopped {
+    let (stream, name) = (printable(durable.stream()), durable.name());
+    let error = anyhow!(
+        "the node was restored from a backup and may have lost imported events; import has read stream {stream} up to sequence \
+         {}. Find the first message that the channel lacks, run `nats consumer rm {stream} {name}`, and start import with \
+         --from SEQUENCE",
+        durable.position()
+    );
+    Stopped::Failed(Failure::new(Exit::Refused, error))
 }
 
 fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
@@ -127,7 +208,13 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
     );
     let drawn = Digest::of(place.as_bytes()).0.first_chunk().copied().unwrap_or_default();
     let id = Builder::from_unix_timestamp_millis(time, &drawn).into_uuid();
-    let content_type = message.headers.as_ref().and_then(|headers| headers.get("Content-Type"));
+    // NATS keeps the case of header names. The usual spelling wins, so that a redelivery makes the same request.
+    let headers = message.headers.iter().flat_map(HeaderMap::iter);
+    let content_type = headers
+        .map(|(name, values)| (name.to_string(), values))
+        .filter(|(name, _)| name.eq_ignore_ascii_case(CONTENT_TYPE))
+        .min_by_key(|(name, _)| (name != CONTENT_TYPE, name.clone()))
+        .and_then(|(_, values)| values.first());
     let content_type = content_type.and_then(|it| Field::new("content-type", it.to_string()).ok());
     let request = Request::new(target.clone())
         .body(message.payload.clone())
@@ -135,28 +222,8 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
     Ok(content_type.into_iter().fold(request, Request::field).repeatable(id).valid_for(VALID))
 }
 
-/// In the consumer's metadata.
-const TIME: &str = "cmtp-id-time";
+const CONTENT_TYPE: &str = "Content-Type";
 /// Ten minutes are left for clocks that differ.
 const VALID: Duration = Duration::from_secs(limits::ID_WINDOW - 600);
-const RENEWED: Duration = Duration::from_secs(60);
-/// Until a message is delivered again; where the node is only slow, that does no harm.
-const ACK_WAIT: Duration = Duration::from_secs(5);
-/// Of one pull.
-const BATCH: usize = 10_000;
-const WAIT: Duration = Duration::from_secs(2);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ids_keep_their_time_while_messages_may_come_again() {
-        // Seconds since it was kept, and messages that are not acknowledged.
-        for (later, pending, stays) in
-            [(59, 0, true), (61, 0, false), (2_699, 1, true), (2_701, 1, false)]
-        {
-            assert_eq!(id_time(7, 7 + later * 1000, pending) == 7, stays, "{later}, {pending}");
-        }
-    }
-}
+/// How long a stop waits for the messages in flight. `docker stop` kills after ten seconds.
+const GRACE: Duration = Duration::from_secs(8);
