@@ -147,6 +147,7 @@ async fn changes_are_exported_and_what_is_in_the_way_is_named() {
         ("shop.new", "--from NUMBER"),
         ("shop.*", "one subject"),
         ("other", "nats stream add"),
+        ("", "such as orders.placed"),
     ] {
         let output = shop.command("export", &node.url("orders"), subject).output().unwrap();
         assert!(

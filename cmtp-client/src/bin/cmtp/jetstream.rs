@@ -52,7 +52,7 @@ struct Ends {
     #[arg(long, value_name = "URL", env = "CMTP_BUS", hide_env_values = true)]
     bus: String,
     /// The subject, of a stream that is there.
-    #[arg(long)]
+    #[arg(long, value_parser = subject)]
     subject: String,
     /// The JetStream domain of the stream [default: that of the server]
     #[arg(long, value_name = "NAME")]
@@ -147,6 +147,14 @@ impl Ends {
         })
         .await
     }
+}
+
+/// Checks a subject. JetStream would take an empty one for "all subjects".
+fn subject(text: &str) -> Result<String, &'static str> {
+    if text.contains(char::is_whitespace) || text.split('.').any(str::is_empty) {
+        return Err("expected words with dots between and no spaces, such as orders.placed");
+    }
+    Ok(text.to_owned())
 }
 
 /// Repeats `attempt` after each NATS error, and prints the error unless it is the same as the last.

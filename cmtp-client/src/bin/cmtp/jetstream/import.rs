@@ -169,6 +169,7 @@ impl Importer<'_> {
     /// Publishes and acknowledges a message, and returns its stream sequence.
     async fn publish(&self, message: Message, id_time: u64) -> Result<u64, Halt> {
         let request = request(&message, self.target, id_time)?;
+        // This only ends the pull request; `copy` reports the restore.
         let lost = || Halt::bus("the node was restored");
         self.history.check(self.channel).await?;
         if self.history.is_restored() {
@@ -185,6 +186,7 @@ impl Importer<'_> {
     }
 }
 
+/// The error after a restore, with the steps to continue.
 fn restored(durable: &Durable<'_>) -> Stopped {
     let (stream, name) = (printable(durable.stream()), durable.name());
     let error = anyhow!(
