@@ -233,6 +233,27 @@ async fn a_stream_that_is_there_keeps_its_configuration_and_takes_no_message_twi
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wait_for_the_duplicate_window_is_logged() {
+    // [AUS-3]
+    let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+    let config = Config { duplicate_window: Duration::from_secs(3600), ..Config::default() };
+    let mut node = with_stream(&server, folder.path(), config).await;
+    let context = server.context().await;
+    let stream = stream_of(&node, &context).await;
+    published(&stream, &node).await;
+    node.kill();
+    stream.purge().await.unwrap();
+    let log = folder.path().join("stderr");
+    let keep_log = ["sh", "-c", "exec 2>\"$0\"; exec \"$@\"", log.to_str().unwrap()];
+    let node = Node::start_in(folder.path(), &server.config(), &keep_log);
+    until(|| std::fs::read_to_string(&log).unwrap().contains("entry 0 as a duplicate")).await;
+    let duplicate_window = Duration::from_millis(100);
+    let config = Config { duplicate_window, ..stream.cached_info().config.clone() };
+    context.update_stream(config).await.unwrap();
+    published(&stream, &node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn where_no_acknowledgement_comes_the_stream_is_read() {
     // [AUS-3]
     let server = Server::start();

@@ -45,6 +45,33 @@ fn the_unit_for_systemd_starts_a_node() {
     assert!(Command::new(binary("cmtpd")).args(flags).output().unwrap().status.success());
 }
 
+#[test]
+fn options_after_the_image_override_its_addresses() {
+    let file = std::fs::read_to_string(root().join("Containerfile")).unwrap();
+    let entrypoint = file.lines().find_map(|line| line.strip_prefix("ENTRYPOINT ")).unwrap();
+    let words: Vec<String> = serde_json::from_str(entrypoint).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("cmtpd.toml");
+    std::fs::write(&config, "").unwrap();
+    let words =
+        words.iter().map(|it| it.replace("/etc/cmtpd/cmtpd.toml", config.to_str().unwrap()));
+    let http = format!("127.0.0.1:{}", cmtp_tests::reserve_port());
+    let mut command = Command::new(binary("cmtpd"));
+    command.args(words.skip(1)).args(["--listen", "127.0.0.1:0", "--http", &http]);
+    let command = command.env("CMTPD_DATA", folder.path()).stdout(std::process::Stdio::piped());
+    let mut node = command.spawn().unwrap();
+    let mut line = String::new();
+    std::io::BufRead::read_line(
+        &mut std::io::BufReader::new(node.stdout.as_mut().unwrap()),
+        &mut line,
+    )
+    .unwrap();
+    let is_served = std::net::TcpStream::connect(&http).is_ok();
+    node.kill().unwrap();
+    node.wait().unwrap();
+    assert!(line.contains("listens on 127.0.0.1:") && is_served, "{line}");
+}
+
 #[tokio::test]
 async fn what_was_begun_is_answered_and_the_rest_is_told_so() {
     // [QUI-22] [QUI-24]

@@ -44,7 +44,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// UDP address to listen on; port 0 takes a free one [default: 127.0.0.1:4433]
-    #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "listen")]
     listen: Option<SocketAddr>,
     /// Directory for the node's key and journal [default: ~/.local/share/cmtpd]
     #[arg(long, value_name = "DIR", env = "CMTPD_DATA")]
@@ -64,7 +64,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// TCP address of /healthz and /metrics, such as 127.0.0.1:9433 [default: not served]
-    #[arg(long, value_name = "ADDRESS", value_parser = socket_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "http")]
     http: Option<SocketAddr>,
     /// Begin a new transparency log: the data were restored, and lack what was done since the backup. Say it once.
     ///

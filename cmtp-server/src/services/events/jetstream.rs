@@ -41,6 +41,8 @@ pub(crate) struct AuditStream {
     metrics: AuditMetrics,
     /// Where it was last, for a stream that was emptied since.
     last: End,
+    /// The first entry of the last message that the server called a duplicate.
+    duplicate: Option<u64>,
 }
 
 /// How far the stream goes.
@@ -71,6 +73,7 @@ impl AuditStream {
             settings,
             metrics,
             last: End::default(),
+            duplicate: None,
         }
     }
 
@@ -87,7 +90,9 @@ impl AuditStream {
             };
             match halt {
                 Halt::Closed => return,
-                Halt::Link | Halt::Duplicate => {}
+                // The first time, the message is usually in the stream and only its acknowledgement was lost.
+                Halt::Duplicate { first } if self.duplicate.replace(first) != Some(first) => {}
+                Halt::Link => {}
                 halt => self.say(&halt, &mut said),
             }
             sleep(RETRY).await;
@@ -118,8 +123,15 @@ impl AuditStream {
             Ok(end) => end,
             Err(halt) => return halt,
         };
-        if said.take().is_some() {
-            tracing::info!("entries go to the stream {} again, from {}", self.name, end.next);
+        let name = self.name.clone();
+        let mut recovered = |from: u64| {
+            if said.take().is_some() {
+                tracing::info!("entries go to the stream {name} again, from {from}");
+            }
+        };
+        // Only a stored message shows that the server has forgotten a duplicate's id.
+        if self.duplicate != Some(end.next) {
+            recovered(end.next);
         }
         loop {
             self.metrics.reached(end.next);
@@ -128,10 +140,12 @@ impl AuditStream {
             if pending - end.next < limits::AUDIT_MESSAGE_ENTRIES {
                 sleep(GATHER).await;
             }
+            let first = end.next;
             end = match self.publish(&context, end).await {
                 Ok(end) => end,
                 Err(halt) => return halt,
             };
+            recovered(first);
         }
     }
 
@@ -191,7 +205,7 @@ impl AuditStream {
             .payload(Bytes::from(entries.concat()));
         let ack = context.send_publish(self.subject.clone(), message).await?.await?;
         if ack.duplicate {
-            return Err(Halt::Duplicate);
+            return Err(Halt::Duplicate { first });
         }
         self.metrics.published(count);
         Ok(End { sequence: ack.sequence, next: first + count })
@@ -246,8 +260,10 @@ enum Halt {
     Closed,
     #[error("the bus was lost")]
     Link,
-    #[error("a message was there already")]
-    Duplicate,
+    #[error(
+        "the server rejects entry {first} as a duplicate of a message that the stream no longer has; publishing resumes after the stream's duplicate window"
+    )]
+    Duplicate { first: u64 },
     #[error("{0}; is a nats-server with JetStream (-js) on the bus?")]
     Last(#[from] LastRawMessageError),
     #[error("{0}; is a nats-server with JetStream (-js) on the bus?")]
