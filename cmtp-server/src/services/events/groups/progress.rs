@@ -43,8 +43,10 @@ pub(crate) struct Dead {
 
 /// How far a group is.
 pub(super) struct Progress {
-    /// All events up to this one were delivered.
+    /// Events after this one are unanswered and have not expired.
     pub(super) position: u64,
+    /// The position that the last write stored. A new group has none.
+    pub(super) stored: Option<u64>,
     /// Missing if the group's last write has none.
     pub(super) counts: Option<Counts>,
 }
@@ -54,12 +56,23 @@ pub(super) struct Progress {
 pub(super) struct Counts {
     pub(super) waiting: u64,
     pub(super) dead: u64,
+    /// Events that expired unfinished since the last seek.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) expired: u64,
+}
+
+/// Events that expired unfinished: `count` of those from `first` to `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Expired {
+    pub(super) count: u64,
+    pub(super) first: u64,
+    pub(super) last: u64,
 }
 
 /// The effect of a write on a group. It is the write's response, from which the index can be rebuilt.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Made {
-    /// All events up to this one were given.
+    /// The highest event that was answered or has expired, since the last seek.
     pub(super) position: u64,
     /// Those that are neither to be given nor dead any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -75,6 +88,12 @@ pub(super) struct Made {
     /// The totals after the write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) counts: Option<Counts>,
+    /// The events that expired since the previous write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) expired: Option<Expired>,
+    /// Whether the group is gone.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) removed: bool,
 }
 
 impl GroupId {
@@ -114,6 +133,14 @@ impl GroupId {
         Ok(groups.collect())
     }
 
+    /// The hashes that groups of this group's channel can have.
+    pub(super) fn channel_hashes(&self) -> RangeInclusive<Digest> {
+        let (mut first, mut last) = (self.hash, self.hash);
+        first.0[HALF..].fill(0);
+        last.0[HALF..].fill(u8::MAX);
+        first..=last
+    }
+
     /// The position after this group in a listing. It is a keyed hash, and reveals no name.
     pub(super) fn cursor(&self) -> String {
         HEXLOWER.encode(&self.hash.0[HALF..])
@@ -122,12 +149,20 @@ impl GroupId {
     /// The group's progress in a channel whose events expired up to `expired`.
     pub(super) fn progress(&self, view: &View<'_>, expired: u64) -> Result<Progress, Refusal> {
         let Some(row) = view.get(&self.rows(&[POSITION]))? else {
-            return Ok(Progress { position: expired, counts: Some(Counts::default()) });
+            return Ok(Progress {
+                position: expired,
+                stored: None,
+                counts: Some(Counts::default()),
+            });
         };
         let mut numbers = row.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
-        let position = numbers.next().unwrap_or_default().max(expired);
-        let counts = numbers.next().zip(numbers.next());
-        Ok(Progress { position, counts: counts.map(|(waiting, dead)| Counts { waiting, dead }) })
+        let stored = numbers.next().unwrap_or_default();
+        let counts = numbers.next().zip(numbers.next()).map(|(waiting, dead)| Counts {
+            waiting,
+            dead,
+            expired: numbers.next().unwrap_or_default(),
+        });
+        Ok(Progress { position: stored.max(expired), stored: Some(stored), counts })
     }
 
     /// Counts row by row, for a group whose [`Progress`] has no counts.
@@ -158,6 +193,12 @@ impl GroupId {
         Ok(())
     }
 
+    /// The first dead letter at or after an event.
+    pub(super) fn next_dead(&self, view: &View<'_>, from: u64) -> Result<Option<u64>, Refusal> {
+        let found = view.first(&self.row(DEAD, from)..&behind(self.rows(&[DEAD])))?;
+        Ok(found.and_then(|(row, ..)| sequence_of(&row)))
+    }
+
     /// The first and the last event of the skipped run that contains `sequence`.
     pub(super) fn run_of(
         &self,
@@ -171,24 +212,28 @@ impl GroupId {
         Ok(run.filter(|(first, _)| *first <= sequence))
     }
 
-    /// What is to be given, in the order of the channel, `max` at most: first what was given before and is not finished.
+    /// The first `max` unfinished events among `events`, which end with the channel's last.
     pub(crate) fn unfinished(
         &self,
         index: &Index,
-        (expired, last): (u64, u64),
+        events: RangeInclusive<u64>,
         max: usize,
     ) -> Result<Vec<Waiting>, Refusal> {
-        let position = self.progress(&View::durable(index), expired)?.position;
+        let (first, last) = events.into_inner();
+        let position = self.progress(&View::durable(index), first - 1)?.position;
+        let untried = |sequence| Waiting { sequence, tries: 0, not_before: 0 };
+        if position < first {
+            return Ok((first..=last).take(max).map(untried).collect());
+        }
         let rows = |kind| {
-            let (from, end) = (self.rows(&[kind]), behind(self.rows(&[kind])));
+            let (from, end) = (self.row(kind, first), behind(self.rows(&[kind])));
             index.range(&from..&end, max).map_err(|error| unreadable(&error))
         };
-        let untried = |sequence| Waiting { sequence, tries: 0, not_before: 0 };
         // An event only moves from a run to a row of its own, so a write between these reads can't hide one.
         let runs = rows(SKIPPED)?;
         let handed_back = rows(WAITING)?;
         let runs = runs.iter().filter_map(|(row, kept)| {
-            sequence_of(row).map(|last| first_of(&kept.value, last)..=last)
+            sequence_of(row).map(|last| first_of(&kept.value, last).max(first)..=last)
         });
         let handed_back = handed_back.iter().filter_map(|(row, it)| Waiting::read(row, &it.value));
         let mut found: Vec<_> = handed_back.chain(runs.flatten().take(max).map(untried)).collect();
@@ -217,10 +262,14 @@ impl GroupId {
     pub(super) fn changed(&self, made: &Made, not_before: u64) -> Vec<Row> {
         let set = |kind, sequence, value| Row { key: self.row(kind, sequence), value };
         let counts = made.counts.iter().flat_map(|it| [it.waiting, it.dead]);
-        let position = [made.position].into_iter().chain(counts).flat_map(u64::to_be_bytes);
-        let mut rows = vec![Row { key: self.rows(&[POSITION]), value: Some(position.collect()) }];
-        let name = Row { key: self.name_row(), value: Some(self.name.clone().into()) };
-        rows.extend((!self.name.is_empty()).then_some(name));
+        let expired = made.counts.map(|it| it.expired).filter(|expired| *expired > 0);
+        let numbers = [made.position].into_iter().chain(counts).chain(expired);
+        let position = (!made.removed).then(|| numbers.flat_map(u64::to_be_bytes).collect());
+        let mut rows = vec![Row { key: self.rows(&[POSITION]), value: position }];
+        if made.removed || !self.name.is_empty() {
+            let name = (!made.removed).then(|| self.name.clone().into());
+            rows.push(Row { key: self.name_row(), value: name });
+        }
         for &sequence in &made.finished {
             rows.extend([set(WAITING, sequence, None), set(DEAD, sequence, None)]);
         }
@@ -279,6 +328,10 @@ pub(crate) fn sequence_of(row: &[u8]) -> Option<u64> {
 /// The first event of the run that ends with `last` and has this row.
 pub(super) fn first_of(value: &[u8], last: u64) -> u64 {
     value.first_chunk().map_or(last, |first| u64::from_be_bytes(*first))
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Every event number.

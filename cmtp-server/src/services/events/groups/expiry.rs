@@ -1,0 +1,144 @@
+//! Events that retention removed before a group had finished them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+
+use cmtp_codec::journal::Record;
+
+use crate::refusal::Refusal;
+use crate::services::events::channels::published;
+use crate::services::events::groups::progress::{
+    Counts, Expired, GroupId, Made, Progress, SKIPPED, WAITING, first_of,
+};
+use crate::services::order::View;
+use crate::services::state::Rows;
+
+/// The unfinished events of a group that expired since its last write. The next write records them.
+#[derive(Default)]
+pub(super) struct Lapse {
+    /// Ascending.
+    events: Vec<RangeInclusive<u64>>,
+    /// How many of them the group's `waiting` count includes.
+    waiting: u64,
+    /// The rows to change, as in [`Made`].
+    finished: Vec<u64>,
+    skipped: BTreeMap<u64, Option<u64>>,
+}
+
+impl Lapse {
+    pub(super) fn find(
+        group: &GroupId,
+        view: &View<'_>,
+        progress: &Progress,
+        expired: u64,
+    ) -> Result<Self, Refusal> {
+        let mut lapse = Self::default();
+        // A new group begins with the first event that is left.
+        let Some(stored) = progress.stored.filter(|_| expired > 0) else { return Ok(lapse) };
+        if progress.counts.is_none_or(|counts| counts.waiting > 0) {
+            group.each(view, WAITING, 0..=expired, |sequence, _| {
+                lapse.events.push(sequence..=sequence);
+                lapse.finished.push(sequence);
+            })?;
+            group.each(view, SKIPPED, 0..=expired, |last, value| {
+                lapse.events.push(first_of(value, last)..=last);
+                lapse.skipped.insert(last, None);
+            })?;
+            if let Some((first, last)) = group.run_of(view, expired)?.filter(|run| run.1 > expired)
+            {
+                lapse.events.push(first..=expired);
+                lapse.skipped.insert(last, Some(expired + 1));
+            }
+            lapse.events.sort_unstable_by_key(|run| *run.start());
+            lapse.waiting = lapse.count();
+        }
+        lapse.events.extend((stored < expired).then_some(stored + 1..=expired));
+        Ok(lapse)
+    }
+
+    /// How many rows were read to find it.
+    pub(super) fn rows(&self) -> u64 {
+        (self.finished.len() + self.skipped.len()) as u64
+    }
+
+    /// The group's totals once these events count as expired.
+    pub(super) fn counts(&self, stored: Counts) -> Counts {
+        let waiting = stored.waiting.saturating_sub(self.waiting);
+        Counts { waiting, expired: stored.expired + self.count(), ..stored }
+    }
+
+    /// [GRP-10] The start of a write that records these events. Those that it acknowledges were delivered in time, and don't count.
+    pub(super) fn record(self, counts: &mut Counts, acknowledged: &[u64]) -> Made {
+        let done = acknowledged.iter().filter(|it| self.contains(**it)).count() as u64;
+        *counts = self.counts(*counts);
+        counts.expired -= done;
+        let expired = self.summary().map(|it| Expired { count: it.count - done, ..it });
+        let expired = expired.filter(|it| it.count > 0);
+        Made { finished: self.finished, skipped: self.skipped, expired, ..Made::default() }
+    }
+
+    fn summary(&self) -> Option<Expired> {
+        let (first, last) = (*self.events.first()?.start(), *self.events.last()?.end());
+        Some(Expired { count: self.count(), first, last })
+    }
+
+    fn count(&self) -> u64 {
+        self.events.iter().map(|run| run.end() + 1 - run.start()).sum()
+    }
+
+    fn contains(&self, event: u64) -> bool {
+        let next = self.events.partition_point(|run| *run.end() < event);
+        self.events.get(next).is_some_and(|run| run.contains(&event))
+    }
+}
+
+/// The events that a retention sweep is about to remove, by channel.
+#[derive(Default)]
+pub(crate) struct Expiring(HashMap<String, RangeInclusive<u64>>);
+
+/// The events that a sweep takes from one group.
+pub(crate) struct Loss {
+    group: GroupId,
+    expired: Expired,
+}
+
+impl Expiring {
+    /// Adds an event. Those of a channel come in order.
+    pub(crate) fn add(&mut self, piece: &Record) {
+        let Some((channel, sequence, _)) = published(piece) else { return };
+        let events = self.0.entry(channel).or_insert(sequence..=sequence);
+        *events = *events.start()..=sequence;
+    }
+
+    /// The groups that have not finished all of these events. Call it before the index learns of the expiry.
+    pub(crate) fn losses(&self, rows: &Rows) -> Result<Vec<Loss>, Refusal> {
+        let (view, mut losses) = (View::durable(rows.index()), Vec::new());
+        for (channel, events) in &self.0 {
+            for group in GroupId::page(rows, channel, None, usize::MAX)? {
+                let progress = group.progress(&view, *events.end())?;
+                let mut lapse = Lapse::find(&group, &view, &progress, *events.end())?;
+                // An earlier sweep has reported the older ones.
+                lapse.events.retain(|run| run.end() >= events.start());
+                if let Some(run) = lapse.events.first_mut() {
+                    *run = *run.start().max(events.start())..=*run.end();
+                }
+                losses.extend(lapse.summary().map(|expired| Loss { group, expired }));
+            }
+        }
+        Ok(losses)
+    }
+}
+
+impl Loss {
+    pub(crate) fn warn(&self) {
+        let Self { group, expired: Expired { count, first, last } } = self;
+        tracing::warn!(
+            channel = group.channel,
+            group = group.name,
+            count,
+            first,
+            last,
+            "events expired before a group finished them; add members, raise retention.age, or remove the group"
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! The list of a channel's groups.
+
+use cmtp_codec::Fqmn;
+use cmtp_spec::Opcode;
+use serde_json::json;
+
+use crate::refusal::Refusal;
+use crate::services::events::channels::Channels;
+use crate::services::events::groups::expiry::Lapse;
+use crate::services::events::groups::progress::GroupId;
+use crate::services::fields::{AFTER, text};
+use crate::services::iam::standing::Standing;
+use crate::services::order::{View, key};
+use crate::services::service::{Call, Reply};
+
+impl Channels {
+    /// [GRP-6] A page of the channel's groups, and their progress.
+    pub(in crate::services::events) fn list_groups(
+        &self,
+        call: &Call<'_>,
+        standing: &Standing,
+    ) -> Result<Reply, Refusal> {
+        let (channel, index) = (key(call.target), self.rows().index());
+        let view = View::durable(index);
+        let (last, expired) = (self.last(&view, &channel)?, self.expired(&view, &channel)?);
+        let groups = self.groups_after(&channel, text(call.origin, AFTER)?)?;
+        let (mut listed, mut looks, mut next) = (Vec::new(), 0, None);
+        for (number, group) in groups.iter().enumerate() {
+            let target = Fqmn::parse_target(&format!("{}:{channel}:{}", Opcode::E, group.name));
+            if !target.is_ok_and(|target| standing.is_forbidden(&target)) {
+                let progress = group.progress(&view, expired)?;
+                let counts = match progress.counts {
+                    Some(counts) => counts,
+                    None => group.count(&view).inspect(|it| looks += it.waiting + it.dead)?,
+                };
+                let lapse = Lapse::find(group, &view, &progress, expired)?;
+                looks += lapse.rows();
+                let counts = lapse.counts(counts);
+                let mut json = json!({
+                    "group": group.name,
+                    "left": last.saturating_sub(progress.position) + counts.waiting,
+                    "dead": counts.dead,
+                    "expired": counts.expired,
+                    "members": self.groups().members(group),
+                });
+                self.groups().claims(group, |claims| {
+                    json["out"] = json!(claims.out());
+                    if let Some(event) = claims.blocked_by {
+                        json["blocked_by"] = json!(event);
+                    }
+                });
+                listed.push((&group.name, json));
+            }
+            if number + 1 == LISTED || looks >= LOOKS {
+                next = Some(group.cursor());
+                break;
+            }
+        }
+        listed.sort_by_key(|(name, _)| *name);
+        let listed: Vec<_> = listed.into_iter().map(|(_, json)| json).collect();
+        let mut page = json!({ "last": last, "groups": listed });
+        if let Some(next) = next {
+            page["next"] = json!(next);
+        }
+        Ok(Reply::ok("application/json", page.to_string()))
+    }
+
+    /// At least a page of the groups that have stored progress or members, in the order of their cursors.
+    fn groups_after(&self, channel: &str, after: Option<&str>) -> Result<Vec<GroupId>, Refusal> {
+        let mut groups = GroupId::page(self.rows(), channel, after, LISTED)?;
+        let active = self.groups().active(&GroupId::new(self.rows(), channel, ""));
+        groups.extend(active.into_iter().filter(|it| after.is_none_or(|at| *it.cursor() > *at)));
+        groups.sort_by_key(|group| group.hash);
+        groups.dedup();
+        Ok(groups)
+    }
+}
+
+/// Groups in a page of the list, at most.
+const LISTED: usize = 1000;
+/// Rows after which a page ends. Rows are read only if the group's last write has no counts, or events expired since.
+const LOOKS: u64 = 10_000;

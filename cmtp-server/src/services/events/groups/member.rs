@@ -1,0 +1,161 @@
+//! The stream of events to one member of a group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::{Instant, sleep_until};
+
+use crate::clock;
+use crate::refusal::Refusal;
+use crate::services::events::channels::{Channels, Signal};
+use crate::services::events::groups::ReadAhead;
+use crate::services::events::groups::claims::{Claims, Lost, Seat};
+use crate::services::events::groups::progress::{GroupId, Waiting};
+use crate::services::events::groups::registry::SharedQueue;
+use crate::services::events::lines::{Event, SEGMENT};
+use crate::services::order::View;
+use crate::share::pot::Account;
+
+/// A member of a group. Dropping it frees its events.
+pub(super) struct Member {
+    channels: Channels,
+    group: GroupId,
+    seat: Seat,
+    queue: SharedQueue,
+    signal: Signal,
+    account: Arc<Account>,
+    /// When it may look again.
+    rested: Instant,
+}
+
+/// The result of one look at the queue.
+#[derive(Default)]
+struct Taken {
+    events: Vec<Event>,
+    /// When to look again, even if nothing changes.
+    again_in: Option<Duration>,
+}
+
+impl Member {
+    pub(super) fn join(
+        channels: &Channels,
+        group: GroupId,
+        at_once: usize,
+        account: &Arc<Account>,
+    ) -> Self {
+        let (seat, queue) = channels.groups().join(&group, at_once);
+        let (signal, account) = (channels.watch(&group.channel), Arc::clone(account));
+        let rested = Instant::now();
+        Self { channels: channels.clone(), group, seat, queue, signal, account, rested }
+    }
+
+    /// The next events that nobody else has, once there are some.
+    pub(super) async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
+        loop {
+            // Each publication wakes all members: one that looks through much does so less often.
+            sleep_until(self.rested).await;
+            self.signal.changes.mark_unchanged();
+            let begun = Instant::now();
+            let Taken { events, again_in } = self.take().await?;
+            self.rested = Instant::now() + (begun.elapsed() * REST).min(REST_MAX);
+            if !events.is_empty() {
+                return Ok(Some((events, self)));
+            }
+            // The signal owns its sender, so this ends with news or with the delay.
+            let changed = self.signal.changes.changed();
+            let _either = tokio::time::timeout(again_in.unwrap_or(Duration::MAX), changed).await;
+        }
+    }
+
+    /// Claims as many events as the member has room for. The queue grows only when it has no more to offer.
+    async fn take(&self) -> Result<Taken, Refusal> {
+        let mut queue = self.queue.lock().await;
+        let free = self.claims(|claims| claims.free(self.seat));
+        let mut taken = Taken::default();
+        if free == 0 {
+            return Ok(taken);
+        }
+        let (channel, index) = (&self.group.channel, self.channels.rows().index());
+        let last = self.channels.last(&View::durable(index), channel)?;
+        let expired = self.channels.expired(&View::durable(index), channel)?;
+        let unfinished =
+            |from: u64, max| self.group.unfinished(index, from.max(expired + 1)..=last, max);
+        let changes = self.claims(Claims::take_changes);
+        queue.update(changes, expired, &|from| Ok(unfinished(from, 1)?.pop()))?;
+
+        let (mut ahead, mut unread) = (ReadAhead::new(free), Vec::new().into_iter());
+        let (mut offered, mut bytes, mut read, mut blocked_by) = (0, 0, 0, None);
+        let now = clock::now();
+        while taken.events.len() < free && bytes < SEGMENT {
+            if let Some(waiting) = queue.next_ready(offered, now) {
+                offered = waiting.sequence;
+                if let Some(lost) = self.claims(|claims| claims.claim(self.seat, offered)) {
+                    let event = delivery(self.event(offered, &mut ahead).await?, waiting, lost);
+                    bytes += event.size();
+                    taken.events.push(event);
+                }
+                continue;
+            }
+            if read == READS {
+                taken.again_in = Some(Duration::ZERO);
+                break;
+            }
+            if unread.as_slice().is_empty() {
+                // A backlog is read in pages that double in size.
+                ahead.count = free.max(read);
+                unread = unfinished(queue.end() + 1, ahead.count)?.into_iter();
+            }
+            let Some(waiting) = unread.next() else { break };
+            if !queue.reserve() {
+                (taken.again_in, blocked_by) = (Some(FULL_RETRY), queue.first());
+                break;
+            }
+            // [GRP-9] Events that can't be delivered yet are queued, and the search goes on after them.
+            let event = self.event(waiting.sequence, &mut ahead).await?;
+            queue.push(waiting, event.key);
+            ahead.events.push_front(event);
+            read += 1;
+        }
+        self.claims(|claims| claims.blocked_by = blocked_by);
+        let due_in = queue.next_due().map(|due| Duration::from_micros(due.saturating_sub(now)));
+        taken.again_in = taken.again_in.into_iter().chain(due_in).min();
+        Ok(taken)
+    }
+
+    fn claims<T>(&self, act: impl FnOnce(&mut Claims) -> T) -> T {
+        self.channels.groups().claims(&self.group, act)
+    }
+
+    async fn event(&self, sequence: u64, ahead: &mut ReadAhead) -> Result<Event, Refusal> {
+        self.channels.event(&self.group.channel, sequence, ahead, &self.account).await
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.channels.groups().leave(&self.group, self.seat);
+        self.channels.changed(&self.group.channel);
+    }
+}
+
+/// Adds the history of its deliveries to an event.
+fn delivery(event: Event, waiting: Waiting, lost: Lost) -> Event {
+    let mut more = json!({ "tries": waiting.tries.saturating_add(1) });
+    if lost.count > 0 {
+        more["lost"] = json!(lost.count);
+    }
+    if lost.is_abandoned {
+        more["abandoned"] = json!(true);
+    }
+    event.with(more)
+}
+
+/// Events that one look adds to the queue, at most.
+const READS: usize = 1024;
+/// Another group may return its part of the budget, and nothing signals that.
+const FULL_RETRY: Duration = Duration::from_secs(1);
+/// How much longer than it looked a member waits until it looks again.
+const REST: u32 = 4;
+/// A look that waited for its turn at the journal did not work all that time.
+const REST_MAX: Duration = Duration::from_millis(250);

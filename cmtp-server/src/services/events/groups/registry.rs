@@ -1,0 +1,113 @@
+//! The state of groups that the node holds in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use cmtp_codec::Digest;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+use crate::services::events::groups::claims::{Claims, Seat};
+use crate::services::events::groups::progress::GroupId;
+use crate::services::events::groups::queue::{Budget, Queue};
+
+/// The claims and queues of all groups. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Groups(Arc<Mutex<Registry>>);
+
+/// A group's queue. A member holds the lock while it takes events.
+pub(super) type SharedQueue = Arc<tokio::sync::Mutex<Queue>>;
+
+struct Registry {
+    active: BTreeMap<Digest, Active>,
+    /// [GRP-8] Groups whose last member has left, perhaps because an event killed it.
+    idle: Cache<Digest, Claims, ByLostEvents>,
+    budget: Budget,
+}
+
+/// A group that has members.
+struct Active {
+    id: GroupId,
+    members: usize,
+    claims: Claims,
+    queue: SharedQueue,
+}
+
+#[derive(Clone)]
+struct ByLostEvents;
+
+impl Groups {
+    pub(super) fn join(&self, group: &GroupId, at_once: usize) -> (Seat, SharedQueue) {
+        let Registry { active, idle, budget } = &mut *self.lock();
+        let active = active.entry(group.hash).or_insert_with(|| Active {
+            id: group.clone(),
+            members: 0,
+            claims: idle.remove(&group.hash).map(|(_, claims)| claims).unwrap_or_default(),
+            queue: Arc::new(Queue::new(budget.clone()).into()),
+        });
+        active.members += 1;
+        (active.claims.join(at_once), Arc::clone(&active.queue))
+    }
+
+    pub(super) fn leave(&self, group: &GroupId, seat: Seat) {
+        let mut registry = self.lock();
+        let Some(active) = registry.active.get_mut(&group.hash) else { return };
+        active.claims.leave(seat);
+        active.members -= 1;
+        if active.members == 0
+            && let Some(active) = registry.active.remove(&group.hash)
+            && active.claims.delivered > 0
+        {
+            registry.idle.insert(group.hash, active.claims.into_idle());
+        }
+    }
+
+    /// Calls `act` with a group's claims, which are empty if the node has none.
+    pub(super) fn claims<T>(&self, group: &GroupId, act: impl FnOnce(&mut Claims) -> T) -> T {
+        let Registry { active, idle, .. } = &mut *self.lock();
+        if let Some(active) = active.get_mut(&group.hash) {
+            return act(&mut active.claims);
+        }
+        let mut claims = idle.remove(&group.hash).map(|(_, claims)| claims).unwrap_or_default();
+        let result = act(&mut claims);
+        if claims.delivered > 0 {
+            idle.insert(group.hash, claims.into_idle());
+        }
+        result
+    }
+
+    pub(super) fn members(&self, group: &GroupId) -> usize {
+        self.lock().active.get(&group.hash).map_or(0, |active| active.members)
+    }
+
+    /// The groups that have members, of the same channel as `sibling`.
+    pub(super) fn active(&self, sibling: &GroupId) -> Vec<GroupId> {
+        self.lock().active.range(sibling.channel_hashes()).map(|(_, it)| it.id.clone()).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Groups {
+    fn default() -> Self {
+        let idle = Cache::with_weighter(IDLE_WEIGHT, ByLostEvents);
+        Self(Arc::new(Mutex::new(Registry {
+            active: BTreeMap::new(),
+            idle,
+            budget: Budget::new(),
+        })))
+    }
+}
+
+impl Weighter<Digest, Claims> for ByLostEvents {
+    fn weight(&self, _: &Digest, claims: &Claims) -> u64 {
+        GROUP_WEIGHT + claims.lost() as u64
+    }
+}
+
+/// Lost events that idle groups remember in all. At about 32 bytes each, they take 8 MB.
+const IDLE_WEIGHT: u64 = 250_000;
+/// The size of an idle group itself, in lost events.
+const GROUP_WEIGHT: u64 = 12;
