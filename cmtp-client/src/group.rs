@@ -1,14 +1,18 @@
 //! What members of a group say of its events. `cmtp-spec/spec/29-events.md`, section Groups.
 
+mod member;
+
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
+use serde_json::Value;
 
 use crate::answer::Answer;
 use crate::channel::{Channel, ChannelError};
 use crate::events::Beginning;
+pub use crate::group::member::{Delivery, Member};
 use crate::request::Request;
 
 /// A group that shares the events of a channel, for who says what became of them: [`Events::shared`](crate::Events::shared) has
@@ -17,6 +21,8 @@ use crate::request::Request;
 pub struct Group {
     channel: Channel,
     target: Fqmn,
+    events: Fqmn,
+    name: String,
 }
 
 impl Group {
@@ -28,7 +34,12 @@ impl Group {
         let target = events.target();
         let followed = target.split_once(':').map_or(target, |(_, channel)| channel);
         let target = Fqmn::parse_target(&format!("{}:{followed}:{name}", Opcode::EW))?;
-        Ok(Self { channel, target })
+        Ok(Self { channel, target, events: events.clone(), name: name.to_owned() })
+    }
+
+    /// A member that holds up to `at_once` events, 1 to 1,000. It joins when it is first read.
+    pub fn join(&self, at_once: u16) -> Member {
+        Member::new(self.channel.clone(), self.events.clone(), &self.name, at_once)
     }
 
     /// Where what is said of its events is written.
@@ -61,6 +72,17 @@ impl Group {
         self.say("bury", vec![("events", ranges(events)), ("reason", reason.to_owned())]).await
     }
 
+    /// Tells the node that the member begins to process these events, and keeps them.
+    ///
+    /// If the member then leaves without a response, their next delivery has `abandoned` in [`Event::json`](crate::Event::json).
+    /// Older nodes reject this with 400.
+    ///
+    /// # Errors
+    /// As [`Group::ack`].
+    pub async fn start(&self, events: &[u64]) -> Result<Answer, ChannelError> {
+        self.say("start", vec![("events", ranges(events))]).await
+    }
+
     /// Has the group go on from there: [`Beginning::Event`] with 1 gives it all events once more. [`Beginning::Now`] passes
     /// over all that there are.
     ///
@@ -70,6 +92,25 @@ impl Group {
         // By then nothing came yet.
         let now = || Beginning::Since(SystemTime::now()).text();
         self.say("seek", to.text().or_else(now).map(|to| ("to", to)).into_iter().collect()).await
+    }
+
+    /// Deletes the group's progress and dead letters. The channel keeps its events.
+    ///
+    /// The node responds with 412 if the group has members, and with 404 if there is no such group. Older nodes reject this with 400.
+    ///
+    /// # Errors
+    /// As [`Group::ack`].
+    pub async fn remove(&self) -> Result<Answer, ChannelError> {
+        loop {
+            let answer = self.say("remove", Vec::new()).await?;
+            // [GRP-11] A group with many dead letters takes several writes.
+            let body = serde_json::from_slice::<Value>(&answer.body().unwrap_or_default());
+            let is_partial =
+                body.is_ok_and(|it| it["removed"] != true && it["finished"].is_array());
+            if !(answer.is_success() && is_partial) {
+                return Ok(answer);
+            }
+        }
     }
 
     async fn say(

@@ -1,0 +1,149 @@
+//! A member of a group that knows when its claims end.
+
+use std::time::Duration;
+
+use cmtp_codec::Fqmn;
+use cmtp_spec::limits;
+use tokio::time::{Instant, sleep_until};
+
+use crate::call::CallError;
+use crate::channel::{Channel, ChannelError};
+use crate::connection::Connection;
+use crate::events::{Event, EventsError};
+use crate::lines::Lines;
+use crate::request::Request;
+
+/// A member of a group, from [`Group::join`](crate::Group::join).
+///
+/// A member holds a claim on each event that it has not answered. When its stream ends, the node gives those events to other
+/// members. [`Events::shared`](crate::Events::shared) then reconnects silently. This type reports it first, so that the caller can
+/// stop work that must not run twice at the same time.
+///
+/// ```no_run
+/// # async fn example(billing: cmtp_client::Group) -> Result<(), Box<dyn std::error::Error>> {
+/// use cmtp_client::Delivery;
+///
+/// let mut member = billing.join(10);
+/// loop {
+///     match member.next().await? {
+///         Delivery::Event(order) => println!("start a job for order {}", order.sequence()),
+///         Delivery::ClaimsLost(cause) => println!("stop all jobs: {cause}"),
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Member {
+    channel: Channel,
+    target: Fqmn,
+    fields: [(&'static str, String); 2],
+    stream: Option<(Lines, Silence)>,
+    join_at: Instant,
+}
+
+/// What a [`Member`] receives. The enum is closed, because a caller must handle both cases.
+#[derive(Clone, Debug)]
+pub enum Delivery {
+    /// An event, which the member now holds.
+    Event(Event),
+    /// The member no longer holds any event, for this reason. The next call of [`Member::next`] joins again.
+    ClaimsLost(String),
+}
+
+/// Measures how long a connection has received nothing.
+#[derive(Debug)]
+struct Silence {
+    connection: Connection,
+    datagrams: u64,
+    /// Counted in checks, so that time in which the caller blocked the runtime does not count.
+    seconds: u64,
+    check_at: Instant,
+}
+
+impl Member {
+    pub(super) fn new(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
+        let fields = [("group", group.to_owned()), ("at-once", at_once.to_string())];
+        Self { channel, target, fields, stream: None, join_at: Instant::now() }
+    }
+
+    /// Waits for the next delivery. Keep calling it while jobs run. May be dropped and called again.
+    ///
+    /// # Errors
+    /// [`EventsError`]. The member's claims are lost then, too.
+    pub async fn next(&mut self) -> Result<Delivery, EventsError> {
+        let (lines, silence) = match &mut self.stream {
+            Some(stream) => stream,
+            None => self.stream.insert(self.join().await?),
+        };
+        let end = tokio::select! {
+            biased;
+            line = lines.next() => match line {
+                Ok(Some(line)) => return Event::read(&line).map(Delivery::Event),
+                Ok(None) => None,
+                Err(error) => Some(connection_lost(error)),
+            },
+            () = silence.exceeded() => Some(Ok(format!("the node was silent for {SILENCE_MAX} seconds"))),
+        };
+        self.join_at = Instant::now() + PAUSE;
+        let cause = match (self.stream.take(), end) {
+            (Some((lines, _)), None) => cause_of_end(lines).await,
+            (_, end) => end.unwrap_or_else(|| Ok(ENDED.to_owned())),
+        };
+        cause.map(Delivery::ClaimsLost)
+    }
+
+    /// Whether the next event has arrived already.
+    pub fn is_at_hand(&self) -> bool {
+        self.stream.as_ref().is_some_and(|(lines, _)| lines.is_at_hand())
+    }
+
+    /// Whether the member has a stream. It has none before the first call of [`Member::next`], or after its claims were lost.
+    pub const fn is_joined(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    async fn join(&self) -> Result<(Lines, Silence), ChannelError> {
+        sleep_until(self.join_at).await;
+        let request = Request::new(self.target.clone()).saying(self.fields.clone())?;
+        let connection = self.channel.connect_within(request.span()).await?;
+        // Older nodes send nothing before the first event.
+        let lines = Lines::new(connection.open(request).await?.begins_within(Duration::MAX));
+        Ok((lines, Silence { connection, datagrams: 0, seconds: 0, check_at: Instant::now() }))
+    }
+}
+
+impl Silence {
+    /// Returns after [`SILENCE_MAX`] seconds without a datagram. A live node answers each keep-alive.
+    async fn exceeded(&mut self) {
+        while self.seconds < SILENCE_MAX {
+            sleep_until(self.check_at).await;
+            self.check_at = Instant::now() + Duration::from_secs(1);
+            let datagrams = self.connection.wire().quic.stats().udp_rx.datagrams;
+            self.seconds = if datagrams == self.datagrams { self.seconds + 1 } else { 0 };
+            self.datagrams = datagrams;
+        }
+    }
+}
+
+/// Why a stream ended, unless the node rejected the member.
+async fn cause_of_end(lines: Lines) -> Result<String, EventsError> {
+    let ending = lines.finish().await.map_err(ChannelError::from)?;
+    if ending.refused_at().is_some() {
+        return Err(EventsError::Refused(Box::new(ending)));
+    }
+    Ok(ending.cut_because().unwrap_or(ENDED).to_owned())
+}
+
+fn connection_lost(error: CallError) -> Result<String, EventsError> {
+    match error.is_of_connection() {
+        true => Ok(error.to_string()),
+        false => Err(ChannelError::from(error).into()),
+    }
+}
+
+const ENDED: &str = "the node ended the stream";
+/// The node frees a member's events after `idle-timeout`. The client's own timeout restarts with its next keep-alive, so it
+/// would end later than that.
+const SILENCE_MAX: u64 = limits::IDLE_TIMEOUT - 5;
+/// The wait before joining again.
+const PAUSE: Duration = Duration::from_millis(200);
