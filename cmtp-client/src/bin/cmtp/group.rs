@@ -1,19 +1,24 @@
 //! `cmtp group`: groups that share the events of a channel. `cmtp-spec/spec/29-events.md`, section Groups.
 
+use std::thread;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
-use cmtp_client::{Answer, Beginning, ChannelError, Events, Group as Members, NodeUrl, Request};
-use cmtp_codec::Field;
+use cmtp_client::{
+    Answer, Beginning, Channel, ChannelError, Events, Group as Members, NodeUrl, Request,
+};
+use cmtp_codec::{Field, Fqmn};
 use serde_json::Value;
+use tokio::sync::oneshot;
 
-use crate::ask::{act, ask_pages, heard};
+use crate::ask::{Stopped, act, ask_pages, written};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
 use crate::events::{channel, shown};
-use crate::exit::{Failure, Outcome};
-use crate::terminal;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::refusal::failed;
+use crate::terminal::{self, say};
 
 /// See how far the groups of a channel are, and what they could not do.
 ///
@@ -27,7 +32,9 @@ use crate::terminal;
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Group {
-    /// List the groups of a channel: events that are left, that members have just now, and dead letters.
+    /// List the groups of a channel, with their unfinished events and dead letters.
+    ///
+    /// "expired" counts the events that retention removed before the group had finished them. A seek resets it.
     ///
     ///   cmtp group list cmtp://127.0.0.1/orders --json | jq '.groups[].left'
     ///
@@ -79,7 +86,9 @@ pub(crate) enum Group {
         #[arg(required = true)]
         events: Vec<u64>,
     },
-    /// Have a group go on elsewhere in its channel.
+    /// Move a group to another event of its channel.
+    ///
+    /// If the group does not exist, this creates it and says so. On a terminal it asks first.
     ///
     ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   all once more
     ///
@@ -91,6 +100,18 @@ pub(crate) enum Group {
         /// The event that comes next: its number, or since when: 2h (ago), 2026-12-24T20:00Z
         #[arg(value_name = "NUMBER|TIME", value_parser = beginning)]
         to: Beginning,
+    },
+    /// Remove a group, with its position and its dead letters.
+    ///
+    /// Stop its members first. The channel keeps its events, and a member that joins later starts from the first of them.
+    ///
+    ///   cmtp group remove cmtp://127.0.0.1/orders billing
+    ///
+    /// Exit codes: 0; 1 if the node rejects it; 2 for usage; 3 if the node can't be reached.
+    #[command(verbatim_doc_comment)]
+    Remove {
+        #[command(flatten)]
+        group: GroupArgs,
     },
 }
 
@@ -114,12 +135,19 @@ impl Group {
     pub(crate) fn run(self) -> Outcome {
         match self {
             Self::List { channel, json } => channel.list(json),
-            Self::Dead { group, json } => group.dead(json),
-            Self::Retry { group, events } => {
-                group.say(async |it| it.nack(&events, Duration::ZERO).await)
+            Self::Dead { group, json } => group.act(async |it| it.dead(json).await),
+            Self::Retry { group, events } => group.act(async |it| {
+                it.must_exist().await?;
+                check_write(&it.group, it.group.nack(&events, Duration::ZERO).await)
+            }),
+            Self::Drop { group, events } => group.act(async |it| {
+                it.must_exist().await?;
+                check_write(&it.group, it.group.ack(&events).await)
+            }),
+            Self::Seek { group, to } => group.act(async |it| it.seek(to).await),
+            Self::Remove { group } => {
+                group.act(async |it| check_write(&it.group, it.group.remove().await))
             }
-            Self::Drop { group, events } => group.say(async |it| it.ack(&events).await),
-            Self::Seek { group, to } => group.say(async |it| it.seek(to).await),
         }
     }
 }
@@ -127,8 +155,7 @@ impl Group {
 impl ChannelArgs {
     fn list(self, json: bool) -> Outcome {
         let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
-        let verb = Field::new("verb", "groups").map_err(anyhow::Error::from)?;
-        let first = Request::new(target.clone()).field(verb);
+        let first = list_request(&target)?;
         ask_pages((&self.caller, &self.url), &target, first, "groups", |mut list| {
             if let Some(Value::Array(groups)) = list.get_mut("groups") {
                 groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
@@ -138,12 +165,7 @@ impl ChannelArgs {
                 return Ok(());
             }
             for group in list["groups"].as_array().into_iter().flatten() {
-                let name = terminal::printable(group["group"].as_str().unwrap_or_default());
-                let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
-                let text = format!(
-                    "{name}: {left} events left, {out} of them with members, {dead} dead letters"
-                );
-                terminal::write_line(&text)?;
+                terminal::write_line(&summary(group))?;
             }
             Ok(())
         })
@@ -151,33 +173,151 @@ impl ChannelArgs {
 }
 
 impl GroupArgs {
-    /// Prints the dead letters.
-    fn dead(self, json: bool) -> Outcome {
+    fn act(self, action: impl AsyncFnOnce(&Named<'_>) -> Result<(), Stopped>) -> Outcome {
         let ChannelArgs { url, caller } = self.channel;
-        let target = channel(&url, "0xE").map_err(Failure::usage)?;
-        act((&caller, &url), &target, async |channel| {
-            let mut letters = Events::dead_letters(channel.clone(), target.clone(), &self.name);
-            while let Some(letter) = letters.next().await? {
-                let letter = letter.json();
-                let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
-                terminal::write_line(&match json {
-                    true => terminal::Json(letter).to_string(),
-                    false => format!("{} {} ({reason})", letter["sequence"], shown(letter)),
-                })?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Says something of the group's events.
-    fn say(self, say: impl AsyncFnOnce(&Members) -> Result<Answer, ChannelError>) -> Outcome {
-        let ChannelArgs { url, caller } = self.channel;
-        let target = channel(&url, "0xE").map_err(Failure::usage)?;
-        act((&caller, &url), &target, async |channel| {
-            let members = Members::new(channel.clone(), &target, &self.name);
-            let members =
-                members.with_context(|| format!("{:?} is no name of a group", self.name))?;
-            heard(&members, say(&members).await)
+        let (events, name) = (&channel(&url, "0xE").map_err(Failure::usage)?, &self.name);
+        act((&caller, &url), events, async |channel| {
+            action(&Named { channel, events, name, group: named(channel, events, name)? }).await
         })
     }
 }
+
+/// The group that the command line names.
+struct Named<'a> {
+    channel: &'a Channel,
+    events: &'a Fqmn,
+    name: &'a str,
+    group: Members,
+}
+
+impl Named<'_> {
+    /// Prints the dead letters.
+    async fn dead(&self, json: bool) -> Result<(), Stopped> {
+        let (mut letters, mut is_empty) = (self.dead_letters(), true);
+        while let Some(letter) = letters.next().await? {
+            let letter = letter.json();
+            let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
+            terminal::write_line(&match json {
+                true => terminal::Json(letter).to_string(),
+                false => format!("{} {} ({reason})", letter["sequence"], shown(letter)),
+            })?;
+            is_empty = false;
+        }
+        if is_empty && !self.is_listed().await? {
+            say!("cmtp: {}; {LIST}", self.unknown());
+        }
+        Ok(())
+    }
+
+    /// A seek is also the way to start a new group anywhere but at the first event, so scripts may create one.
+    async fn seek(&self, to: Beginning) -> Result<(), Stopped> {
+        let is_new = !self.is_listed().await?;
+        if is_new && confirm(format!("{}. Create it?", self.unknown())).await == Some(false) {
+            return Err(self.not_found());
+        }
+        check_write(&self.group, self.group.seek(to).await)?;
+        if is_new {
+            say!(
+                "cmtp: created the group {}; if the name is misspelled, undo this with `cmtp group remove`",
+                self.name
+            );
+        }
+        Ok(())
+    }
+
+    /// A write to a misspelled group would create it. A group whose last write was erased is not listed, but has its dead letters.
+    async fn must_exist(&self) -> Result<(), Stopped> {
+        let exists = self.is_listed().await? || self.dead_letters().next().await?.is_some();
+        if exists { Ok(()) } else { Err(self.not_found()) }
+    }
+
+    async fn is_listed(&self) -> Result<bool, Stopped> {
+        let first = list_request(self.events)?;
+        let mut request = first.clone();
+        loop {
+            let answer =
+                self.channel.call(request).await.map_err(|it| Stopped::Failed(failed(it)))?;
+            // The caller may have the right to the group, but not to the list. The command's own request decides.
+            let Some(page) = json_of(&answer) else { return Ok(true) };
+            if page["groups"].as_array().into_iter().flatten().any(|it| it["group"] == self.name) {
+                return Ok(true);
+            }
+            let Some(next) = page["next"].as_str() else { return Ok(false) };
+            request = first.clone().field(Field::new("after", next.to_owned()).context("next")?);
+        }
+    }
+
+    fn dead_letters(&self) -> Events {
+        Events::dead_letters(self.channel.clone(), self.events.clone(), self.name)
+    }
+
+    fn unknown(&self) -> String {
+        format!("{} has no group {}", self.events.target(), self.name)
+    }
+
+    fn not_found(&self) -> Stopped {
+        Stopped::Failed(Failure::new(Exit::Refused, anyhow!("{}; {LIST}", self.unknown())))
+    }
+}
+
+/// The group `name` of the channel `events`.
+pub(crate) fn named(channel: &Channel, events: &Fqmn, name: &str) -> anyhow::Result<Members> {
+    Members::new(channel.clone(), events, name)
+        .with_context(|| format!("{name:?} is no name of a group"))
+}
+
+/// Checks the response to a group's write, and warns of the expired events that it reports.
+pub(crate) fn check_write(
+    group: &Members,
+    answer: Result<Answer, ChannelError>,
+) -> Result<(), Stopped> {
+    let body = json_of(&written(group.target(), answer)?).unwrap_or_default();
+    // [GRP-10]
+    let [Some(count), Some(first), Some(last)] =
+        ["count", "first", "last"].map(|name| body["expired"][name].as_u64())
+    else {
+        return Ok(());
+    };
+    let events = match last.saturating_sub(first) {
+        0 => format!("event {first}"),
+        span if span < count => format!("events {first} to {last}"),
+        _ => format!("{count} of the events {first} to {last}"),
+    };
+    say!(
+        "cmtp: {events} expired before the group had finished; the node's retention.age is too short for it"
+    );
+    Ok(())
+}
+
+/// A line of `cmtp group list`.
+fn summary(group: &Value) -> String {
+    let name = terminal::printable(group["group"].as_str().unwrap_or_default());
+    let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
+    let mut text =
+        format!("{name}: {left} events left, {out} of them with members, {dead} dead letters");
+    if let Some(expired @ 1..) = group["expired"].as_u64() {
+        text += &format!(", {expired} expired");
+    }
+    if let Some(event) = group["blocked_by"].as_u64() {
+        text +=
+            &format!("; the backlog from event {event} on is too long, and holds up other keys");
+    }
+    text
+}
+
+fn list_request(events: &Fqmn) -> anyhow::Result<Request> {
+    Ok(Request::new(events.clone()).field(Field::new("verb", "groups")?))
+}
+
+fn json_of(answer: &Answer) -> Option<Value> {
+    serde_json::from_slice(&answer.body().filter(|_| answer.is_success())?).ok()
+}
+
+/// Asks on a thread that ends with the process, so that the connection stays alive and Ctrl-C works.
+async fn confirm(question: String) -> Option<bool> {
+    let (sender, answer) = oneshot::channel();
+    thread::spawn(move || sender.send(terminal::ask(&question)));
+    answer.await.ok()?
+}
+
+const LIST: &str = "`cmtp group list` shows its groups";

@@ -1,49 +1,74 @@
-//! `cmtp sub --group`: works off the events of a group.
+//! `cmtp sub --group`: processes the events of a group.
 
-use std::collections::HashSet;
-use std::process::{ExitStatus, Stdio};
+mod job;
+
+use std::collections::{HashSet, VecDeque};
+use std::os::fd::AsFd;
 use std::time::Duration;
+use std::{io, mem};
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use clap::Args;
-use cmtp_client::{Channel, Event, Events, Group};
+use cmtp_client::program::Shutdown;
+use cmtp_client::{Channel, Delivery, Event, Group, Member};
 use cmtp_codec::Fqmn;
-use futures::StreamExt;
+use futures::future::{LocalBoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::Command;
+use futures::{FutureExt, StreamExt};
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
 
-use crate::ask::{Stopped, heard};
+use crate::ask::Stopped;
 use crate::events::Sub;
+use crate::group::{check_write, named};
+use crate::refusal::failed;
 use crate::terminal::{printable, say};
 
-/// How events are worked off.
+/// How a member processes events.
 #[derive(Args)]
 pub(crate) struct Work {
-    /// Give each event to this command of the shell.
+    /// Run this shell command for each event, with the event on standard input and its number in CMTP_EVENT.
     #[arg(long, value_name = "COMMAND", requires = "group")]
     run: Option<String>,
-    /// Events that are worked off at once.
+    /// How many events to process at once, 1 to 1000.
     #[arg(long, value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     at_once: u16,
-    /// After so many tries an event is a dead letter.
+    /// Make an event a dead letter after this many tries. A try that kills the member counts too.
     #[arg(long, value_name = "NUMBER", requires = "run", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     tries: u64,
 }
 
-/// A member of a group.
+/// A member of a group. An event moves from `queued` through `jobs` and `finished` to `report`.
 pub(crate) struct Worker<'a> {
-    events: Events,
-    group: Group,
     sub: &'a Sub,
+    group: Group,
+    queued: VecDeque<Event>,
+    /// Dropping a job kills its processes.
+    jobs: FuturesUnordered<LocalBoxFuture<'a, Result<Finished, Stopped>>>,
+    finished: Vec<Finished>,
+    /// The writes in flight. They run beside the stream, which must be read to notice that claims are lost.
+    report: Option<LocalBoxFuture<'static, Result<(), Stopped>>>,
+    member: Member,
+    /// The events that are not yet in a report. After a seek the node delivers them again.
+    unreported: HashSet<u64>,
+    /// Whether the last job that began must run alone.
+    is_isolated: bool,
+    /// How many more events `--count` allows.
+    left: Option<u64>,
+    /// Why the member takes no more events.
+    stop: Option<Stopped>,
 }
 
-/// What became of an event.
-enum Done {
-    Well,
-    /// It is to come again.
-    Later(Duration),
-    Never(String),
+/// An event that was processed.
+struct Finished {
+    sequence: u64,
+    verdict: Verdict,
+}
+
+enum Verdict {
+    Done,
+    Failed { tries: u64, reason: String },
+    Dead(String),
 }
 
 impl<'a> Worker<'a> {
@@ -53,112 +78,225 @@ impl<'a> Worker<'a> {
         name: &str,
         sub: &'a Sub,
     ) -> Result<Self, Stopped> {
-        let group = Group::new(channel.clone(), target, name);
-        let group = group.with_context(|| format!("{name:?} is no name of a group"))?;
-        let events = Events::shared(channel.clone(), target.clone(), name, sub.work.at_once);
-        Ok(Self { events, group, sub })
+        let group = named(channel, target, name)?;
+        if sub.work.run.is_some() {
+            job::reserve_files(sub.work.at_once);
+        }
+        Ok(Self {
+            sub,
+            member: group.join(sub.work.at_once),
+            group,
+            queued: VecDeque::new(),
+            jobs: FuturesUnordered::new(),
+            finished: Vec::new(),
+            report: None,
+            unreported: HashSet::new(),
+            is_isolated: false,
+            left: sub.count,
+            stop: None,
+        })
     }
 
-    /// Works off events until there were enough.
-    pub(crate) async fn work(mut self) -> Result<(), Stopped> {
-        let (mut under_way, mut over) = (FuturesUnordered::new(), Vec::new());
-        // What is given again after the connection was lost is not begun twice.
-        let mut begun = HashSet::new();
-        let mut left = self.sub.count;
+    /// Processes events until `--count` is reached or something stops the member. Begun events are finished and reported first.
+    pub(crate) async fn work(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
         loop {
-            // With what is at hand yet, unless no more is wanted of it.
-            if !over.is_empty() && (left == Some(0) || !self.events.is_at_hand()) {
-                for (sequence, _) in &over {
-                    begun.remove(sequence);
-                }
-                self.tell(std::mem::take(&mut over)).await?;
+            self.start_queued();
+            let takes_more = self.takes_more();
+            // Events that have arrived together are acknowledged together.
+            if self.report.is_none()
+                && !self.finished.is_empty()
+                && !(takes_more && self.member.is_at_hand())
+            {
+                self.finished.iter().for_each(|it| _ = self.unreported.remove(&it.sequence));
+                let finished = mem::take(&mut self.finished);
+                self.report = Some(report(self.group.clone(), finished).boxed_local());
+                continue;
             }
-            if left == Some(0) && under_way.is_empty() && over.is_empty() {
-                return Ok(());
+            if !takes_more && self.is_idle() {
+                return self.stop.map_or(Ok(()), Err);
             }
+            // Joining again before a report has arrived would fetch its events a second time.
+            let may_read = self.member.is_joined() || self.report.is_none();
+            let reads = !self.jobs.is_empty() || takes_more && may_read;
             tokio::select! {
-                event = self.events.next(), if left != Some(0) => {
-                    let Some(event) = event? else { return Ok(()) };
-                    if begun.insert(event.sequence()) {
-                        left = left.map(|left| left - 1);
-                        under_way.push(self.sub.handle(event));
+                biased;
+                signal = shutdown.recv() => {
+                    if matches!(self.stop, Some(Stopped::Signal(_))) {
+                        self.kill_jobs(&format!("{signal} came as a second signal"));
+                        return Err(signal.into());
                     }
+                    if !self.jobs.is_empty() {
+                        say!("cmtp: {signal}: waiting for running jobs; a second signal kills them");
+                    }
+                    self.stop = Some(signal.into());
                 }
-                Some(ended) = under_way.next() => over.push(ended?),
+                delivery = self.member.next(), if reads => self.receive(delivery?),
+                Some(finished) = self.jobs.next() => self.finish(finished?).await,
+                Some(reported) = OptionFuture::from(self.report.as_mut()) => {
+                    self.report = None;
+                    reported?;
+                }
+            }
+        }
+    }
+
+    fn takes_more(&self) -> bool {
+        self.stop.is_none() && self.left != Some(0)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.jobs.is_empty() && self.finished.is_empty() && self.report.is_none()
+    }
+
+    fn receive(&mut self, delivery: Delivery) {
+        match delivery {
+            Delivery::Event(event) => {
+                if self.unreported.insert(event.sequence()) {
+                    self.queued.push_back(event);
+                }
+            }
+            Delivery::ClaimsLost(cause) => {
+                self.kill_jobs(&printable(&cause));
+                self.queued.clear();
+                // Handing an event back now would end another member's claim.
+                self.finished.retain(|it| matches!(it.verdict, Verdict::Done));
+                self.unreported = self.finished.iter().map(|it| it.sequence).collect();
             }
         }
     }
 
-    /// Says what became of events.
-    async fn tell(&self, over: Vec<(u64, Done)>) -> Result<(), Stopped> {
-        let mut well = Vec::new();
-        for (sequence, done) in over {
-            match done {
-                Done::Well => well.push(sequence),
-                Done::Later(delay) => {
-                    heard(&self.group, self.group.nack(&[sequence], delay).await)?
+    /// [GRP-12] A job must not outlive its claim.
+    fn kill_jobs(&mut self, cause: &str) {
+        let killed = mem::take(&mut self.jobs).len() as u64;
+        self.left = self.left.map(|left| left + killed);
+        match killed {
+            0 => {}
+            1 => say!("cmtp: killed 1 job, whose event stays in the group: {cause}"),
+            _ => say!("cmtp: killed {killed} jobs, whose events stay in the group: {cause}"),
+        }
+    }
+
+    fn start_queued(&mut self) {
+        while self.takes_more()
+            && let Some(event) = self.queued.pop_front()
+        {
+            let verdict = match &self.sub.work.run {
+                None => match self.print(&event) {
+                    Ok(()) => Some(Verdict::Done),
+                    Err(error) => return self.stop = Some(error.into()),
+                },
+                Some(_) if event.is_erased() => Some(Verdict::Done),
+                Some(_) if self.sub.work.is_fatal(&event) => Some(Verdict::Dead(FATAL.to_owned())),
+                Some(_) if !self.has_room_for(&event) => return self.queued.push_front(event),
+                Some(command) => {
+                    self.start_job(command, &event);
+                    None
                 }
-                Done::Never(reason) => {
-                    say!("event {sequence} is a dead letter: {reason}");
-                    heard(&self.group, self.group.bury(&[sequence], &reason).await)?;
-                }
+            };
+            let sequence = event.sequence();
+            self.finished.extend(verdict.map(|verdict| Finished { sequence, verdict }));
+            self.left = self.left.map(|left| left - 1);
+        }
+    }
+
+    fn print(&self, event: &Event) -> anyhow::Result<()> {
+        if self.sub.print(event)? { Ok(()) } else { Err(output_closed(event.sequence())) }
+    }
+
+    fn has_room_for(&self, event: &Event) -> bool {
+        match self.sub.work.is_suspect(event) {
+            true => self.is_idle(),
+            false if self.is_isolated => self.jobs.is_empty(),
+            false => self.jobs.len() < self.sub.work.at_once.into(),
+        }
+    }
+
+    fn start_job(&mut self, command: &'a str, event: &Event) {
+        self.is_isolated = self.sub.work.is_suspect(event);
+        let announce = self.is_isolated.then(|| self.group.clone());
+        let (sequence, tries) = (event.sequence(), event.tries());
+        let input = if self.sub.json { format!("{}\n", event.json()).into() } else { event.data() };
+        let job = async move {
+            if let Some(group) = announce {
+                // Older nodes reject the verb. The job then runs all the same.
+                group.start(&[sequence]).await.map_err(|error| Stopped::Failed(failed(error)))?;
+            }
+            let failure = job::run(command, sequence, input).await?;
+            let verdict = failure.map_or(Verdict::Done, |reason| Verdict::Failed { tries, reason });
+            Ok(Finished { sequence, verdict })
+        };
+        self.jobs.push(job.boxed_local());
+    }
+
+    async fn finish(&mut self, Finished { sequence, verdict }: Finished) {
+        let verdict = match verdict {
+            // Every later job would fail in the same way, and fill the dead letters.
+            Verdict::Failed { .. } if is_stdout_closed().await => {
+                self.stop.get_or_insert_with(|| output_closed(sequence).into());
+                return;
+            }
+            // A service manager may have sent its stop signal to the job too, so a member that stops buries nothing.
+            Verdict::Failed { tries, reason }
+                if tries >= self.sub.work.tries && self.stop.is_none() =>
+            {
+                Verdict::Dead(reason)
+            }
+            verdict => verdict,
+        };
+        self.finished.push(Finished { sequence, verdict });
+    }
+}
+
+impl Work {
+    /// Whether this is the last try of an event that may have killed a member.
+    ///
+    /// A lost delivery proves little: the member may have died of another event, or never begun this one. So the last try runs
+    /// alone, after the node has been told.
+    fn is_suspect(&self, event: &Event) -> bool {
+        event.lost() > 0 && event.tries().saturating_add(event.lost()) >= self.tries
+    }
+
+    /// [GRP-8] Whether that last try was lost too.
+    fn is_fatal(&self, event: &Event) -> bool {
+        event.json()["abandoned"] == true && event.tries().saturating_add(event.lost()) > self.tries
+    }
+}
+
+/// Tells the node what became of events.
+async fn report(group: Group, finished: Vec<Finished>) -> Result<(), Stopped> {
+    let done = finished.iter().filter(|it| matches!(it.verdict, Verdict::Done));
+    for done in done.map(|it| it.sequence).collect::<Vec<_>>().chunks(EVENTS_MAX) {
+        check_write(&group, group.ack(done).await)?;
+    }
+    for Finished { sequence, verdict } in finished {
+        match verdict {
+            Verdict::Done => {}
+            Verdict::Failed { tries, .. } => {
+                check_write(&group, group.nack(&[sequence], pause(tries)).await)?;
+            }
+            Verdict::Dead(reason) => {
+                say!("event {sequence} is a dead letter: {reason}");
+                check_write(&group, group.bury(&[sequence], &reason).await)?;
             }
         }
-        if well.is_empty() { Ok(()) } else { heard(&self.group, self.group.ack(&well).await) }
     }
+    Ok(())
 }
 
-impl Sub {
-    /// Prints an event, or has the command work it off.
-    async fn handle(&self, event: Event) -> anyhow::Result<(u64, Done)> {
-        let sequence = event.sequence();
-        let Some(command) = &self.work.run else {
-            self.print(&event)?;
-            return Ok((sequence, Done::Well));
-        };
-        if event.is_erased() {
-            return Ok((sequence, Done::Well));
-        }
-        let bytes = if self.json { format!("{}\n", event.json()).into() } else { event.data() };
-        let (status, said) = run(command, sequence, &bytes).await?;
-        let done = match status.success() {
-            true => Done::Well,
-            false if event.tries() < self.work.tries => Done::Later(pause(event.tries())),
-            false => Done::Never(said.unwrap_or_else(|| status.to_string())),
-        };
-        Ok((sequence, done))
-    }
+fn output_closed(event: u64) -> anyhow::Error {
+    anyhow!(
+        "standard output is closed because its reader has exited; event {event} stays in the group"
+    )
 }
 
-/// Runs a command of the shell; how it ended, and its last line on standard error.
-async fn run(
-    command: &str,
-    event: u64,
-    input: &[u8],
-) -> anyhow::Result<(ExitStatus, Option<String>)> {
-    let mut child = Command::new("sh");
-    child.args(["-c", command]).env("CMTP_EVENT", event.to_string());
-    child.stdin(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = child.spawn().context("sh")?;
-    let (Some(mut stdin), Some(stderr)) = (child.stdin.take(), child.stderr.take()) else {
-        return Err(anyhow!("sh has no standard input"));
-    };
-    let given = async move {
-        // Whoever does not want all of it may close it.
-        let _closed = stdin.write_all(input).await;
-    };
-    let heard = async {
-        let (mut lines, mut last) = (BufReader::new(stderr).split(b'\n'), None);
-        while let Ok(Some(line)) = lines.next_segment().await {
-            let line = printable(&String::from_utf8_lossy(&line));
-            say!("{line}");
-            last =
-                Some(line.chars().take(REASON).collect()).filter(|line: &String| !line.is_empty());
-        }
-        last
-    };
-    let ((), said, status) = tokio::join!(given, heard, child.wait());
-    Ok((status.context("sh")?, said))
+/// Whether standard output is a pipe without a reader.
+async fn is_stdout_closed() -> bool {
+    let pipe = io::stdout().as_fd().try_clone_to_owned();
+    // This does not make the pipe non-blocking, which would affect the jobs. It fails for a file.
+    let Ok(pipe) = pipe.and_then(pipe::Sender::from_owned_fd_unchecked) else { return false };
+    // Only a full pipe with a reader is not ready at once.
+    let ready = tokio::time::timeout(Duration::from_millis(10), pipe.ready(Interest::WRITABLE));
+    matches!(ready.await, Ok(Ok(ready)) if ready.is_write_closed())
 }
 
 /// Before an event is tried again: longer each time.
@@ -167,5 +305,7 @@ fn pause(tries: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Characters of a reason.
-const REASON: usize = 500;
+/// The reason of a dead letter whose job never ended.
+const FATAL: &str = "its member was killed or disconnected while the job ran";
+/// Events that one write may name.
+const EVENTS_MAX: usize = 1000;
