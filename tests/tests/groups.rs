@@ -1,5 +1,9 @@
 //! Groups that share the events of a channel, as people use them, and where members and nodes die. `cmtp-spec/spec/29-events.md`.
 
+mod backlog;
+mod members;
+mod removal;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::process::Output;

@@ -1,0 +1,72 @@
+//! Groups whose events or writes expire.
+
+use std::fs;
+
+use cmtp_spec::Opcode;
+use cmtp_tests::until;
+
+use super::Scene;
+
+/// Checks that the journal alone yields the index that the node has.
+fn assert_rebuilds(scene: &mut Scene) {
+    let live = scene.index();
+    fs::remove_file(scene.node.data().join("index")).unwrap();
+    scene.node.restart();
+    assert_eq!(scene.index(), live);
+    scene.node.restart();
+}
+
+#[tokio::test]
+async fn the_log_the_list_and_a_member_report_events_that_expired_unfinished() {
+    // [GRP-10] [RET-4]
+    let mut scene = Scene::new("age = \"3h\"");
+    scene.stop();
+    let (data, log) = (scene.node.data().to_owned(), scene.home.file("log"));
+    let config = fs::read_to_string(data.join("cmtpd.toml")).unwrap();
+    let logging = ["sh", "-c", "exec 2>>\"$0\"; RUST_LOG=warn exec \"$@\"", log.to_str().unwrap()];
+    scene.node = scene.clock.start_wrapped(&data, &config, &logging).unwrap();
+    (1..=6).for_each(|_| drop(scene.says("pub ~orders old-order")));
+    scene.says("call ~0xEW:orders:billing -H verb:ack -H events:1-2,4");
+    scene.says("call ~0xEW:orders:stock -H verb:ack -H events:1-6");
+    scene.at(4);
+    scene.loses("old-order").await;
+    let logged = || fs::read_to_string(&log).unwrap();
+    until("the sweep warns", async || logged().contains("before a group finished them")).await;
+    assert!(logged().contains("billing") && !logged().contains("stock"), "{}", logged());
+    let listed = "billing: 0 events left, 0 of them with members, 0 dead letters, 3 expired\n\
+                  stock: 0 events left, 0 of them with members, 0 dead letters";
+    assert_eq!(scene.says("group list ~orders"), listed);
+
+    scene.says("pub ~orders young");
+    let url = scene.node.url("orders");
+    let member = |group| {
+        let arguments = ["sub", &url, "--group", group, "--count", "1", "--token", &scene.token];
+        let output = scene.clock.cmtp(&scene.home, &arguments);
+        assert_eq!(output.stdout, b"young\n", "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(member("billing").contains("3 of the events 3 to 6 expired"));
+    assert_eq!(member("stock"), "");
+    assert_rebuilds(&mut scene);
+    assert_eq!(scene.says("group list ~orders"), listed);
+    scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn a_removed_group_stays_removed_when_its_removal_expires() {
+    // [GRP-5] [GRP-11]
+    let mut scene = Scene::new("age = \"3h\"");
+    (1..=3).for_each(|_| drop(scene.says("pub ~orders order")));
+    scene.says("call ~0xEW:orders:billing -H verb:bury -H events:3");
+    // The note of an erased write stays for ever, and would bring its rows back.
+    let bury = scene.pieces().iter().rposition(|it| it.entry.opcode == Opcode::EW).unwrap();
+    scene.cmtpd(&format!("erase --forget {bury} --yes"));
+    assert!(
+        scene.says("call ~0xEW:orders:billing -H verb:remove -d old-removal").contains("removed")
+    );
+    scene.at(4);
+    scene.loses("old-removal").await;
+    assert_rebuilds(&mut scene);
+    assert_eq!(scene.says("group remove ~orders billing"), "404");
+    scene.is_sound(&[]);
+}
