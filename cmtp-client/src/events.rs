@@ -281,7 +281,7 @@ impl Beginning {
 }
 
 impl Event {
-    fn read(line: &[u8]) -> Result<Self, EventsError> {
+    pub(crate) fn read(line: &[u8]) -> Result<Self, EventsError> {
         let malformed = |why: String| EventsError::Malformed(why);
         let json: Value = serde_json::from_slice(line).map_err(|it| malformed(it.to_string()))?;
         let sequence =

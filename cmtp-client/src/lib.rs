@@ -111,7 +111,7 @@ pub use crate::control::{ControlError, Settings};
 pub use crate::ending::Ending;
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::fit::fit;
-pub use crate::group::Group;
+pub use crate::group::{Delivery, Group, Member};
 pub use crate::hold::hold_records;
 pub use crate::home::{Existing, Home, HomeError, write_whole};
 pub use crate::identity::{Identity, IdentityError};

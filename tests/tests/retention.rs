@@ -1,5 +1,7 @@
 //! A node that has messages expire, under a clock that the test sets. `cmtp-spec/spec/17-journal.md`, section Retention.
 
+mod groups;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -221,7 +223,10 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
         ("call ~hello.mcom -d hi", "hi"),
         ("pub ~quiet news", "2"),
         ("sub ~orders --from 1 --count 1", "young"),
-        ("group list ~orders", "billing: 1 events left, 0 of them with members, 1 dead letters"),
+        (
+            "group list ~orders",
+            "billing: 1 events left, 0 of them with members, 1 dead letters, 1 expired",
+        ),
         ("sub ~orders --group billing --count 1", "young"),
         ("sub ~orders --group new --count 1", "young"),
     ] {

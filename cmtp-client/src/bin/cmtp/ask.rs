@@ -4,9 +4,7 @@ use std::mem;
 
 use anyhow::Context;
 use cmtp_client::program::{Shutdown, StopSignal};
-use cmtp_client::{
-    Answer, Channel, ChannelError, EventsError, Group, NodeUrl, Request, StateError,
-};
+use cmtp_client::{Answer, Channel, ChannelError, EventsError, NodeUrl, Request, StateError};
 use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
@@ -98,11 +96,6 @@ pub(crate) fn act_until_stopped(
             }
         }
     })
-}
-
-/// What came of something that was said of a group's events.
-pub(crate) fn heard(group: &Group, answer: Result<Answer, ChannelError>) -> Result<(), Stopped> {
-    written(group.target(), answer).map(drop)
 }
 
 /// The answer to a write that was done.

@@ -10,7 +10,7 @@ use cmtp_spec::{FieldIndex, limits};
 use futures::{Stream, StreamExt, stream};
 use serde_json::Value;
 
-use crate::ask::{Stopped, act, target, written};
+use crate::ask::{Stopped, act, act_until_stopped, target, written};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
 use crate::exit::{Exit, Failure, Outcome};
@@ -55,8 +55,13 @@ pub(crate) struct Pub {
 ///   cmtp sub cmtp://127.0.0.1/0xR:helloworld.mcom   what becomes of a name
 ///   cmtp sub cmtp://127.0.0.1/orders --group billing --run ./bill.sh
 ///
-/// In a group each event is one member's, and done once it was printed. With --run it goes to the command's standard input, and is
-/// done once that ends with 0; else it comes again, later and later, and ends among the dead letters (cmtp group dead).
+/// In a group, each event goes to one member. Without --run it is done once it is printed, so lines that are still in a pipe are
+/// lost if the reader crashes. The member then exits 2 at its next event, which stays in the group.
+///
+/// --run is the safe way: an event is done once the command exits 0. Otherwise it is retried with growing delays, and finally becomes
+/// a dead letter (cmtp group dead). Each job has its own process group and can't read from the terminal. The process group is killed
+/// if the job fails, or if the member dies or loses its connection or token. On SIGINT, SIGTERM or SIGHUP the member finishes its
+/// running jobs and exits; a second signal kills them.
 ///
 /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node; 130 for Ctrl-C.
 #[derive(Args)]
@@ -144,12 +149,14 @@ fn next_line() -> anyhow::Result<Option<Vec<u8>>> {
 impl Sub {
     pub(crate) fn run(self) -> Outcome {
         let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
-        act((&self.caller, &self.url), &target, async |channel| match &self.group {
-            Some(group) => Worker::join(channel, &target, group, &self)?.work().await,
-            None => {
-                let from = self.from.unwrap_or(Beginning::Now);
-                self.follow(Events::new(channel.clone(), target.clone(), from)).await
-            }
+        if let Some(group) = &self.group {
+            return act_until_stopped((&self.caller, &self.url), &target, async |channel, stop| {
+                Worker::join(channel, &target, group, &self)?.work(stop).await
+            });
+        }
+        act((&self.caller, &self.url), &target, async |channel| {
+            let from = self.from.unwrap_or(Beginning::Now);
+            self.follow(Events::new(channel.clone(), target.clone(), from)).await
         })
     }
 
@@ -165,13 +172,13 @@ impl Sub {
         Ok(())
     }
 
-    pub(crate) fn print(&self, event: &Event) -> anyhow::Result<()> {
-        let event = event.json();
-        terminal::write_line(&if self.json {
-            terminal::Json(event).to_string()
-        } else {
-            shown(event)
-        })
+    /// Prints an event. Returns whether standard output is still open.
+    pub(crate) fn print(&self, event: &Event) -> anyhow::Result<bool> {
+        let line = match self.json {
+            true => terminal::Json(event.json()).to_string(),
+            false => shown(event.json()),
+        };
+        terminal::write_on(format!("{line}\n").as_bytes())
     }
 }
 

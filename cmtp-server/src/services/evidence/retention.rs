@@ -87,7 +87,7 @@ impl Retention {
     }
 
     async fn expire(&self, due: Due) -> Result<(), RetentionError> {
-        let Due { expiry, mut rows, files } = due;
+        let Due { expiry, mut rows, files, events } = due;
         let pieces: Vec<u64> = expiry.pieces.iter().cloned().flatten().collect();
         if pieces.is_empty() && files.is_empty() {
             return Ok(());
@@ -99,6 +99,9 @@ impl Retention {
             }
         };
         if !pieces.is_empty() {
+            let kept = self.state.rows().clone();
+            let losses =
+                self.aside(move |_| events.losses(&kept).map_err(RetentionError::Index)).await?;
             rows.extend(Rows::replay_expiry(&expiry));
             let note = Draft::note(EntryType::EXPIRED, expiry.to_string().as_bytes());
             let note = note.map_err(|_crypto| JournalError::Failed)?;
@@ -107,6 +110,7 @@ impl Retention {
             // An archive ends at the checkpoint, and has to say why keys are missing. On a full disk none comes.
             let _late = timeout(self.patience, self.log.beyond(noted)).await;
             tracing::info!(entries = pieces.len(), noted, "messages expire");
+            losses.iter().for_each(|loss| loss.warn());
         }
         let index = Arc::clone(self.state.rows().index());
         self.aside(move |journal| {

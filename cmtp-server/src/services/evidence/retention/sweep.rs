@@ -45,6 +45,8 @@ pub(super) struct Due {
     pub(super) rows: Vec<Row>,
     /// Those that are worth being written anew.
     pub(super) files: Vec<u64>,
+    /// The events among them.
+    pub(super) events: groups::Expiring,
 }
 
 impl Sweep {
@@ -137,6 +139,7 @@ impl Sweep {
         }
         if let Some(((channel, sequence), rows)) = channels::expire(self.state.rows(), piece) {
             self.last.insert(channel, sequence);
+            self.due.events.add(piece);
             self.due.rows.extend(rows);
             return Ok(true);
         }
