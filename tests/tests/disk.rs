@@ -1,5 +1,7 @@
 //! Disks that lose power, fill up, and fail: a real filesystem on a loop device. Needs root, `mkfs.ext4` and `strace`.
 
+mod index;
+
 use std::sync::Arc;
 
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status};

@@ -3,6 +3,8 @@
 //! What came last is in memory, the rest in one file, which is written in large sorted parts by a thread of its own. The file says
 //! up to which entry it holds the journal, so that a start reads what came behind it and no more.
 
+mod check;
+mod checksums;
 mod file;
 mod flush;
 mod layered;
@@ -20,6 +22,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use cmtp_codec::Digest;
 
+pub use crate::storage::index::check::{IndexCheck, check_index};
+pub(crate) use crate::storage::index::checksums::Damage;
 use crate::storage::index::file::{RowsFile, Snapshot};
 use crate::storage::index::flush::{Flusher, Pace};
 use crate::storage::index::layered::layered;
@@ -33,6 +37,7 @@ pub(crate) struct Index {
     flusher: Option<Flusher>,
     /// Of the file.
     path: Option<PathBuf>,
+    damage: Damage,
 }
 
 /// What an entry changes in the index.
@@ -91,8 +96,14 @@ impl Index {
         let snapshot = Some(Arc::new(file.snapshot()?));
         let view = View { next, file: snapshot, ..View::default() };
         let view = Arc::new(RwLock::new(view));
+        let damage = file.damage.clone();
         let flusher = Flusher::start(Arc::clone(&view), file, seals, pace);
-        Ok(Self { view, flusher: Some(flusher), path: Some(path.to_owned()) })
+        Ok(Self { view, flusher: Some(flusher), path: Some(path.to_owned()), damage })
+    }
+
+    /// Reports damage to the file since it was opened. From then on every read fails.
+    pub(crate) const fn damage(&self) -> &Damage {
+        &self.damage
     }
 
     /// Has the next start make the index anew: it can't be read, and so may miss what an entry changed.
@@ -113,6 +124,7 @@ impl Index {
 
     /// What stands under `key`.
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
+        self.damage.check()?;
         let (frozen, file) = {
             let view = read(&self.view);
             if let Some(change) = view.fresh.get(key) {
@@ -129,6 +141,7 @@ impl Index {
 
     /// Rows whose keys are in `keys`, ascending, `max` at most.
     pub(crate) fn range(&self, keys: Range<&[u8]>, max: usize) -> io::Result<Vec<(Vec<u8>, Kept)>> {
+        self.damage.check()?;
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -155,6 +168,7 @@ impl Index {
 
     /// The greatest of `keys` that has a row, or had one a moment ago: a removal counts until the file has it.
     pub(crate) fn last(&self, keys: Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
+        self.damage.check()?;
         if keys.is_empty() {
             return Ok(None);
         }

@@ -42,7 +42,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
 use crate::share::pot::Account;
-use crate::storage::index::{Index, Row};
+use crate::storage::index::{Damage, Index, Row};
 use crate::storage::journal::clerk::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
@@ -65,6 +65,8 @@ pub(crate) struct Journal {
     threads: Mutex<Vec<JoinHandle<()>>>,
     store: Arc<Store>,
     failed: watch::Receiver<Option<String>>,
+    /// A damaged index fails the journal too: only a restart rebuilds it.
+    index_damage: Damage,
     durable: watch::Receiver<u64>,
     condition: Arc<Condition>,
     reserve: Reserve,
@@ -74,6 +76,13 @@ pub(crate) struct Journal {
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
     lock: Mutex<Option<File>>,
+}
+
+/// An entry's index, and its time in microseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dated {
+    pub(crate) index: u64,
+    pub(crate) time: u64,
 }
 
 /// Sees the entries that are durable, in their order.
@@ -135,6 +144,23 @@ impl Follower {
     /// A number that changes whenever keys were destroyed. Content that was decoded under another number may be erased.
     pub(crate) fn erasures(&self) -> u64 {
         self.store.erasures()
+    }
+
+    /// The newest durable entry that is not later than `time`. Blocks on the disk.
+    pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<Dated>> {
+        let (mut first, mut end, mut found) = (0, self.durable(), None);
+        while first < end {
+            let middle = first + (end - first) / 2;
+            let entry = self.entries(middle, 1)?.first().and_then(Entry::from_bytes);
+            // [JRN-8] Entry times do not decrease.
+            match entry.filter(|entry| entry.time <= time) {
+                Some(entry) => {
+                    (first, found) = (middle + 1, Some(Dated { index: middle, time: entry.time }))
+                }
+                None => end = middle,
+            }
+        }
+        Ok(found)
     }
 
     /// Durable entries from `from` on, `max` at most; none where there is none yet. Reads files where they are old.
@@ -372,17 +398,23 @@ impl Journal {
     /// Waits for the first failure, and says what failed.
     pub(crate) async fn failed(&self) -> String {
         let mut failed = self.failed.clone();
-        match failed.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
-            // A writer that ends before it was told to has panicked.
-            Err(_ended) if self.clerk.is_open() => "its writer ended".to_owned(),
-            Err(_ended) => std::future::pending().await,
+        let writer = async {
+            match failed.wait_for(Option::is_some).await.map(|reason| reason.clone()) {
+                Ok(reason) => reason.unwrap_or_default(),
+                // A writer that ends before it was told to has panicked.
+                Err(_ended) if self.clerk.is_open() => "its writer ended".to_owned(),
+                Err(_ended) => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            reason = writer => reason,
+            reason = self.index_damage.found() => reason,
         }
     }
 
     /// What failed, if something did.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.failed.borrow().clone()
+        self.failed.borrow().clone().or_else(|| self.index_damage.reason())
     }
 
     /// Whether its disk takes what is written.

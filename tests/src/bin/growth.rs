@@ -5,6 +5,8 @@
 //! first value. With `--reads` they ask for an echo in place of that, which is journalled, too; with `--alone` there is one request
 //! at a time, and so a commit for each. With `--behind` the node begins with a journal of so many that nobody had to ask for, of
 //! which it makes its index first. Not a test: nothing is asserted of a time.
+//!
+//! The time until the first response includes the integrity check of the index. The column `check` shows that check alone.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,6 +18,7 @@ use cmtp_tests::Node;
 use cmtp_tests::archive::{Maker, Plan};
 use cmtp_tests::wire::{Ending, Forge, Wire, now, online_seed, root_seed, salt, signed};
 use futures::future::join_all;
+use serde_json::Value;
 use tokio::task::{LocalSet, spawn_local};
 
 fn main() {
@@ -35,8 +38,17 @@ fn main() {
     LocalSet::new().block_on(&runtime.expect("a runtime"), async {
         let mut node = Node::start(kind.config());
         println!(
-            "{:>9} {:>8} {:>9} {:>9} {:>7}  killed and started: {:>8} {:>7} {:>10}",
-            "requests", "a second", "p99", "pause", "MB", "answers", "MB", "a minute on"
+            "{:>9} {:>8} {:>9} {:>9} {:>7}  killed and started: {:>8} {:>7} {:>9} {:>8} {:>10}",
+            "requests",
+            "a second",
+            "p99",
+            "pause",
+            "MB",
+            "answers",
+            "MB",
+            "index MB",
+            "check",
+            "a minute on"
         );
         if behind > 0 {
             make(&mut node, kind, (behind, if is_alone { 1 } else { COMMIT }));
@@ -205,6 +217,10 @@ async fn start_again(node: &mut Node, kind: Kind) {
     }
     let took = begun.elapsed().as_secs_f64();
     print!("  {:>28} {:>7.0}", format!("{took:.2} s"), resident(node));
+    let check = node.cmtpd(&["journal", "check", "--index-only", "--json"]);
+    let check: Value = serde_json::from_slice(&check.stdout).expect("JSON");
+    let number = |name: &str| check["index"][name].as_f64().expect("the index is sound");
+    print!(" {:>9.0} {:>6.2} s", number("bytes") / 1e6, number("seconds"));
     tokio::time::sleep(Duration::from_secs(60)).await;
     println!(" {:>10.0}", resident(node));
 }

@@ -4,16 +4,18 @@ use std::io::{self, BufWriter, Write};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use cmtp_server::{Degree, JournalEntry, LOG, check_journal, marked_proof};
+use cmtp_server::{
+    Degree, IndexCheck, JournalEntry, LOG, check_index, check_journal, marked_proof,
+};
 use data_encoding::HEXLOWER;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::data::Data;
 use crate::terminal::{Stream, say, unless_gone, write_out};
 
 /// Look into a node's journal; nothing in it is changed, and the node may run meanwhile.
 ///
-///   cmtpd journal check            every commit, receipt and record, and whether they agree
+///   cmtpd journal check            every commit, receipt and record, and the index
 ///   cmtpd journal list             a line for each entry
 ///   cmtpd journal list --json      the same for scripts, an object a line
 ///   cmtpd journal export 17 > message.cmtp
@@ -28,18 +30,24 @@ pub(crate) struct Journal {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check every commit, receipt and record.
+    /// Check every commit, receipt and record, and the index.
     ///
     /// Exit code 1 where something does not hold; each such entry is named. `open` counts writes and
     /// streams that have not ended yet, or that a crash cut and the next start will close. `erased` counts
     /// messages of which `cmtpd erase` destroyed the keys; a destroyed key that no entry tells of does not hold.
     ///
+    /// A damaged index exits 1 too. It loses no data: the next start rebuilds it from the journal.
+    ///
     ///   cmtpd journal check
+    ///   cmtpd journal check --index-only
     ///   cmtpd journal check --json | jq .entries
     #[command(verbatim_doc_comment)]
     Check {
         #[command(flatten)]
         data: Data,
+        /// Check only the index, which takes seconds.
+        #[arg(long)]
+        index_only: bool,
         /// Print the result as JSON.
         #[arg(long)]
         json: bool,
@@ -72,7 +80,8 @@ enum Command {
 impl Journal {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::Check { data, json } => check(&data, json),
+            Command::Check { data, index_only: false, json } => check(&data, json),
+            Command::Check { data, index_only: true, json } => check_index_only(&data, json),
             Command::List { data, json } => list(&data, json),
             Command::Export { index, data } => export(&data, index),
         }
@@ -85,7 +94,7 @@ fn check(data: &Data, json: bool) -> anyhow::Result<()> {
     let check = check_journal(&folder, &keys.public(), |entry| {
         writes += u64::from(entry.is_executed_write())
     })?;
-    let report = &check.report;
+    let (report, index) = (&check.report, IndexReport::new(data)?);
     if json {
         let faults: Vec<_> = check.faults.iter().map(ToString::to_string).collect();
         say(format_args!(
@@ -94,6 +103,7 @@ fn check(data: &Data, json: bool) -> anyhow::Result<()> {
                 "entries": report.entries, "commits": report.commits, "messages": check.messages,
                 "writes": writes, "open": check.open, "erased": check.erased,
                 "pending": check.pending, "torn": report.torn, "faults": faults,
+                "index": index.json,
             })
         ))?;
     } else {
@@ -101,6 +111,7 @@ fn check(data: &Data, json: bool) -> anyhow::Result<()> {
             "{} entries in {} commits; {} messages read back; {writes} executed writes; {} open",
             report.entries, report.commits, check.messages, check.open
         ))?;
+        say(&index.line)?;
         if check.erased > 0 {
             say(format_args!("{} messages were erased, as the journal says", check.erased))?;
         }
@@ -116,7 +127,60 @@ fn check(data: &Data, json: bool) -> anyhow::Result<()> {
         check.faults.iter().try_for_each(say)?;
     }
     ensure!(check.faults.is_empty(), "{} entries do not hold", check.faults.len());
-    Ok(())
+    index.result()
+}
+
+fn check_index_only(data: &Data, json: bool) -> anyhow::Result<()> {
+    // A wrong folder must not pass for a node without an index.
+    data.journal()?;
+    let index = IndexReport::new(data)?;
+    match json {
+        true => say(json!({ "index": index.json }))?,
+        false => say(&index.line)?,
+    }
+    index.result()
+}
+
+/// The result of the index check, in both output formats.
+struct IndexReport {
+    line: String,
+    json: Value,
+    is_damaged: bool,
+}
+
+impl IndexReport {
+    fn new(data: &Data) -> anyhow::Result<Self> {
+        let folder = data.folder()?;
+        let check = check_index(&folder)
+            .with_context(|| format!("can't read the index in {}", folder.display()))?;
+        let (text, json) = match &check {
+            IndexCheck::Sound { bytes, took } => {
+                let (megabytes, seconds) = (*bytes as f64 / 1e6, took.as_secs_f64());
+                let text = format!("sound; {megabytes:.1} MB checked in {seconds:.2} s");
+                (text, json!({ "state": "sound", "bytes": bytes, "seconds": seconds }))
+            }
+            IndexCheck::Damaged { reason } => {
+                (format!("damaged: {reason}"), json!({ "state": "damaged", "reason": reason }))
+            }
+            IndexCheck::Missing => {
+                ("missing; the next start builds it".to_owned(), json!({ "state": "missing" }))
+            }
+            _ => {
+                let text = "not checked, because the node keeps changing it; the node verifies each page that it reads";
+                (text.to_owned(), json!({ "state": "busy" }))
+            }
+        };
+        let is_damaged = matches!(check, IndexCheck::Damaged { .. });
+        Ok(Self { line: format!("index: {text}"), json, is_damaged })
+    }
+
+    fn result(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_damaged,
+            "the index is damaged; restart the node to rebuild it from the journal"
+        );
+        Ok(())
+    }
 }
 
 fn list(data: &Data, json: bool) -> anyhow::Result<()> {

@@ -2,18 +2,22 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use cmtp_codec::Digest;
 use redb::backends::FileBackend;
 use redb::{
-    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition,
-    TableHandle,
+    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend,
+    TableDefinition, TableHandle,
 };
+use rustix::fs::{Advice, fadvise};
 
+use crate::storage::index::checksums::{Checksummed, Damage, PAGE};
 use crate::storage::index::layered::Change;
 use crate::storage::index::{Changes, Kept, Seals};
 
@@ -24,6 +28,7 @@ pub(super) struct RowsFile {
     database: Option<Database>,
     /// The file, after [`Self::unlink`] removed its name.
     unlinked: Option<File>,
+    pub(super) damage: Damage,
 }
 
 /// The rows of the file as they stood at one moment.
@@ -41,10 +46,12 @@ pub(super) struct Position {
 impl RowsFile {
     /// Opens the file, or makes it anew where it is damaged or does not belong to this journal; says how many entries it holds.
     pub(super) fn open(path: &Path, seals: &Seals) -> io::Result<(Self, u64)> {
-        let reason = match Self::read(path) {
+        let begun = Instant::now();
+        let reason = match Self::read(path, Damage::default()) {
             Ok((file, None)) => return Ok((file, 0)),
             Ok((file, Some(Position { next, seal }))) => {
                 if seals(next.saturating_sub(1))? == Some(seal) {
+                    tracing::info!(took = ?begun.elapsed(), "the index passed its integrity check");
                     return Ok((file, next));
                 }
                 "it does not belong to this journal".to_owned()
@@ -55,14 +62,18 @@ impl RowsFile {
         };
         tracing::warn!(path = %path.display(), reason, "the index is made anew from the journal");
         fs::remove_file(path)?;
-        Self::read(path).map(|(file, _)| (file, 0))
+        Self::read(path, Damage::default()).map(|(file, _)| (file, 0))
     }
 
-    pub(super) fn read(path: &Path) -> io::Result<(Self, Option<Position>)> {
+    /// Opens or creates the file, and verifies all of it. Damage that happens later is reported to `damage`.
+    pub(super) fn read(path: &Path, damage: Damage) -> io::Result<(Self, Option<Position>)> {
+        let mut options = OpenOptions::new();
         // Its rows are in clear.
-        OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;
-        let database = sound(|| Ok(redb::Builder::new().set_cache_size(CACHE).create(path)?))?;
-        let file = Self { path: path.to_owned(), database: Some(database), unlinked: None };
+        let file =
+            options.create(true).truncate(false).read(true).write(true).mode(0o600).open(path)?;
+        read_ahead(&file)?;
+        let database = Some(open_verified(FileBackend::new(file), damage.clone())?);
+        let file = Self { path: path.to_owned(), database, unlinked: None, damage };
         let position = sound(|| file.begin())?;
         Ok((file, position))
     }
@@ -70,8 +81,7 @@ impl RowsFile {
     /// Makes the tables where there are none, and says up to where they hold the journal.
     fn begin(&self) -> Result<Option<Position>, redb::Error> {
         let mut write = self.database()?.begin_write()?;
-        // Each commit has to say so: after one that does not, a crash costs a look at the whole file.
-        write.set_quick_repair(true);
+        write.set_two_phase_commit(true);
         // Those of other formats hold up to where nobody knows any more.
         let tables: Vec<_> = write.list_tables()?.collect();
         for table in
@@ -95,8 +105,8 @@ impl RowsFile {
         sound(|| {
             let mut write = self.database()?.begin_write()?;
             write.set_durability(Durability::Immediate)?;
-            // After a crash it opens at once, whatever its size.
-            write.set_quick_repair(true);
+            // [ERA-9] Otherwise redb takes a damaged commit for a torn one, and falls back to rows that may have been erased.
+            write.set_two_phase_commit(true);
             {
                 let mut rows = write.open_table(ROWS)?;
                 for (key, kept) in changes {
@@ -118,12 +128,10 @@ impl RowsFile {
         drop(self.database.take());
         if let Some(file) = &self.unlinked {
             let backend = FileBackend::new(file.try_clone()?);
-            let open =
-                || Ok(redb::Builder::new().set_cache_size(CACHE).create_with_backend(backend)?);
-            self.database = Some(sound(open)?);
+            self.database = Some(open_verified(backend, self.damage.clone())?);
             return Ok(());
         }
-        let (file, position) = Self::read(&self.path)?;
+        let (file, position) = Self::read(&self.path, self.damage.clone())?;
         if position.map_or(0, |it| it.next) < next {
             // Rows that are missing now would be missed for ever, were it written on.
             fs::remove_file(&self.path)?;
@@ -185,7 +193,7 @@ impl RowsFile {
         };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // Each row may stand in a page of its own, which is written anew.
-        let pages = file.len().min(changes.len() as u64 * PAGE);
+        let pages = file.len().min(changes.len() as u64 * PAGE as u64);
         let row = |(key, kept): (&Vec<u8>, &Option<Kept>)| {
             key.len() + kept.as_ref().map_or(0, |kept| kept.value.len())
         };
@@ -236,6 +244,21 @@ impl std::fmt::Debug for Snapshot {
     }
 }
 
+/// Opens a database after verifying every page in use. Later reads are compared with what was verified or written.
+pub(super) fn open_verified(backend: impl StorageBackend, damage: Damage) -> io::Result<Database> {
+    let mut builder = redb::Builder::new();
+    builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
+    sound(|| Ok(builder.create_with_backend(Checksummed::new(backend, damage))?))
+}
+
+/// Starts loading the file in order. The integrity check visits its pages in no order, which is slow on a cold cache.
+pub(super) fn read_ahead(file: &File) -> io::Result<()> {
+    for offset in (0..file.metadata()?.len()).step_by(READ_AHEAD as usize) {
+        let _only_a_hint = fadvise(file, offset, NonZero::new(READ_AHEAD), Advice::WillNeed);
+    }
+    Ok(())
+}
+
 /// Syncs the folder that holds `path`.
 pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
@@ -263,6 +286,7 @@ const ROWS: TableDefinition<'_, &[u8], (u64, &[u8])> = TableDefinition::new("row
 const POSITION: TableDefinition<'_, (), (u64, [u8; 32])> = TableDefinition::new("position 2");
 /// Bytes of the file that are kept in memory.
 const CACHE: usize = 64 << 20;
-const PAGE: u64 = 4096;
+/// Bytes of one read-ahead request. Linux cuts a larger one down to the device's limit.
+const READ_AHEAD: u64 = 128 << 10;
 /// What is left to others on the disk.
 const ROOM: u64 = 4 << 20;

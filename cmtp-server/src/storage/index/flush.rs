@@ -171,7 +171,7 @@ impl Writing {
                 if self.failed.is_some() {
                     return self.file.unlink();
                 }
-                Scrub::begin(self.file.path())?
+                Scrub::begin(&self.file)?
             }
         };
         if !scrub.copy(&rows, pace.rows, self.position(self.written)?)? {

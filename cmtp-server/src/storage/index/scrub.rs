@@ -19,10 +19,11 @@ pub(super) struct Scrub {
 struct Unfinished(PathBuf);
 
 impl Scrub {
-    pub(super) fn begin(index: &Path) -> io::Result<Self> {
+    pub(super) fn begin(old: &RowsFile) -> io::Result<Self> {
+        let index = old.path();
         Self::remove_leftover(index);
         let unfinished = Unfinished(index.with_file_name(NAME));
-        let (file, _) = RowsFile::read(&unfinished.0)?;
+        let (file, _) = RowsFile::read(&unfinished.0, old.damage.clone())?;
         Ok(Self { file, from: Vec::new(), _unfinished: unfinished })
     }
 

@@ -1,5 +1,5 @@
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -70,15 +70,6 @@ fn assert_holds(index: &Index, entries: u64) {
     }
 }
 
-/// A kill now would not cost the next start a look at the whole file.
-fn assert_opens_at_once(path: &Path) {
-    let copy = path.with_extension("copy");
-    fs::copy(path, &copy).unwrap();
-    let mut builder = redb::Builder::new();
-    builder.set_repair_callback(redb::RepairSession::abort);
-    drop(builder.open(&copy).unwrap());
-}
-
 #[test]
 fn it_is_what_a_map_would_be() {
     let folder = TempDir::new().unwrap();
@@ -120,9 +111,7 @@ fn after_a_kill_it_goes_on_from_what_was_written() {
     merge(&index, 700..900);
     // As the file stands when the process is gone at once.
     fs::copy(&path, &killed).unwrap();
-    assert_opens_at_once(&killed);
     let index = open(&killed, seals(0, 900));
-    assert_opens_at_once(&killed);
     assert_holds(&index, 700);
     merge(&index, 700..900);
     assert_holds(&index, 900);
@@ -191,3 +180,114 @@ fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
     );
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
+
+/// A small index with branch pages and free pages: as a kill leaves it, and as a clean stop does.
+fn images(path: &Path) -> [Vec<u8>; 2] {
+    let index = open(path, seals(0, u64::MAX));
+    merge(&index, 0..150);
+    index.keep();
+    merge(&index, 150..ENTRIES);
+    index.keep();
+    let killed = fs::read(path).unwrap();
+    drop(index);
+    [killed, fs::read(path).unwrap()]
+}
+
+/// The seeded choice of one bit: in the header for every fifth round, otherwise in a byte that is not zero.
+fn flip(image: &[u8], used: &[usize], round: u64) -> (usize, u8) {
+    let random = u64::from_be_bytes(*seal(99, round).0.first_chunk().unwrap()) as usize;
+    let at = if round.is_multiple_of(5) { random / 8 % 320 } else { used[random / 8 % used.len()] };
+    (at, image[at] ^ (1 << (random % 8)))
+}
+
+fn used_bytes(image: &[u8]) -> Vec<usize> {
+    (0..image.len()).filter(|at| image[*at] != 0).collect()
+}
+
+fn rows(index: &Index) -> io::Result<BTreeMap<Vec<u8>, Kept>> {
+    Ok(index.range(&[][..]..&[u8::MAX], usize::MAX)?.into_iter().collect())
+}
+
+#[test]
+fn a_flipped_bit_never_changes_a_row() {
+    // In memory if possible: each round syncs the file several times.
+    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+    let path = folder.path().join("index");
+    let images = images(&path).map(|image| (used_bytes(&image), image));
+    let models = BTreeMap::from([0, 150, ENTRIES].map(|entries| (entries, model(entries))));
+    let mut rebuilt = 0;
+    for round in 0..1_000 {
+        let (used, image) = &images[round as usize % 2];
+        let (at, byte) = flip(image, used, round);
+        let mut damaged = image.clone();
+        damaged[at] = byte;
+        fs::write(&path, damaged).unwrap();
+        let index = open(&path, seals(0, ENTRIES));
+        // The node replays the journal from `next`, so the rows must be exactly those up to there.
+        assert!(rows(&index).unwrap() == models[&index.next()], "round {round}, byte {at}");
+        rebuilt += u32::from(index.next() == 0);
+    }
+    assert!(rebuilt > 200, "only {rebuilt} flips hit a page in use");
+}
+
+#[test]
+fn a_bit_that_flips_while_the_file_is_open_fails_the_read() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("index");
+    let ([_, image], model) = (images(&path), model(ENTRIES));
+    let (used, mut found) = (used_bytes(&image), 0);
+    for round in 0..100 {
+        fs::write(&path, &image).unwrap();
+        let index = open(&path, seals(0, ENTRIES));
+        let (at, byte) = flip(&fs::read(&path).unwrap(), &used, round);
+        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
+        file.write_all_at(&[byte], at as u64).unwrap();
+        match rows(&index) {
+            Ok(rows) => assert!(rows == model, "round {round}, byte {at}"),
+            Err(error) => {
+                assert!(error.to_string().contains("index is damaged at byte"), "{error}");
+                assert!(index.damage().reason().is_some() && index.get(b"any").is_err());
+                found += 1;
+            }
+        }
+    }
+    assert!(found > 20, "only {found} flips hit a page in use");
+}
+
+#[test]
+fn the_check_reads_a_file_in_any_state_and_leaves_it_alone() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("index");
+    let check = || check_index(folder.path()).unwrap();
+    assert_eq!(check(), IndexCheck::Missing);
+    for image in images(&path) {
+        fs::write(&path, &image).unwrap();
+        assert!(matches!(check(), IndexCheck::Sound { .. }));
+        assert!(fs::read(&path).unwrap() == image);
+        // 7 is the byte of all values.
+        let damaged: Vec<u8> = image
+            .iter()
+            .enumerate()
+            .map(|(at, byte)| byte ^ u8::from(at >= 4096 && *byte == 7))
+            .collect();
+        fs::write(&path, damaged).unwrap();
+        assert!(matches!(check(), IndexCheck::Damaged { .. }));
+    }
+    let index = open(&path, seals(0, u64::MAX));
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for entry in (0..3_000).step_by(30) {
+                merge(&index, entry..entry + 30);
+                index.keep();
+            }
+        });
+        while !writer.is_finished() {
+            let result = check();
+            assert!(matches!(result, IndexCheck::Sound { .. } | IndexCheck::Busy), "{result:?}");
+        }
+    });
+    assert!(matches!(check(), IndexCheck::Sound { .. }));
+}
+
+/// Entries behind the index of [`images`].
+const ENTRIES: u64 = 300;

@@ -236,6 +236,7 @@ impl Journal {
             threads: Mutex::new(vec![writing, moving]),
             store,
             failed: has_failed,
+            index_damage: config.index.damage().clone(),
             durable: is_durable,
             condition,
             reserve: kept,
