@@ -191,6 +191,28 @@ mod tests {
     }
 
     #[test]
+    fn a_setback_of_the_clock_excuses_only_the_end_of_a_ttl() {
+        // [AUD-14] [STT-4]
+        let put = |order: &mut Order, version, fields: &[(&str, &str)]| {
+            let [origin, serve] = layers(1, 100 - version);
+            let origin = origin.with_body(Salt([0; 16]), "x");
+            let origin = origin.with_public(Field::number(FieldIndex::IF_STATE_VERSION, 0));
+            let serve = serve.with_public(Field::number(FieldIndex::STATE_VERSION, version));
+            let [origin, serve] = &[origin, serve].map(|layer| {
+                let fields = fields.iter().map(|(name, value)| Field::new(name, value.to_string()));
+                fields.map(Result::unwrap).fold(layer, Layer::with_public)
+            });
+            order.keys.decide(&write("0xSW:0x001:key", origin, serve)).map(|it| it.decided)
+        };
+        let (order, ttl, set_back) =
+            (&mut Order::default(), ("ttl", "60"), ("clock-set-back", "true"));
+        assert_eq!(put(order, 1, &[ttl]).unwrap(), "version 1");
+        assert_eq!(put(order, 2, &[ttl]).unwrap(), REFUSED);
+        assert_eq!(put(order, 3, &[set_back]), Err(UncheckedReason::ClockSetBack));
+        assert_eq!(put(order, 4, &[set_back]).unwrap(), REFUSED, "version 3 has no ttl");
+    }
+
+    #[test]
     fn a_name_that_is_taken_and_a_number_that_was_given_are_not_given_again() {
         // [AUD-14]
         let mut order = Order::default();

@@ -83,6 +83,7 @@ impl Node {
         let most = Most { grants: config.limits.grants_max, personas: config.limits.personas_max };
         let sessions = Arc::new(Sessions::new(Arc::clone(&journal), grants.with_room(most))?);
         let rows = state::Rows::of_node(&index, &keys);
+        let setbacks = Arc::clone(rows.setbacks());
         let state = State::new(rows.clone(), journal.follow());
         let shared = (Arc::clone(&journal), Arc::clone(&writes), state.clone());
         let eraser = Eraser::new(keys.public(), shared, Some(Arc::clone(&sessions)));
@@ -118,7 +119,7 @@ impl Node {
             config.journal.segment_bytes,
             journal.reserve().free(),
         );
-        let order = Order::new(index, &journal);
+        let order = Order::new(index, &journal, setbacks);
         let ledger = Ledger::new(journal, writes, quota, no_writes_until);
         let iam = Iam { keys: current, sessions, policies };
         let pipeline =
@@ -239,6 +240,9 @@ async fn open_log(
     tracing::warn!(
         number,
         "the data were restored: a new log is begun, and no writes are served for an hour; --follow-log is for one start only"
+    );
+    tracing::warn!(
+        "values erased and sessions revoked after the backup are back; repeat those runs of cmtpd erase and cmtpd hangup"
     );
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
     journal.record(opened).await.map_err(RebuildError::from)?;

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use cmtp_codec::Fqmn;
+use cmtp_client::entropy;
+use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::Status;
 
 use crate::pipeline::admit::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::stray::stray;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, Said};
 use crate::services::iam::standing::Standing;
 use crate::services::order::Command;
+use crate::services::service::Reply;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
@@ -48,7 +50,10 @@ impl Exchange<'_, '_> {
             return self.finish_write(claimed, Err(refusal), false).await;
         };
         // Only contracts work a write out before its turn.
-        let decided = decided.map_err(|_ended| JournalError::Failed)?;
+        let mut decided = decided.map_err(|_ended| JournalError::Failed)?;
+        if decided.was_set_back {
+            mark_set_back(&mut decided.reply)?;
+        }
         self.answer.take_place(decided.place, decided.time);
         self.finish_write(claimed, decided.reply, false).await
     }
@@ -68,4 +73,17 @@ impl Exchange<'_, '_> {
         let may = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
         stray(routes, route, target, may).map_or(Ok(()), Err)
     }
+}
+
+/// [STT-4] Tells auditors that a `ttl` ran out earlier than the times in the journal say.
+fn mark_set_back(reply: &mut Result<Reply, Refusal>) -> Result<(), Fault> {
+    let field = Field::new("clock-set-back", "true").map_err(|_bad_name| Fault::Internal)?;
+    match reply {
+        Ok(reply) => reply.fields.push(field),
+        Err(refusal) => {
+            let fields = vec![(entropy::salt()?, field)];
+            refusal.said = Some(Box::new(Said { fields, body: None }));
+        }
+    }
+    Ok(())
 }

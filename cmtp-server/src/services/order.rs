@@ -5,18 +5,22 @@
 
 mod batch;
 mod done;
+mod setbacks;
 mod view;
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use cmtp_codec::Fqmn;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::order::batch::{Batch, Handed};
 pub(crate) use crate::services::order::done::{done, key};
+pub(crate) use crate::services::order::setbacks::Setbacks;
 pub(crate) use crate::services::order::view::{View, behind, unreadable};
 use crate::services::service::Reply;
 use crate::storage::index::{Index, Row};
@@ -58,6 +62,8 @@ pub(crate) struct Decided {
     pub(crate) reply: Result<Reply, Refusal>,
     /// The time that it was decided by, microseconds since 1970.
     pub(crate) time: u64,
+    /// Whether it found a value whose `ttl` had run out, although `time` says otherwise.
+    pub(crate) was_set_back: bool,
     pub(crate) place: Place,
 }
 
@@ -97,9 +103,10 @@ struct Asked {
 }
 
 impl Order {
-    pub(crate) fn new(index: Arc<Index>, journal: &Arc<Journal>) -> Self {
+    /// Starts the sequencer, which also keeps `setbacks` up to date.
+    pub(crate) fn new(index: Arc<Index>, journal: &Arc<Journal>, setbacks: Arc<Setbacks>) -> Self {
         let (asked, waiting) = mpsc::unbounded_channel();
-        let deciding = tokio::spawn(decide(waiting, index, Arc::downgrade(journal)));
+        let deciding = tokio::spawn(decide(waiting, index, Arc::downgrade(journal), setbacks));
         Self { asked, _deciding: AbortOnDropHandle::new(deciding) }
     }
 
@@ -140,9 +147,23 @@ async fn decide(
     mut waiting: mpsc::UnboundedReceiver<Asked>,
     index: Arc<Index>,
     journal: Weak<Journal>,
+    setbacks: Arc<Setbacks>,
 ) {
-    let mut time = 0;
-    while let Some(first) = waiting.recv().await {
+    // The clock may have been set back while the node was down.
+    setbacks.record(index.next());
+    let mut latest = 0;
+    loop {
+        let next = timeout(LOOK, waiting.recv()).await;
+        // No batch is in flight, so the index has every write that was dated by the earlier time.
+        let now = clock::now();
+        if now < std::mem::replace(&mut latest, now) {
+            setbacks.record(index.next());
+        }
+        let first = match next {
+            Ok(Some(first)) => first,
+            Ok(None) => return,
+            Err(_idle) => continue,
+        };
         // All that is ready in this turn of the runtime asks before this goes on.
         tokio::task::yield_now().await;
         let Some(journal) = journal.upgrade() else { return };
@@ -150,11 +171,13 @@ async fn decide(
         let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
         while let Some(Asked { command, admitted, size, time: asked, decided }) = next {
             bytes += size;
-            // [STT-4] Not before any that was decided earlier, also before the last start.
-            time = clock::now().max(asked).max(journal.last_time()).max(time);
+            // [STT-4] Reads use the same clock. [PRC-7] Within one message, time does not go back.
+            let now = clock::now();
+            let time = now.max(asked);
+            latest = latest.max(time);
             let view = View::new(&index, batch.changes());
             // [STT-3] It waited since it was admitted.
-            let decision = admitted(time).and_then(|()| command.decide(&view, time));
+            let decision = admitted(now).and_then(|()| command.decide(&view, time));
             let (reply, rows) = match decision {
                 Ok(Decision { reply, rows }) => (Ok(reply), rows),
                 Err(refusal) => (Err(refusal), Vec::new()),
@@ -162,9 +185,10 @@ async fn decide(
             if command.is_stale(&view) {
                 stale.push(decided);
             } else if !decided.is_closed() {
+                let was_set_back = view.was_set_back();
                 let place = batch.add(command, rows);
                 // Who went away just now gives it up.
-                let _gone = decided.send(Ok(Decided { reply, time, place }));
+                let _gone = decided.send(Ok(Decided { reply, time, was_set_back, place }));
             }
             let has_room =
                 batch.len() < BATCH && bytes < BATCH_BYTES && batch.changes().len() < BATCH_ROWS;
@@ -176,6 +200,8 @@ async fn decide(
     }
 }
 
+/// How often an idle sequencer checks whether the clock was set back.
+const LOOK: Duration = Duration::from_millis(500);
 /// Writes in a batch: as many as a commit has entries.
 const BATCH: usize = 1024;
 /// Rows that they change, behind which no further one is taken: some 10 ms of decisions.
@@ -223,7 +249,7 @@ mod tests {
         // [STT-1] [STT-3] [STT-4]
         let folder = tempfile::tempdir().unwrap();
         let (index, journal) = open(folder.path());
-        let order = Order::new(Arc::clone(&index), &journal);
+        let order = Order::new(Arc::clone(&index), &journal, Arc::default());
         let count =
             || index.range(&b"c"[..]..&b"d"[..], 1).unwrap().pop().map(|(_, it)| it.value[0]);
         let note = || Draft::note(EntryType::OUTCOME, b"done").unwrap();
@@ -236,7 +262,7 @@ mod tests {
         // Two that are decided together: one goes away, and the other did not happen.
         let (second, third) = tokio::join!(ask(0), ask(0));
         let (second, third) = (second.unwrap(), third.unwrap());
-        assert_eq!(second.time, late, "not before any that was decided earlier");
+        assert!(second.time < late, "an earlier write's time does not carry over");
         drop(second);
         let given_up = third.place.record(note()).await.unwrap_err();
         assert_eq!((given_up, count()), (JournalError::GivenUp, Some(1)));

@@ -93,6 +93,13 @@ impl Ledger {
 
     /// That no writes are taken yet, for who runs the node.
     pub(crate) fn wait(&self, now: u64) -> Option<String> {
+        if let Some(seconds) = writes::wait(self.writes.forgotten(), now, now) {
+            return Some(format!(
+                "writes are rejected for {} more minutes, because the node dropped write ids under a later clock time; if the clock is \
+                 right now and this lasts, stop the node, delete the file index in its data directory, and start it again",
+                seconds.div_ceil(60)
+            ));
+        }
         let minutes = writes::wait(self.no_writes_until?, now, now)?.div_ceil(60);
         Some(format!("the data were restored: no writes are taken for {minutes} minutes more"))
     }
@@ -137,12 +144,15 @@ impl Ledger {
         }
     }
 
-    /// [IDM-3] Drops the records of writes whose ids nobody may send any more.
+    /// [IDM-3] Drops the records of writes whose ids nobody may send any more, and restores those that a wrong clock dropped.
     pub(crate) async fn forget_writes(&self) {
-        let writes = Arc::clone(&self.writes);
-        let dropping = tokio::task::spawn_blocking(move || writes.drop_over(clock::now()));
+        let (writes, journal) = (Arc::clone(&self.writes), Arc::clone(&self.journal));
+        let dropping = tokio::task::spawn_blocking(move || {
+            writes.recall(&journal, clock::now())?;
+            writes.drop_over(clock::now())
+        });
         if let Ok(Err(error)) = dropping.await {
-            tracing::warn!(%error, "records of old writes can't be dropped");
+            tracing::warn!(%error, "records of old writes can't be dropped or restored");
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Those that are executed now are in memory, those that the journal holds in the index.
 
+mod recall;
 mod rows;
 
 use std::collections::HashMap;
@@ -39,6 +40,8 @@ pub(crate) struct Writes {
     forgotten: AtomicU64,
     /// The last record that was dropped: what stands before it in the index needs no second look.
     dropped: Mutex<Vec<u8>>,
+    /// The last attempt to restore dropped records.
+    recalled: Mutex<Option<recall::Attempt>>,
 }
 
 /// Writes that the journal has no outcome of.
@@ -102,8 +105,8 @@ impl Writes {
     pub(crate) fn open(index: Arc<Index>, secret: &[u8; 32], max: u64) -> io::Result<Self> {
         let forgotten = AtomicU64::new(rows::forgotten(&index)?);
         let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
-        let (running, dropped) = (Mutex::default(), Mutex::default());
-        Ok(Self { index, running, max, secret, forgotten, dropped })
+        let (running, dropped, recalled) = Default::default();
+        Ok(Self { index, running, max, secret, forgotten, dropped, recalled })
     }
 
     /// Claims the id of a write from `address` whose origin hashes to `origin`.
@@ -218,7 +221,7 @@ impl Writes {
 
     /// Up to which id's time a write may have been executed that is not known any more.
     pub(crate) fn forgotten(&self) -> u64 {
-        self.forgotten.load(Ordering::Relaxed)
+        self.forgotten.load(Ordering::Acquire)
     }
 
     /// What is noted of a write that is erased: the hash of its caller and id, and that of these and L_0.

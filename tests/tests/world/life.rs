@@ -270,13 +270,29 @@ async fn a_write_is_executed_once_whatever_the_clock_was_meanwhile() {
     clock.set("+1d");
     node.restart();
     clock.set("+0");
-    let again = caller.insist(&mut connection, &write).await;
-    assert_eq!(again.status(), Status::UNAVAILABLE, "{again:?}");
+    // The node has dropped the id, and rejects it until it has read it from the journal again.
+    let is_answered = async || {
+        let again = caller.insist(&mut connection, &write).await;
+        assert!(again.is_recorded() || again.status() == Status::UNAVAILABLE, "{again:?}");
+        again.status() == Status::CREATED
+    };
+    until("the recorded response comes", is_answered).await;
     node.kill();
     node.restart();
     let again = caller.insist(&mut connection, &write).await;
     assert_eq!(again.status(), Status::CREATED);
     assert!(again.replay().message.seal.recorded);
+}
+
+#[test]
+fn a_start_after_a_restore_says_that_erased_values_are_back() {
+    let (node, folder) = (Node::start(""), tempfile::tempdir().unwrap());
+    let (copy, log) = (folder.path().join("copy"), folder.path().join("log"));
+    assert!(node.cmtpd(&["backup", copy.to_str().unwrap()]).status.success());
+    let wrapper = ["sh", "-c", "exec 2>\"$0\"; RUST_LOG=warn exec \"$@\"", log.to_str().unwrap()];
+    stop(Node::start_in(&copy, "", &wrapper));
+    let log = fs::read_to_string(log).unwrap();
+    assert!(log.contains("values erased and sessions revoked after the backup are back"), "{log}");
 }
 
 /// Has the node's list begin later, as lists did that were made under a clock that was ahead.

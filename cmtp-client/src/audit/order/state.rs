@@ -41,7 +41,11 @@ impl Keys {
         let is_batch = is_batch(write.origin, write.serve);
         let changes =
             if is_batch { batch_changes(write) } else { Some(vec![single_change(write)]) };
+        let was_set_back = write.serve.literal("clock-set-back").is_some();
         if write.serve.refuses() {
+            if was_set_back {
+                return Err(UncheckedReason::ClockSetBack);
+            }
             return self.refusal(&changes.ok_or(UncheckedReason::NotUnderstood)?, write.serve.time);
         }
         let made = match is_batch {
@@ -69,7 +73,16 @@ impl Keys {
                 .then(|| Compared { recorded: lifetime(served), decided: lifetime(asked) })
         });
         let now = write.serve.time;
-        let decided = self.before(&changes).map(|before| next_versions(&changes, &before, now));
+        let mut before = self.before(&changes);
+        if was_set_back {
+            // [AUD-14] Only the end of a `ttl` is taken on the node's word.
+            for (change, key) in changes.iter().zip(before.iter_mut().flatten()) {
+                if key.until != u64::MAX && !change.delete {
+                    key.until = 0;
+                }
+            }
+        }
+        let decided = before.map(|before| next_versions(&changes, &before, now));
         for (change, &version) in changes.iter().zip(&made) {
             let lasts = change.ttl.unwrap_or(u64::MAX).saturating_mul(SECOND);
             let until = if change.delete { 0 } else { now.saturating_add(lasts) };
@@ -81,6 +94,7 @@ impl Keys {
             // [AUD-14] The lifetime MUST be the one that the origin asked for.
             (_, Some(other_ttl)) if self.knows_ttl => Ok(other_ttl),
             (_, Some(_)) => Err(UncheckedReason::NotUnderstood),
+            (Some(_), None) if was_set_back => Err(UncheckedReason::ClockSetBack),
             (Some(decided), None) => Ok(Compared { recorded, decided }),
             (None, None) => Err(UncheckedReason::AfterGap),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Bound, Range};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cmtp_spec::Status;
 
@@ -16,6 +17,7 @@ pub(crate) type Pending = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 pub(crate) struct View<'a> {
     index: &'a Index,
     pending: &'a Pending,
+    was_set_back: AtomicBool,
 }
 
 /// A row that was found: its key, the entry that made it where that is durable, and what it says.
@@ -23,12 +25,22 @@ pub(crate) type Found = (Vec<u8>, Option<u64>, Vec<u8>);
 
 impl<'a> View<'a> {
     pub(crate) const fn new(index: &'a Index, pending: &'a Pending) -> Self {
-        Self { index, pending }
+        Self { index, pending, was_set_back: AtomicBool::new(false) }
     }
 
     /// What is durable.
     pub(crate) const fn durable(index: &'a Index) -> Self {
-        Self { index, pending: const { &Pending::new() } }
+        Self::new(index, const { &Pending::new() })
+    }
+
+    /// Records that a value was taken for expired because the clock was set back after its write.
+    pub(crate) fn note_setback(&self) {
+        self.was_set_back.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::note_setback`] was called.
+    pub(super) fn was_set_back(&self) -> bool {
+        self.was_set_back.load(Ordering::Relaxed)
     }
 
     /// What stands under `key`.

@@ -1,6 +1,7 @@
 //! How State stands in the index: a row for each version of a key, the newest first.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use cmtp_codec::journal::{Erasure, Expiry, Record};
@@ -10,7 +11,7 @@ use cmtp_spec::Status;
 use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
 use crate::services::fields::number;
-use crate::services::order::{View, behind};
+use crate::services::order::{Setbacks, View, behind};
 use crate::services::state::written::{Written, written};
 use crate::storage::index::{Index, Row};
 
@@ -20,6 +21,7 @@ pub(crate) struct Rows {
     index: Arc<Index>,
     /// Makes the hashes by which erased writes are known.
     secret: Arc<hmac::Key>,
+    setbacks: Arc<Setbacks>,
 }
 
 /// What a key holds.
@@ -57,7 +59,8 @@ pub(crate) struct Made {
 impl Rows {
     /// Erased writes are known by hashes under `secret`.
     pub(crate) fn new(index: Arc<Index>, secret: &[u8; 32]) -> Self {
-        Self { index, secret: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret)) }
+        let secret = Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret));
+        Self { index, secret, setbacks: Arc::default() }
     }
 
     /// Those of the node that has these keys.
@@ -69,6 +72,26 @@ impl Rows {
         &self.index
     }
 
+    pub(crate) const fn setbacks(&self) -> &Arc<Setbacks> {
+        &self.setbacks
+    }
+
+    /// [STT-4] Whether a version is a value whose `ttl` has not run out. Reads and writes both decide by this.
+    pub(super) fn is_live(&self, view: &View<'_>, version: &Version, now: u64) -> bool {
+        let Made { size, time, expires } = version.made;
+        let Some(expires) = expires else { return size.is_some() };
+        if size.is_none() || now >= expires {
+            return false;
+        }
+        let ttl = Duration::from_micros(expires.saturating_sub(time));
+        // A write that is not durable yet has no entry, and is new.
+        let has_run_out = version.entry != 0 && self.setbacks.age(version.entry) >= ttl;
+        if has_run_out {
+            view.note_setback();
+        }
+        !has_run_out
+    }
+
     /// What `key` holds.
     pub(crate) fn held(&self, view: &View<'_>, key: &str, now: u64) -> Result<Held, Refusal> {
         let newest = view.first_of(&rows_of(key))?;
@@ -77,7 +100,7 @@ impl Rows {
             (Some((version, held)), newest) if newest.is_none_or(|it| it.version <= version) => {
                 held
             }
-            (_, Some(version)) if version.made.holds_at(now) => Held::Value(version),
+            (_, Some(version)) if self.is_live(view, &version, now) => Held::Value(version),
             (_, Some(Version { version, .. })) => Held::Removed(version),
             (_, None) => Held::Nothing,
         })
@@ -177,14 +200,6 @@ impl Made {
     pub(crate) fn new(size: Option<u64>, ttl: Option<u64>, time: u64) -> Self {
         let expires = ttl.map(|seconds| time.saturating_add(seconds.saturating_mul(SECOND)));
         Self { size, time, expires }
-    }
-
-    pub(super) const fn holds_at(&self, now: u64) -> bool {
-        self.size.is_some()
-            && match self.expires {
-                Some(expires) => now < expires,
-                None => true,
-            }
     }
 }
 
