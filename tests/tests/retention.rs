@@ -1,6 +1,7 @@
 //! A node that has messages expire, under a clock that the test sets. `cmtp-spec/spec/17-journal.md`, section Retention.
 
 mod groups;
+mod clock;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,8 +32,10 @@ impl Scene {
 
     fn in_folder(data: &Path, retention: &str) -> Self {
         let clock = Clock::new();
+        // Unless a test says otherwise, retention follows the test's clock at once.
+        let wait = if retention.contains("clock-wait") { "" } else { "clock-wait = \"0s\"\n" };
         let config = format!(
-            "[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n[retention]\n{retention}"
+            "[journal]\nsegment-bytes = 262144\n[log]\ninterval-ms = 100\n[retention]\n{wait}{retention}"
         );
         let node = clock.start(data, &config).unwrap();
         let mut scene = Self { node, clock, home: Home::new(), token: String::new(), _data: None };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cmtp_client::text::{duration, format_duration};
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
@@ -22,21 +23,35 @@ impl RetentionSettings {
 }
 
 #[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RetentionTable {
     age: Option<String>,
     versions: Option<u64>,
+    clock_wait: Option<String>,
 }
 
 impl RetentionTable {
-    /// `None` where nothing expires.
-    pub(super) fn of(settings: RetentionSettings) -> Option<Self> {
+    /// The default of `clock-wait`: time synchronisation usually corrects a wrong clock within minutes.
+    pub(super) const CLOCK_WAIT: Duration = Duration::from_secs(HOUR);
+
+    /// `None` if every key has its default.
+    pub(super) fn of(settings: RetentionSettings, clock_wait: Duration) -> Option<Self> {
         let age = settings.age.map(|age| match age.as_secs() {
             seconds if seconds % DAY == 0 => format!("{}d", seconds / DAY),
-            seconds => format!("{}h", seconds.div_ceil(HOUR)),
+            seconds if seconds % HOUR == 0 => format!("{}h", seconds / HOUR),
+            _ => format_duration(age),
         });
-        (settings != RetentionSettings::default())
-            .then_some(Self { age, versions: settings.versions })
+        let clock_wait = (clock_wait != Self::CLOCK_WAIT).then(|| format_duration(clock_wait));
+        (settings != RetentionSettings::default() || clock_wait.is_some()).then_some(Self {
+            age,
+            versions: settings.versions,
+            clock_wait,
+        })
+    }
+
+    pub(super) fn clock_wait(&self) -> Result<Duration, ConfigError> {
+        let wait = self.clock_wait.as_deref().map_or(Ok(Self::CLOCK_WAIT), duration);
+        wait.map_err(ConfigError::RetentionClockWait)
     }
 
     pub(super) fn settings(self) -> Result<RetentionSettings, ConfigError> {
@@ -48,17 +63,11 @@ impl RetentionTable {
     }
 }
 
-/// No `m`: who means months must not get minutes.
+/// Rejects `600m` and `36500`: read as minutes or seconds, an age that meant months or days would destroy data.
 fn age(text: &str) -> Option<Duration> {
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit())?);
-    let unit = match unit.trim_start() {
-        "h" | "hours" => HOUR,
-        "d" | "day" | "days" => DAY,
-        _ => return None,
-    };
-    let age = Duration::from_secs(u64::from(number.parse::<u32>().ok()?) * unit);
-    (age >= RetentionSettings::AGE_MIN).then_some(age)
+    let unit = text.trim().trim_start_matches(|it: char| !it.is_alphabetic());
+    let is_ambiguous = unit.is_empty() || unit.eq_ignore_ascii_case("m");
+    duration(text).ok().filter(|age| !is_ambiguous && *age >= RetentionSettings::AGE_MIN)
 }
 
 /// Seconds.
@@ -72,10 +81,19 @@ mod tests {
     #[test]
     fn an_age_is_hours_or_days() {
         // [RET-2]
-        for (text, hours) in [("2h", 2), ("36 hours", 36), ("30d", 720), (" 1 Day ", 24)] {
+        for (text, hours) in [
+            ("2h", 2),
+            ("36 hours", 36),
+            ("30d", 720),
+            (" 1 Day ", 24),
+            ("2w", 336),
+            ("1d 12h", 36),
+        ] {
             assert_eq!(age(text), Some(Duration::from_secs(hours * HOUR)), "{text}");
         }
-        for text in ["", "30", "d", "1h", "0d", "600m", "-3d", "1.5d", "99999999999d"] {
+        for text in
+            ["", "30", "d", "1h", "0d", "600m", "600 M", "36500", "-3d", "1.5d", "99999999999d"]
+        {
             assert_eq!(age(text), None, "{text}");
         }
     }

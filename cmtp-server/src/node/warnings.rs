@@ -22,6 +22,8 @@ pub(crate) enum Subject {
     Keys,
     /// The session that the node opens at itself.
     OwnSession,
+    /// A jump of the clock that retention does not follow yet.
+    Retention,
 }
 
 impl Node {

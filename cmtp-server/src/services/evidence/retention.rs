@@ -2,6 +2,7 @@
 //!
 //! Nothing is kept of how far it came: what a crash cut, the next sweep finds again.
 
+mod steady_clock;
 mod sweep;
 
 use std::collections::HashSet;
@@ -9,6 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cmtp_client::text::format_duration;
 use cmtp_codec::journal::Degree;
 use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
@@ -17,6 +19,7 @@ use crate::clock;
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::evidence::destroy::{blocking, destroy_keys};
+use crate::services::evidence::retention::steady_clock::{Reading, SteadyClock, micros};
 use crate::services::evidence::retention::sweep::{Due, Sweep};
 use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
@@ -33,6 +36,13 @@ pub(crate) struct Retention {
     swept: HashSet<u64>,
 }
 
+/// The settings in force.
+pub(crate) struct Rules {
+    pub(crate) settings: RetentionSettings,
+    /// How long the clock must run steadily before retention follows a forward jump.
+    pub(crate) clock_wait: Duration,
+}
+
 impl Retention {
     /// `interval` is the time between two checkpoints of the log.
     pub(crate) fn new(
@@ -44,12 +54,20 @@ impl Retention {
     }
 
     /// Sweeps at once, then each hour and when the settings change; ends never.
-    pub(crate) async fn keep(mut self, settings: impl Fn() -> RetentionSettings) {
-        let mut last = None;
+    ///
+    /// `warn` is given a warning while retention does not follow the wall clock, and `None` otherwise.
+    pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
+        let (mut last, mut steady) = (None, self.start_clock(rules().clock_wait).await);
         loop {
-            let (settings, now, begun) = (settings(), clock::now(), Instant::now());
+            let (Rules { settings, clock_wait }, reading) = (rules(), read_clocks());
+            // [RET-6] One wrong reading of the clock must not destroy anything.
+            let (now, begun) = (steady.advance(reading, clock_wait), reading.monotonic);
+            let is_on = settings != RetentionSettings::default();
+            // An ordinary start lags by about `clock_wait`.
+            let is_far = reading.wall - now > micros(clock_wait).saturating_add(HOUR);
+            warn((is_on && is_far).then(|| jumped(reading.wall - now, clock_wait)));
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
-            if is_due && settings != RetentionSettings::default() {
+            if is_due && is_on {
                 match self.sweep(settings, now).await {
                     Ok(()) => last = Some((settings, now)),
                     Err(error) => {
@@ -62,6 +80,15 @@ impl Retention {
             // However much stays that has to be looked at again, callers have the disk half of the time.
             sleep(LOOK.max(begun.elapsed())).await;
         }
+    }
+
+    /// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier starts under a wrong clock.
+    async fn start_clock(&self, wait: Duration) -> SteadyClock {
+        let now = read_clocks();
+        let before = now.wall.saturating_sub(micros(wait));
+        let entry = self.aside(move |journal| Ok(journal.follow().last_until(before)?)).await;
+        // If the journal can't be read, nothing expires until `wait` has passed.
+        SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
     }
 
     async fn sweep(&mut self, settings: RetentionSettings, now: u64) -> Result<(), RetentionError> {
@@ -130,6 +157,20 @@ impl Retention {
     ) -> Result<T, RetentionError> {
         blocking(&self.journal, work).await?
     }
+}
+
+fn read_clocks() -> Reading {
+    Reading { wall: clock::now(), monotonic: Instant::now() }
+}
+
+/// The warning for a wall clock that is `ahead` microseconds ahead of retention.
+fn jumped(ahead: u64, wait: Duration) -> String {
+    format!(
+        "the clock jumped ahead by about {}, or the node was down for that long; retention follows once the clock has run steadily \
+         for {} (retention.clock-wait), so correct it now if it is wrong",
+        format_duration(Duration::from_secs(ahead / HOUR * 3_600)),
+        format_duration(wait)
+    )
 }
 
 /// Why a sweep did not come to its end.

@@ -15,6 +15,7 @@ use crate::refusal::Refusal;
 use crate::services::assembly;
 use crate::services::events::{channels, groups};
 use crate::services::evidence::retention::RetentionError;
+use crate::services::evidence::retention::steady_clock::micros;
 use crate::services::order::View;
 use crate::services::state::{Held, Rows, State, Written, written};
 use crate::storage::index::Row;
@@ -232,7 +233,7 @@ impl Sweep {
     }
 
     fn before(&self, age: Duration) -> u64 {
-        self.now.saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
+        self.now.saturating_sub(micros(age))
     }
 }
 

@@ -1,0 +1,88 @@
+//! A clock that was ahead for a while: writes go on, a `ttl` keeps its length, and retention destroys nothing fresh.
+
+use std::fs;
+
+use cmtp_tests::until;
+
+use super::Scene;
+
+impl Scene {
+    fn warns_of(&self, text: &str) -> bool {
+        self.cmtpd("status").contains(text)
+    }
+}
+
+#[test]
+fn writes_and_reads_go_by_the_corrected_clock() {
+    // [STT-4] [AUD-14]
+    let mut scene = Scene::new("");
+    assert_eq!(scene.says("put ~0x001:lock ann --if-absent --ttl 3000"), "version 1");
+    scene.at(24);
+    assert_eq!(scene.says("get ~0x001:lock"), "404");
+    for restarts in [false, true] {
+        scene.at(0);
+        if restarts {
+            scene.stop();
+            scene.node.restart();
+        }
+        assert_eq!(scene.says("get ~0x001:lock"), "ann");
+        assert_eq!(scene.says("put ~0x001:lock bob --if-absent"), "412");
+        assert!(scene.says("put ~0x001:color red").starts_with("version"));
+    }
+    assert_eq!(scene.says("put ~0x001:lease ann --ttl 600"), "version 1");
+    scene.at(1);
+    assert_eq!(scene.says("put ~0x001:lease bob --if-absent"), "version 2");
+    scene.stop();
+    let audit = scene.audit(scene.node.data(), &[]);
+    assert_eq!(audit["verdict"], "sound", "{audit}");
+}
+
+#[tokio::test]
+async fn a_lock_taken_while_the_clock_was_ahead_ends_after_its_ttl() {
+    // [STT-4] [AUD-14]
+    let mut scene = Scene::new("");
+    scene.at(1);
+    for line in ["lock ann --ttl 1", "other ann --ttl 1", "voucher 50 --ttl 86400"] {
+        assert_eq!(scene.says(&format!("put ~0x001:{line}")), "version 1");
+    }
+    scene.at(0);
+    until("the lock ends", async || scene.says("get ~0x001:lock") == "404").await;
+    assert_eq!(scene.says("get ~0x001:lock --version 1"), "404");
+    assert_eq!(scene.says("del ~0x001:lock"), "404");
+    assert_eq!(scene.says("put ~0x001:lock bob --if-absent"), "version 2");
+    scene.stop();
+    scene.node.restart();
+    until("the other ends", async || scene.says("get ~0x001:other") == "404").await;
+    assert_eq!(scene.says("get ~0x001:voucher"), "50");
+    scene.stop();
+    let audit = scene.audit(scene.node.data(), &[]);
+    assert_eq!(audit["verdict"], "sound", "{audit}");
+    assert_eq!(audit["unchecked"][0]["kind"], "clock-set-back", "{audit}");
+}
+
+#[tokio::test]
+async fn a_jump_of_the_clock_destroys_nothing_until_it_has_lasted() {
+    // [RET-6]
+    let mut scene = Scene::new("age = \"7d\"\nclock-wait = \"1h\"");
+    for line in ["pub ~orders old-order", "put ~0x001:voucher 50 --ttl 604800"] {
+        scene.says(line);
+    }
+    scene.at(8 * 24);
+    until("the jump is noticed", async || scene.warns_of("the clock jumped ahead")).await;
+    // The second start finds entries of the first that have the wrong time already.
+    for _ in 0..2 {
+        scene.stop();
+        scene.node.restart();
+        until("the jump is remembered", async || scene.warns_of("the clock jumped ahead")).await;
+    }
+    scene.at(0);
+    until("the warning ends", async || !scene.warns_of("the clock jumped ahead")).await;
+    assert_eq!(scene.says("sub ~orders --from 1 --count 1"), "old-order");
+    assert_eq!(scene.says("get ~0x001:voucher"), "50");
+
+    let file = scene.node.data().join("cmtpd.toml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("\"1h\"", "\"1s\"")).unwrap();
+    scene.node.signal("HUP");
+    scene.at(8 * 24);
+    scene.loses("old-order").await;
+}
