@@ -72,6 +72,9 @@ impl PreparedRequest {
 ///
 /// Who finds the file after a crash sends what is in it, and nothing new: so a write is executed once.
 ///
+/// The request can be sent only until its not-after. If [`PreparedRequest::is_over`], an earlier attempt may have succeeded:
+/// check the result by a read before you remove the file and make a new request.
+///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel, identity: cmtp_client::Identity) -> Result<(), Box<dyn std::error::Error>> {
 /// use cmtp_client::{Pending, Request};
@@ -226,7 +229,7 @@ mod tests {
     use std::time::Duration;
 
     use cmtp_codec::Fqmn;
-    use cmtp_spec::{CloseCode, Status, binding};
+    use cmtp_spec::{CloseCode, Retry, Status, binding};
 
     use super::*;
     use crate::channel::Channel;
@@ -284,6 +287,41 @@ mod tests {
         let other = Identity::from_seed(&[9; 32]).unwrap();
         let error = PreparedRequest::from_bytes(bytes, &other).unwrap_err();
         assert_eq!(error, RestoreError::OtherCaller { actor: identity().did() });
+    }
+
+    #[tokio::test]
+    async fn a_write_that_was_sent_before_is_never_told_to_use_a_new_id() {
+        // [IDM-10]
+        let node = FakeNode::listen(NODE, binding::ALPN);
+        let client = Client::new(ClientConfig::new(Arc::new(identity()))).unwrap();
+        let channel = Channel::new(client, "127.0.0.1", node.address().port(), Trust::FirstUse);
+        let write =
+            Request::new(Fqmn::parse("0xSW:a:b").unwrap()).valid_for(Duration::from_secs(600));
+        let fresh = write.prepare(&identity(), signing_key(NODE).public(), clock::now()).unwrap();
+        let restored = PreparedRequest::from_bytes(fresh.to_bytes(), &identity()).unwrap();
+        let statuses = [Status::TOO_LATE, Status::ID_OUTSIDE_WINDOW];
+        // As an older node answers.
+        let script = async {
+            let (peer, control) = node.greet().await;
+            for status in statuses.into_iter().flat_map(|status| [status; 2]) {
+                let refusal = Sample { status, refused: true, remedy: "new-id", ..peer.answer() };
+                peer.request().await.answer(&refusal).await;
+            }
+            (peer, control)
+        };
+        let calls = async {
+            for _ in statuses {
+                let first = channel.send(&fresh).await.unwrap();
+                assert_eq!((first.remedy(), first.retry()), (Some("new-id"), Retry::New));
+                let again = channel.send(&restored).await.unwrap();
+                assert_eq!(
+                    (again.remedy(), again.retry()),
+                    (Some("look-before-retry"), Retry::Never)
+                );
+                assert!(again.is_outcome_unknown() && !again.is_final());
+            }
+        };
+        tokio::join!(calls, script);
     }
 
     #[tokio::test]

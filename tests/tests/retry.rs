@@ -4,6 +4,7 @@ use std::fs;
 
 use cmtp_codec::{Field, Layer, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, JournalMode, Status};
+use cmtp_tests::clock::Clock;
 use cmtp_tests::load::{Caller, Receipt, entries};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
 use cmtp_tests::{NatsServer, Node};
@@ -118,6 +119,78 @@ async fn a_lost_answer_comes_again_from_the_record() {
     // The node's own sessions are of 0xIW.
     let is_ours = |entry: &&Value| entry["executed_write"] == true && entry["opcode"] == "0xSW";
     assert_eq!(entries(&node).iter().filter(is_ours).count(), 1, "one effect");
+}
+
+#[tokio::test]
+async fn a_write_that_was_done_is_not_told_to_use_a_new_id() {
+    // [IDM-9]
+    let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(folder.path(), "").unwrap();
+    let wire = Wire::connect(&node).await;
+    let done = write(&wire, &key(1), "0xSW:0x001:color", "blue");
+    assert_eq!(send(&wire, &node, &key(1), &done).await.status(), Status::CREATED);
+    let unsent = write(&wire, &key(1), "0xSW:0x001:color", "red");
+    let read = wire.origin(&key(1), "0xS:0x001:color");
+    let late = async |minutes: u64, origin: &Layer| {
+        clock.set(&format!("+{minutes}m"));
+        let mut token = Forge::new(&node, key(1).public());
+        for claim in ["iat", "nbf", "exp"] {
+            token.claims[claim] = (token.claims[claim].as_u64().unwrap() + minutes * 60).into();
+        }
+        let answer = wire.exchange(&[wire.auth(&token.token(), &key(1))], origin).await.answer();
+        (answer.status(), answer.remedy().to_owned())
+    };
+    // After three hours the node may have dropped its record.
+    for (minutes, status) in
+        [(5, Status::TOO_LATE), (70, Status::ID_OUTSIDE_WINDOW), (180, Status::ID_OUTSIDE_WINDOW)]
+    {
+        assert_eq!(late(minutes, &done).await, (status, "look-before-retry".to_owned()));
+        assert_eq!(late(minutes, &read).await, (status, "new-id".to_owned()));
+        if minutes < 120 {
+            assert_eq!(late(minutes, &unsent).await, (status, "new-id".to_owned()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn writes_go_on_after_the_clock_was_ahead_for_hours() {
+    // [IDM-2] [IDM-3]
+    let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
+    let mut node = clock.start(folder.path(), "").unwrap();
+    let caller = Caller::new(&node);
+    let mut connection = caller.connect().await;
+    let first = caller.write(&connection, "0xSW:0x001:color", "blue");
+    assert_eq!(connection.send(&first).await.unwrap().status(), Status::CREATED);
+    // Each start opens a session, which is a write. The second one rebuilds the index, and so drops that id of tomorrow.
+    for time in ["+24h", "+27h"] {
+        node.kill();
+        fs::remove_file(node.data().join("index")).unwrap();
+        clock.set(time);
+        node.restart();
+    }
+    clock.set("+0");
+    connection = caller.connect().await;
+    let second = caller.write(&connection, "0xSW:0x001:color", "red");
+    let is_served = async || caller.insist(&mut connection, &second).await.is_success();
+    cmtp_tests::until("a write is served", is_served).await;
+    let again = caller.insist(&mut connection, &first).await;
+    assert!(again.is_recorded() && again.status() == Status::CREATED, "{again:?}");
+}
+
+#[tokio::test]
+async fn the_library_does_not_offer_a_new_request_for_a_write_that_was_done() {
+    // [IDM-9] [IDM-10]
+    let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(folder.path(), "").unwrap();
+    let connection = Caller::new(&node).connect().await;
+    let request = cmtp_client::Request::new(cmtp_codec::Fqmn::parse("0xSW:0x001:color").unwrap());
+    let request = request.body("blue").valid_for(std::time::Duration::from_secs(240));
+    let request = connection.prepare(request).unwrap();
+    assert_eq!(connection.send(&request).await.unwrap().status(), Status::CREATED);
+    clock.set("+5m");
+    let again = connection.send(&request).await.unwrap();
+    assert_eq!((again.status(), again.retry()), (Status::TOO_LATE, cmtp_spec::Retry::Never));
+    assert!(again.is_outcome_unknown());
 }
 
 #[tokio::test]

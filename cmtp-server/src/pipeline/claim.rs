@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cmtp_codec::PublicKey;
-use cmtp_spec::{Status, limits};
+use cmtp_codec::{Fqmn, PublicKey};
+use cmtp_spec::{FieldIndex, Status, limits, remedies};
 
 use crate::clock;
 use crate::pipeline::Pipeline;
@@ -26,7 +26,12 @@ pub(crate) enum IdClaim {
 impl Exchange<'_, '_> {
     /// Takes the id of a request that is an admitted write.
     pub(super) async fn take_id(&self, admission: &Admission) -> IdClaim {
-        let Ok(admitted) = &admission.outcome else { return IdClaim::NoWrite };
+        let admitted = match &admission.outcome {
+            Ok(admitted) => admitted,
+            Err(refusal) => {
+                return self.amend_remedy(refusal).map_or(IdClaim::NoWrite, IdClaim::Refused);
+            }
+        };
         let Admitted { target, caller, .. } = &**admitted;
         if !target.is_write() {
             return IdClaim::NoWrite;
@@ -39,6 +44,28 @@ impl Exchange<'_, '_> {
             Ok(()) => Box::pin(self.claim(*caller, is_repeatable)).await,
             Err(refusal) => IdClaim::Refused(refusal),
         }
+    }
+
+    /// [IDM-9] Replaces the remedy `new-id` in the rejection of a write that an earlier attempt may have executed.
+    fn amend_remedy(&self, refusal: &Refusal) -> Option<Refusal> {
+        let target = self.answer.origin.text(FieldIndex::TARGET).unwrap_or_default();
+        let is_write = || Fqmn::parse_target(target).is_ok_and(|target| target.is_write());
+        if refusal.remedy != Some(remedies::NEW_ID) || !is_write() {
+            return None;
+        }
+        let from = (self.answer.origin.actor, self.credentials.address);
+        let (id, origin) = (self.answer.message_id(), self.answer.origin_hash());
+        let was_known = self.check_lost().is_ok();
+        // A rejected request's body may be unread, so a record with another hash counts too.
+        let claim = self.pipeline.ledger.writes.claim(from, id, origin);
+        // Records may be dropped or restored during the lookup, so this is checked on both sides of it.
+        let is_known = was_known && self.check_lost().is_ok();
+        if is_known && matches!(claim, Ok(Claim::Fresh(_) | Claim::Full)) {
+            return None;
+        }
+        let detail =
+            format!("{}; an earlier attempt of this write may have succeeded", refusal.detail);
+        Some(Refusal { detail, ..refusal.clone() }.with_remedy(remedies::LOOK_BEFORE_RETRY))
     }
 
     /// Refuses a write that may have been executed in what was lost of the journal.
