@@ -75,7 +75,7 @@ impl Known {
         let index = &**kept.index();
         groups::take_over(kept)?;
         registrar::index_lookalikes(index)?;
-        let mut erased = ErasedProgress { found, notes: None };
+        let mut erased = ErasedProgress { found, notes: None, start: index.next() };
         let mut forgotten = writes::forgotten(index)?;
         let (mut taken, mut was_far) = (Ok(()), false);
         found.read(index.next(), |commit| {
@@ -113,6 +113,7 @@ fn take(
         if (commit.first..at).contains(&piece.begin) {
             index.merge(std::mem::take(&mut rows), index.next());
         }
+        erased.hint_names(index, piece)?;
         let mut learnt = learn(index, at, piece)?;
         learnt.retain(|row| match writes::id_of(&row.key) {
             // Nobody may send it any more.
@@ -142,9 +143,31 @@ struct ErasedProgress<'a> {
     found: &'a FoundJournal,
     /// By the write.
     notes: Option<HashMap<u64, Erasure>>,
+    /// The first entry that this start replays.
+    start: u64,
 }
 
 impl ErasedProgress<'_> {
+    /// If `piece` notes the erasure of a write to a name, finds the rows that it may remove. This saves a scan of all names.
+    fn hint_names(&self, index: &Index, piece: &Record) -> io::Result<()> {
+        if piece.entry.opcode != Opcode::RW || Degree::of(piece.entry.entry_type).is_none() {
+            return Ok(());
+        }
+        let Some(erasure) = Erasure::read(piece) else { return Ok(()) };
+        let Some(&first) = erasure.pieces.first() else { return Ok(()) };
+        let mut keys = Vec::new();
+        for &at in erasure.pieces.iter().chain(&erasure.void) {
+            match registrar::name_write(&self.found.piece(at)?) {
+                Some(record) => keys.extend(record.rows().into_iter().map(|row| row.key)),
+                // It may have been readable when the index file took it.
+                None if at < self.start => return Ok(()),
+                None => {}
+            }
+        }
+        registrar::hint(index, first, &keys);
+        Ok(())
+    }
+
     fn rows(&mut self, at: u64, piece: &Record) -> Result<Vec<Row>, RebuildError> {
         if piece.entry.opcode != Opcode::EW || piece.hidden.keys.has_content() {
             return Ok(Vec::new());
