@@ -1,8 +1,10 @@
 //! Answers: `cmtp-spec/spec/08-statuses.md`, `cmtp-spec/spec/09-quic.md`.
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::{Deviation, Field, Invalid, Layer, Link, Message, Replay, Verdict, Verified};
-use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step};
+use cmtp_codec::{
+    Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
+};
+use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step, remedies};
 
 /// A node's answer, verified: the chain holds, the node that was called sealed it, and it is the answer to this request
 /// on this connection.
@@ -71,7 +73,11 @@ impl Answer {
 
     /// The word that tells a program what to do next: that of the refusal, or the status's own.
     pub fn remedy(&self) -> Option<&str> {
-        self.status_details().remedy()
+        // [IDM-10] Older nodes say `new-id` even if they executed an earlier attempt.
+        self.status_details().remedy().map(|remedy| {
+            let is_unsafe = remedy == remedies::NEW_ID.0 && self.hides_earlier_attempt();
+            if is_unsafe { remedies::LOOK_BEFORE_RETRY.0 } else { remedy }
+        })
     }
 
     /// A refusal's sentence for a person.
@@ -87,7 +93,12 @@ impl Answer {
     /// Whether and how the request may be sent again.
     pub fn retry(&self) -> Retry {
         // [IDM-2] Sent again, the same bytes get the recorded answer: nothing new can come of it.
-        if self.is_recorded() { Retry::Never } else { self.status_details().retry() }
+        match self.status_details().retry() {
+            _ if self.is_recorded() => Retry::Never,
+            // [IDM-10] A new request could execute the write twice.
+            Retry::New if self.hides_earlier_attempt() => Retry::Never,
+            retry => retry,
+        }
     }
 
     /// Whether the same bytes, sent again, could bring nothing else: the request is settled. A refusal after an attempt of
@@ -124,6 +135,15 @@ impl Answer {
 
     fn last(&self) -> Option<&Link> {
         self.replay.message.links.last()
+    }
+
+    /// Whether a write that was sent before was rejected at admission, which says nothing about that attempt.
+    fn hides_earlier_attempt(&self) -> bool {
+        let origin = self.replay.message.links.first().and_then(Link::layer);
+        let target = origin.and_then(|origin| origin.text(FieldIndex::TARGET));
+        self.follows_unknown()
+            && self.refused_at() == Some(Step::ADMIT)
+            && target.is_some_and(|it| Fqmn::parse_target(it).is_ok_and(|it| it.is_write()))
     }
 
     fn follows_unknown(&self) -> bool {
@@ -167,7 +187,11 @@ impl<'a> StatusDetails<'a> {
     }
 
     pub(crate) fn is_outcome_unknown(self) -> bool {
-        self.layer.is_some_and(|layer| layer.value(FieldIndex::OUTCOME_UNKNOWN).is_some())
+        // [IDM-9] At admission, the remedy is the node's only way to say so.
+        let is_late_retry = self.refused_at() == Some(Step::ADMIT)
+            && self.remedy() == Some(remedies::LOOK_BEFORE_RETRY.0);
+        is_late_retry
+            || self.layer.is_some_and(|layer| layer.value(FieldIndex::OUTCOME_UNKNOWN).is_some())
     }
 
     pub(crate) fn retry(self) -> Retry {

@@ -88,6 +88,8 @@ pub struct Config {
     pub journal: JournalSettings,
     /// When they expire.
     pub retention: RetentionSettings,
+    /// How long the clock must run steadily before retention follows a forward jump.
+    pub retention_clock_wait: std::time::Duration,
     /// The keys that State accepts.
     pub state: StateSettings,
     /// How the transparency log is kept.
@@ -129,6 +131,7 @@ impl Config {
             http_hosts: Vec::new(),
             journal: JournalSettings::default(),
             retention: RetentionSettings::default(),
+            retention_clock_wait: RetentionTable::CLOCK_WAIT,
             state: StateSettings::default(),
             log: LogSettings::default(),
             audit: AuditSettings::default(),
@@ -184,6 +187,8 @@ impl Config {
         }
         if let Some(retention) = file.retention {
             let span = retention.span();
+            config.retention_clock_wait =
+                retention.get_ref().clock_wait().map_err(at(span.clone()))?;
             config.retention = retention.into_inner().settings().map_err(at(span))?;
         }
         if let Some(state) = file.state {
@@ -310,7 +315,7 @@ impl Config {
                 mode: self.journal.mode.name().map(str::to_owned),
                 segment_bytes: Some(self.journal.segment_bytes),
             })),
-            retention: RetentionTable::of(self.retention).map(spanned),
+            retention: RetentionTable::of(self.retention, self.retention_clock_wait).map(spanned),
             state: self.state.prefixes.is_some().then(|| spanned(self.state.clone())),
             log: Some(spanned(LogTable::from(&self.log))),
             audit: Some(spanned(AuditTable::of(&self.audit))),

@@ -21,9 +21,10 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::config::LOG;
 use crate::node::monitor::Monitor;
 use crate::node::reload::Sources;
+use crate::node::warnings::Subject;
 use crate::pipeline::Pipeline;
 use crate::pipeline::strangers::refusals::Refusals;
-use crate::services::evidence::retention::Retention;
+use crate::services::evidence::retention::{Retention, Rules};
 use crate::services::iam::issuers::Issuers;
 use crate::storage::journal::JournalReport;
 
@@ -155,7 +156,11 @@ impl Node {
         let log = (Arc::clone(log), self.pipeline.live().config.log.interval);
         let state = self.sources.local.shared.state.clone();
         let retention = Retention::new(Arc::clone(&ledger.journal), log, state);
-        retention.keep(|| self.pipeline.live().config.retention).await;
+        let rules = || {
+            let config = &self.pipeline.live().config;
+            Rules { settings: config.retention, clock_wait: config.retention_clock_wait }
+        };
+        retention.keep(rules, |warning| self.warn_of(Subject::Retention, warning)).await;
     }
 
     /// Records that the outcome of a write is unknown, where the journal could not take what came of it: once it can again. And

@@ -26,6 +26,8 @@ pub enum UncheckedReason {
     Group,
     /// The auditor's engine hit a limit that differs between engines.
     EngineLimit,
+    /// The node says that a `ttl` ran out earlier than the journal's times show, because its clock was set back.
+    ClockSetBack,
 }
 
 impl UncheckedReason {
@@ -37,6 +39,7 @@ impl UncheckedReason {
             Self::AfterGap => "after-gap",
             Self::Group => "group",
             Self::EngineLimit => "engine-limit",
+            Self::ClockSetBack => "clock-set-back",
         }
     }
 }
@@ -49,6 +52,7 @@ impl fmt::Display for UncheckedReason {
             Self::AfterGap => "the result depends on an earlier write that is unknown",
             Self::Group => "the auditor does not track consumer groups",
             Self::EngineLimit => "the auditor's engine ran out of fuel, stack or time",
+            Self::ClockSetBack => "the node ended a ttl early, because its clock was set back",
         })
     }
 }

@@ -211,6 +211,9 @@ pub enum ConfigError {
         "retention.versions 0: choose 1 at least, which keeps the value that a key has, or leave it out for no limit"
     )]
     RetentionVersions,
+    /// A waiting time that is not a duration.
+    #[error("retention.clock-wait: {0}")]
+    RetentionClockWait(cmtp_client::text::BadDuration),
     /// A witness's key that is none.
     #[error("log.witness, key: {error}; it is the line of: cmtpd witness --vkey")]
     WitnessKey {

@@ -22,7 +22,7 @@ use crate::node::rebuilt::Known;
 use crate::node_keys::{NodeKeys, RootKey, Rotation};
 use crate::services::iam::token::Grant;
 use crate::services::state::Rows;
-use crate::storage::index::{Index, Kept};
+use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::{FoundJournal, Named, check_journal};
 
 const LOG: u64 = 256 << 10;
@@ -245,4 +245,31 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         spared = spared.max(assert_alike(folder.path(), &keys));
     }
     assert!(spared > 100, "the index spared {spared} entries");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
+    // [NAM-5]
+    let folder = TempDir::new().unwrap();
+    let config = Config { listen: "127.0.0.1:0".parse().unwrap(), ..Config::new(folder.path()) };
+    let keys = NodeKeys::load_or_create(folder.path()).unwrap();
+    let owner = Arc::new(Identity::ephemeral().unwrap());
+    let scope = Scope::new(vec![], vec![Pattern::parse("0xR:**").unwrap()]).unwrap();
+    let grant = Grant { to: owner.did(), scope, lifetime: Duration::from_secs(900) };
+    let token = grant.mint(&keys, now() / 1_000_000).unwrap();
+    let running = Running::start(&config, &owner, Some(token)).await;
+    running.call("0xRW:register:shop.example:0xS:echo", "").await;
+    let release = running.call("0xRW:release:shop.example", "").await;
+    running.erase(&release, Degree::Forget).await;
+    running.stop().await;
+    assert_alike(folder.path(), &keys);
+    // A name that claims to come from the erased write. Only a scan finds it.
+    let entry = release.replay().message.seal.receipt.as_ref().unwrap().index().unwrap();
+    let index = Arc::new(Index::default());
+    index.merge([(entry, Row { key: b"ndecoy".to_vec(), value: Some(Vec::new()) })], 0);
+    let image = image(folder.path());
+    let found = FoundJournal::look(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
+    Known::read(&found, &Rows::of_node(&index, &keys), now()).unwrap();
+    let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();
+    assert_eq!(names, [b"ndecoy"]);
 }

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, text};
 use crate::services::order::{View, behind, unreadable};
-pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase};
+pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase, hint};
 pub(crate) use crate::services::registrar::lookalikes::index_lookalikes;
 pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;

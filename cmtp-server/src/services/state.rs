@@ -123,12 +123,12 @@ impl State {
         let view = View::durable(self.rows.index());
         let found = self.rows.versions(&view, &key(target), version.checked_add(1), 1)?.pop();
         // [STT-4] A value whose `ttl` is over is gone, also for a read that names its version.
-        found.filter(|it| it.version == version && it.made.holds_at(clock::now())).ok_or_else(
-            || {
+        found
+            .filter(|it| it.version == version && self.rows.is_live(&view, it, clock::now()))
+            .ok_or_else(|| {
                 let detail = format!("no version {version} of {} is kept", target.target());
                 Refusal::new(Status::NOT_FOUND, detail)
-            },
-        )
+            })
     }
 }
 

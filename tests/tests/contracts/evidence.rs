@@ -86,7 +86,7 @@ async fn a_caller_sees_nothing_of_storage_and_an_auditor_sees_what_was_made_up()
 #[tokio::test]
 async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     // [CON-15] [CON-16]
-    let mut shell = Shell::new("[retention]\nage = \"2h\"");
+    let mut shell = Shell::new("[retention]\nage = \"2h\"\nclock-wait = \"0s\"");
     shell.ok("for it in probe consents; do cmtp contract deploy $NODE/$it $BUILT/$it.wasm; done");
     let does = |shell: &Shell, steps: &str, file: &str| {
         shell.ok(&format!(r#"cmtp contract call $NODE/probe '{{"do":[{steps}]}}' --save {file}"#))

@@ -171,6 +171,10 @@ impl Refusal {
         if remedy == remedies::LOOK_BEFORE_RETRY.0 && !target.is_write() {
             return Some(AGAIN.to_owned());
         }
+        // [IDM-10] The usual advice ends with "call again", which makes a new write.
+        if self.outcome_unknown && target.is_write() && self.is_to_a_stranger() {
+            return Some(RENEW_AND_LOOK.to_owned());
+        }
         if self.is_forbidden {
             return Some(FORBIDDEN.to_owned());
         }
@@ -295,6 +299,7 @@ const BY_POLICIES_IN_A_SESSION: &str =
 const UNSET: &str = "; or unset CMTP_TOKEN: it goes before your session";
 const UNKNOWN: &str = "whether a write had its effect is not known";
 
+const RENEW_AND_LOOK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
 const AGAIN: &str = "call again";
 const SPELLING: &str =
     "check how the target is spelled: capitals count, and a slash at its end does";

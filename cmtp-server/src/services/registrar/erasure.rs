@@ -49,9 +49,14 @@ impl NameWrites {
             writes.remove(&at);
             void.extend(writes.range(..at).map(|(entry, _)| *entry));
         }
-        index.change([Row { key: hint_key(at), value: serde_json::to_vec(&keys).ok() }]);
+        hint(index, at, &keys);
         void
     }
+}
+
+/// Leaves the keys of the rows that the erasure of entry `at` may remove, for [`erase`].
+pub(crate) fn hint(index: &Index, at: u64, keys: &[Vec<u8>]) {
+    index.change([Row { key: hint_key(at), value: serde_json::to_vec(keys).ok() }]);
 }
 
 /// Removes the rows that an erased write to a name made, and those of the writes that its note voids.
@@ -76,7 +81,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
             }
         }
     } else {
-        // An index that is being rebuilt has no hints.
+        // The erased write can't be read any more, and the index file may still have its rows.
         for row in index.all(NAMES).chain(index.all(OWNERS)) {
             let (key, kept) = row?;
             visit(key, kept);
