@@ -1,5 +1,7 @@
 //! Several keys of State in one write, all or none. `cmtp-spec/spec/27-state.md`, section Batches.
 
+mod files;
+
 use std::fs;
 use std::process::Output;
 use std::sync::Arc;
