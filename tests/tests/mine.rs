@@ -1,11 +1,15 @@
 //! `cmtpd mine`: queues of requests, each with exactly one outcome.
 
+mod files;
+mod formats;
+mod model;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -20,6 +24,32 @@ struct Scene {
     node: Node,
     home: Home,
     queue: PathBuf,
+}
+
+/// A running miner, which is killed when dropped.
+struct Miner(Child);
+
+impl Drop for Miner {
+    fn drop(&mut self) {
+        let _has_exited = self.0.kill();
+        self.0.wait().unwrap();
+    }
+}
+
+fn append(path: &Path, text: &str) {
+    let mut file = OpenOptions::new().create(true).append(true).open(path).unwrap();
+    file.write_all(text.as_bytes()).unwrap();
+}
+
+/// The next event on the channel of outcomes that has `member`.
+async fn next_with(events: &mut Events, member: &str) -> Value {
+    loop {
+        let event = events.next().await.unwrap().unwrap();
+        let event: Value = serde_json::from_slice(&event.data()).unwrap();
+        if event.get(member).is_some() {
+            return event;
+        }
+    }
 }
 
 impl Scene {
@@ -42,6 +72,41 @@ impl Scene {
         let output = self.command(&[self.queue.to_str().unwrap()]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Mines the file to its end, and returns the exit code and standard error.
+    fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
+        let output = self.command(arguments).arg(&self.queue).output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    }
+
+    /// Follows the file. Standard error goes to the file `log`.
+    fn follow(&self, arguments: &[&str]) -> Miner {
+        let log = fs::File::create(self.home.file("log")).unwrap();
+        let mut command = self.command(arguments);
+        Miner(command.arg(&self.queue).arg("--follow").stderr(log).spawn().unwrap())
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.home.file("log")).unwrap()
+    }
+
+    /// The path of the queue with a suffix.
+    fn rotated(&self, suffix: &str) -> PathBuf {
+        self.home.file(&format!("requests.txt{suffix}"))
+    }
+
+    /// Follows the outcomes from the first.
+    fn watch(&self) -> Events {
+        let channel = Caller::allowed(&self.node, &["--scope", "0xE:mined"]).channel();
+        Events::new(channel, Fqmn::parse("0xE:mined").unwrap(), Beginning::Event(1))
+    }
+
+    /// The file with the saved position.
+    fn place(&self) -> PathBuf {
+        let files = fs::read_dir(self.node.data().join("mined")).unwrap();
+        let mut files = files.map(|file| file.unwrap().path());
+        files.find(|file| file.extension().is_some_and(|it| it == "json")).unwrap()
     }
 
     fn start(&self, arguments: &[&str]) -> Child {
@@ -126,13 +191,9 @@ async fn a_queue_that_is_killed_again_and_again_is_drained_once() {
 async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     let scene = Scene::new("\u{feff}id;fqmn\r\n1;0xS:echo\r\n\r\n");
     let path = scene.queue.to_str().unwrap();
-    let add = |name: &str, text: &str| {
-        let file = scene.home.file(name);
-        let mut file = OpenOptions::new().create(true).append(true).open(file).unwrap();
-        file.write_all(text.as_bytes()).unwrap();
-    };
+    let add = |name: &str, text: &str| append(&scene.home.file(name), text);
     let mined = async |names: &str| until(names, async || scene.mined() == names).await;
-    let mut miner = scene.start(&[path, "--follow"]);
+    let mut miner = scene.start(&[path, "--follow", "--at-once", "1"]);
     mined("1").await;
     // A line is one when its end is there.
     add("requests.txt", "2;0xS:ec");
@@ -140,8 +201,7 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     add("requests.txt", "ho\n3;0xS:echo\n");
     mined("1 2 3").await;
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
-    // The miner recognizes an emptied file by its length, so this line is longer than those that replace it.
-    add("requests.txt", "4;0xS:echo;a body that makes the line long\n");
+    add("requests.txt", "4;0xS:echo\n");
     mined("1 2 3 4").await;
     fs::write(&scene.queue, "").unwrap();
     add("requests.txt", "5;0xS:echo\n");
@@ -153,7 +213,7 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     fs::copy(&scene.queue, scene.home.file("requests.txt.bak")).unwrap();
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
     add("requests.txt", "7;0xS:echo");
-    scene.drain();
+    assert_eq!(scene.run(&["--complete", "--at-once", "1"]).0, Some(0));
     assert_eq!(scene.mined(), "1 2 3 4 5 6 7");
     assert!(scene.drain().contains("0 requests answered"));
 }
@@ -168,9 +228,7 @@ async fn after_too_long_a_pause_nobody_says_that_a_write_was_done() {
     scene.node.signal("STOP");
     let mut queue = OpenOptions::new().append(true).open(&scene.queue).unwrap();
     queue.write_all(b"2;0xSW:0x001:b;x\n3;0xS:echo\n").unwrap();
-    let folder = scene.node.data().join("mined");
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    let place = files.into_iter().find(|file| file.extension().unwrap() == "json").unwrap();
+    let place = scene.place();
     let kept = || -> Value { serde_json::from_slice(&fs::read(&place).unwrap()).unwrap() };
     until("both are begun", async || kept()[0]["left"] == 2).await;
     miner.kill().unwrap();
@@ -259,13 +317,6 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     }
     let names: Vec<_> = scene.outcomes().iter().map(|it| it["id"].clone()).collect();
     assert_eq!(names.iter().filter(|name| *name == "a").count(), 1, "{names:?}");
-    for (text, says) in [("1;0xS:echo\r2;0xS:echo\r", "CR alone"), ("\u{1}", "ID;TARGET")] {
-        fs::write(&scene.queue, text).unwrap();
-        let output = scene.command(&[scene.queue.to_str().unwrap()]).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        let told = said + &scene.outcomes().last().unwrap().to_string();
-        assert!(told.contains(says), "{told}");
-    }
     // It would never end.
     let output = scene.command(&["0xE:mined"]).output().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();

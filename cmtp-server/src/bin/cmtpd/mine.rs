@@ -1,58 +1,67 @@
 //! `cmtpd mine`.
 
+mod cursor;
+mod drain;
 mod events;
-mod lines;
+mod order;
 mod outcome;
+mod parse;
 mod place;
-mod progress;
+mod records;
+mod report;
+mod rotation;
 mod send;
 mod source;
+mod tail;
 
-use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::Args;
+use cmtp_client::program::Shutdown;
 use cmtp_codec::Scope;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
 use crate::data::Data;
 use crate::grant::patterns;
-use crate::mine::outcome::{Miner, Outcome, Outcomes};
+use crate::mine::drain::Drain;
+use crate::mine::outcome::{Miner, Outcomes};
 use crate::mine::place::Place;
-use crate::mine::progress::Progress;
+use crate::mine::report::Report;
 use crate::mine::send::Sender;
-use crate::mine::source::{Batch, Source};
+use crate::mine::source::{Plan, Source};
 use crate::operator::{self, Access, NO_NODE};
+use crate::terminal::note;
 
-/// Drain a queue of requests: send each, and publish what became of it.
+/// Send the requests in a file, a pipe or a channel, and publish the outcome of each.
 ///
-/// A request is a line ID;TARGET, such as 17;0xS:hello:["Ada"], or ID;TARGET;BODY. ID is any text of yours. Each line
-/// gets exactly one outcome, an event on a channel: {"id":"17","status":200,…}. Lines that are no requests get one, too,
-/// with the reason.
-/// Where it is stopped, or the machine fails, the next start goes on behind what has its outcome; no write is done twice.
+/// A request is a line ID;TARGET or ID;TARGET;BODY, such as 17;0xS:hello:["Ada"]. It may also be a row of a CSV file with
+/// the columns id, target and body, or a JSON object with these members. Each request and each invalid line gets exactly
+/// one outcome, an event on a channel: {"id":"17","status":200,…}. Requests to one target keep their order if one of them
+/// is a write. Requests to different targets have no order.
+///
+/// After a stop or a crash the miner resumes, and sends no write twice. It stops if lines that it has read were edited,
+/// and warns if lines may be lost.
 ///
 ///   cmtpd mine requests.txt
-///   cmtpd mine requests.txt --write '0xS:orders:**'   and what writes there
+///   cmtpd mine requests.csv --write '0xS:orders:**'   allow writes to these targets
 ///   producer | cmtpd mine -
-///   cmtpd mine /var/spool/requests --follow           as the file grows, is rotated or emptied
+///   cmtpd mine /var/spool/requests --follow           follow a file as it grows and is rotated
 ///   cmtpd mine 0xE:requests                           each event of a channel is a request
 ///   cmtp sub cmtp://127.0.0.1/mined --from 1 --json   the outcomes
 ///
 /// It runs beside the node, on its data directory, and asks in the node's own name. Lines have only the rights that --scope
 /// and --write give them, and can never publish an outcome. A streamed response is closed after its first sealed part.
 ///
-/// Exit codes: 0 where each line has its outcome, whatever that is; 1 where it had to stop, the message says why; 2 for
-/// usage; 3 where no node runs on the directory; 130 for Ctrl-C.
+/// Exit codes: 0 at the end of the queue, whatever the outcomes are; 1 if it had to stop; 2 for usage; 3 if no node runs on
+/// the directory; 4 with --strict; 130 for Ctrl-C and 143 for SIGTERM, after the requests in flight have finished.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Mine {
-    /// The queue: a file, - for standard input, or a channel.
+    /// The queue: a file (UTF-8 or UTF-16), a named pipe, - for standard input, or a channel.
     #[arg(value_name = "QUEUE")]
     queue: String,
     /// Pattern of targets that the requests may read; may be repeated [default: 0xS:** and 0xR:**]
@@ -70,9 +79,24 @@ pub(crate) struct Mine {
     /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3000))]
     timeout: u64,
-    /// Wait for more at the end of the file.
+    /// Wait for more at the end of a file or a named pipe.
     #[arg(long)]
     follow: bool,
+    /// Start at this line or event, counted from 1, instead of the saved position.
+    #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
+    from: Option<u64>,
+    /// The input is complete: send its last line even without a final newline.
+    #[arg(long, conflicts_with = "follow")]
+    complete: bool,
+    /// Send requests to one target concurrently, too. This is faster, but a later write may be overwritten by an earlier one.
+    #[arg(long)]
+    unordered: bool,
+    /// Copy up to 16 KiB of each response body into its outcome. Every reader of the outcomes can then read it.
+    #[arg(long)]
+    bodies: bool,
+    /// Exit with 4 if a line was invalid or unfinished, or if lines may be lost.
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     data: Data,
 }
@@ -82,7 +106,7 @@ impl Mine {
         let outcomes = Outcomes::on(&self.outcomes)?;
         let usual = ["0xS:**", "0xR:**"].map(str::to_owned);
         let read = if self.scope.is_empty() { &usual[..] } else { &self.scope };
-        let source = Source::find(&self.queue, self.follow)?;
+        let source = Source::find(&self.queue)?;
         let mut channels = vec![outcomes.followed.target().to_owned()];
         if let Source::Events(channel) = &source {
             ensure!(
@@ -102,68 +126,55 @@ impl Mine {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let place = Place::open(&data, &source)?;
+            let mut shutdown = Shutdown::listen()?;
+            let place = Place::open(&data, &source.saved_names())?;
             let access = Arc::new(Access::new(&data, own_scope)?);
             let timeout = Duration::from_secs(self.timeout);
-            let lines = Rc::new(Sender::new(Access::new(&data, lines_scope)?, timeout));
+            let lines =
+                Rc::new(Sender::new(Access::new(&data, lines_scope)?, timeout, self.bodies));
+            let name = source.name();
             let miner =
-                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &source, &place)
-                    .await?;
-            let (sender, batches) = mpsc::channel(1);
-            let progress = Progress::new(source.size());
-            source.read(&place, Arc::clone(&access), sender);
-            let ended = drain(batches, (place, progress), miner, usize::from(self.at_once)).await?;
-            tokio::join!(lines.close(), async { access.channel().close().await });
-            Ok(ended)
+                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &name, &place);
+            let ended = match shutdown.or(miner).await {
+                Ok(Ok(miner)) => {
+                    let (sender, inputs) = mpsc::channel(1);
+                    let mut report = Report::new(source.size().filter(|_| !self.follow));
+                    source.read(self.plan(&place), Arc::clone(&access), sender);
+                    let drain = Drain::new(miner, place, self.at_once.into(), !self.unordered);
+                    let ended = drain.run(inputs, &mut report, &mut shutdown).await;
+                    let is_incomplete = self.strict && !report.is_clean();
+                    report.finish();
+                    ended.map(|signal| (signal, is_incomplete))
+                }
+                Ok(Err(error)) => Err(error),
+                Err(signal) => Ok((Some(signal), false)),
+            };
+            let close =
+                async { tokio::join!(lines.close(), async { access.channel().close().await }) };
+            let _node_is_gone = tokio::time::timeout(CLOSING, close).await;
+            Ok(match ended? {
+                (Some(signal), _) => {
+                    note(format_args!("stopped by {signal}"));
+                    ExitCode::from(signal.exit_code())
+                }
+                (None, true) => ExitCode::from(INCOMPLETE),
+                (None, false) => ExitCode::SUCCESS,
+            })
         })
     }
-}
 
-/// Gives each line its outcome, so many at once, until there are no more.
-async fn drain(
-    mut batches: mpsc::Receiver<anyhow::Result<Batch>>,
-    (mut place, mut progress): (Place, Progress),
-    miner: Miner,
-    at_once: usize,
-) -> anyhow::Result<ExitCode> {
-    let (mut waiting, mut under_way) = (VecDeque::new(), FuturesUnordered::new());
-    let mut is_over = false;
-    let mut shown = tokio::time::interval(SHOWN);
-    let interrupted = tokio::signal::ctrl_c();
-    tokio::pin!(interrupted);
-    while !(is_over && waiting.is_empty() && under_way.is_empty()) {
-        tokio::select! {
-            Some((from, outcome)) = under_way.next(), if !under_way.is_empty() => {
-                let outcome: anyhow::Result<Outcome> = outcome;
-                let behind = || format!("stopped: {progress}; the next start goes on there");
-                progress.counts(outcome.with_context(behind)?);
-                place.ended(from);
-            }
-            batch = batches.recv(), if !is_over && waiting.is_empty() => match batch.transpose()? {
-                None => is_over = true,
-                Some(Batch { lines, span }) => {
-                    progress.reads(span.from.at, span.to.at);
-                    let span = place.begin(span, miner.last_event())?;
-                    waiting.extend(lines.into_iter().map(|line| (span.from, span.time, line)));
-                }
-            },
-            _ = &mut interrupted => {
-                progress.end();
-                return Ok(ExitCode::from(INTERRUPTED));
-            }
-            _ = shown.tick() => progress.show(),
-        }
-        while under_way.len() < at_once
-            && let Some((from, time, line)) = waiting.pop_front()
-        {
-            let mined = miner.clone().mine(line, time);
-            under_way.push(async move { (from, mined.await) });
+    fn plan(&self, place: &Place) -> Plan {
+        Plan {
+            unfinished: place.unfinished(),
+            last: place.last(),
+            from: self.from,
+            follow: self.follow,
+            is_complete: self.complete,
         }
     }
-    place.keep()?;
-    progress.end();
-    Ok(ExitCode::SUCCESS)
 }
 
-const INTERRUPTED: u8 = 130;
-const SHOWN: Duration = Duration::from_millis(500);
+/// The exit code of `--strict`.
+const INCOMPLETE: u8 = 4;
+/// How long to wait for the node to confirm that a connection is closed.
+const CLOSING: Duration = Duration::from_secs(3);

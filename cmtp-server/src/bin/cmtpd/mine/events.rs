@@ -2,15 +2,16 @@
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
-use cmtp_client::{Beginning, Events, EventsError};
+use cmtp_client::{Beginning, Event, Events, EventsError};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
 use crate::mine::place::Span;
-use crate::mine::source::{Batch, Batches, Line, Position};
+use crate::mine::records::Record;
+use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, Position};
 use crate::operator::{Access, Refused};
 
 /// Who reads the events of a channel, for longer than a token lives.
@@ -18,26 +19,26 @@ struct Follower<'a> {
     access: &'a Access,
     target: &'a Fqmn,
     next: u64,
+    /// The time of the event before `next`, if it was received.
+    time: Option<SystemTime>,
     events: Events,
     refused: Refused,
 }
 
 impl<'a> Follower<'a> {
-    fn new(access: &'a Access, target: &'a Fqmn, next: u64) -> Self {
-        let events = events(access, target, next);
-        Self { access, target, next, events, refused: Refused::default() }
+    fn new(access: &'a Access, target: &'a Fqmn, next: u64, time: Option<SystemTime>) -> Self {
+        let events = Events::new(access.channel(), target.clone(), Beginning::Event(next));
+        Self { access, target, next, time, events, refused: Refused::default() }
     }
 
-    /// The next event, once there is one: its number, and what was published.
-    async fn next(&mut self) -> anyhow::Result<(u64, String)> {
+    /// The next event, once there is one.
+    async fn next(&mut self) -> anyhow::Result<Event> {
         loop {
             match self.events.next().await {
                 Ok(Some(event)) => {
-                    self.next = event.sequence() + 1;
-                    // What is no text is no request either.
-                    let json = event.json();
-                    let text = json["data"].as_str().or(json["base64"].as_str());
-                    return Ok((event.sequence(), text.unwrap_or_default().to_owned()));
+                    let time = event.json()["time"].as_str().map(cmtp_client::text::time);
+                    (self.next, self.time) = (event.sequence() + 1, time.and_then(Result::ok));
+                    return Ok(event);
                 }
                 // The node stops.
                 Ok(None) => tokio::time::sleep(PAUSE).await,
@@ -45,48 +46,67 @@ impl<'a> Follower<'a> {
                     if self.refused.again(self.access, ending.status()).await => {}
                 Err(error) => return Err(error).context(self.target.target().to_owned()),
             }
-            self.events = events(self.access, self.target, self.next);
+            self.events = Self::new(self.access, self.target, self.next, self.time).events;
         }
+    }
+
+    /// The next event as a record. Reports the events before it that have expired.
+    async fn next_record(&mut self, inputs: &Inputs) -> anyhow::Result<Record> {
+        let expected = self.next;
+        let event = self.next().await?;
+        if event.sequence() > expected {
+            let last = event.sequence() - 1;
+            let gap = format!("events {expected} to {last} expired before they were read");
+            inputs.send(Ok(Input::Gap(gap))).await.ok();
+        }
+        let mut record = Record::of_event(at(event.sequence()), &event.data());
+        if event.is_erased() {
+            record.command = Err("the event was erased".to_owned());
+        }
+        Ok(record)
     }
 }
 
-fn events(access: &Access, target: &Fqmn, next: u64) -> Events {
-    Events::new(access.channel(), target.clone(), Beginning::Event(next))
-}
-
-/// Reads the requests of a channel: those that were begun and not ended, then what follows, for as long as there is somebody to
-/// take them.
+/// Delivers the events of unfinished spans, and then new events until the miner stops.
 pub(super) async fn read(
     target: &Fqmn,
-    begun: Vec<Span>,
-    next: Option<(Position, String)>,
+    plan: Plan,
     access: &Access,
-    batches: &Batches,
+    inputs: &Inputs,
 ) -> anyhow::Result<()> {
-    for span in begun {
-        let mut events = Follower::new(access, target, span.from.at);
-        batches.send(Ok(batch(&mut events, Some(span.to.at)).await?)).await.ok();
+    for span in &plan.unfinished {
+        let mut records = Vec::new();
+        if plan.from.is_some() {
+            inputs.send(Ok(Input::Gap(span.abandoned()))).await.ok();
+        } else {
+            let mut events = Follower::new(access, target, span.from.at, None);
+            while events.next < span.to.at {
+                let event = events.next_record(inputs).await?;
+                records.extend(Some(event).filter(|event| event.position.at < span.to.at));
+            }
+        }
+        inputs.send(Ok(Input::Resumed(records, span.from))).await.ok();
     }
-    let next = next.map_or(1, |(position, _)| position.at);
-    let mut events = Follower::new(access, target, next);
-    while !batches.is_closed() {
-        batches.send(Ok(batch(&mut events, None).await?)).await.ok();
+    let (next, time) = match (plan.from, plan.last) {
+        (Some(from), _) => (from, None),
+        (None, Some(last)) => (last.to.at, last.event_time),
+        (None, None) => (1, None),
+    };
+    if plan.from.is_some() {
+        let span = Span { from: at(next), to: at(next), ..Span::default() };
+        inputs.send(Ok(Input::Fresh(Vec::new(), Box::new(span)))).await.ok();
+    }
+    let mut events = Follower::new(access, target, next, time);
+    while !inputs.is_closed() {
+        let mut records = vec![events.next_record(inputs).await?];
+        while records.len() < BATCH_MAX && events.events.is_at_hand() {
+            records.push(events.next_record(inputs).await?);
+        }
+        let (from, to) = (records[0].position, at(events.next));
+        let span = Span { from, to, event_time: events.time, ..Span::default() };
+        inputs.send(Ok(Input::Fresh(records, Box::new(span)))).await.ok();
     }
     Ok(())
-}
-
-/// The events that are at hand, or those before `to`.
-async fn batch(events: &mut Follower<'_>, to: Option<u64>) -> anyhow::Result<Batch> {
-    let mut lines = Vec::new();
-    loop {
-        let (sequence, data) = events.next().await?;
-        lines.push(Line { position: at(sequence), text: data.into_bytes() });
-        if to.map_or(!events.events.is_at_hand(), |to| events.next >= to) {
-            let from = lines.first().map_or_else(|| at(sequence), |line| line.position);
-            let (to, left) = (at(events.next), lines.len());
-            return Ok(Batch { lines, span: Span { from, to, left, ..Span::default() } });
-        }
-    }
 }
 
 const fn at(sequence: u64) -> Position {
@@ -99,11 +119,11 @@ pub(super) async fn outcomes(
     channel: &Fqmn,
     told: RangeInclusive<u64>,
 ) -> anyhow::Result<HashSet<String>> {
-    let mut events = Follower::new(access, channel, *told.start());
+    let mut events = Follower::new(access, channel, *told.start(), None);
     let mut ids = HashSet::new();
     while told.contains(&events.next) {
-        let (_, data) = events.next().await?;
-        let outcome: Value = serde_json::from_str(&data).unwrap_or_default();
+        let data = events.next().await?.data();
+        let outcome: Value = serde_json::from_slice(&data).unwrap_or_default();
         ids.extend(outcome["message_id"].as_str().map(str::to_owned));
     }
     Ok(ids)

@@ -10,26 +10,26 @@ use anyhow::{Context, bail};
 use cmtp_client::{ChannelError, Request};
 use cmtp_codec::Fqmn;
 use cmtp_spec::{FieldIndex, Opcode, Status, limits};
+use data_encoding::BASE64;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::mine::events;
-use crate::mine::place::{Place, now};
+use crate::mine::parse::Command;
+use crate::mine::place::{Begun, Place, now};
+use crate::mine::records::Record;
 use crate::mine::send::{Response, Sender};
-use crate::mine::source::{Line, Source};
 use crate::operator::Access;
 
 /// What a line came to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Answered,
     Refused,
-    /// No request.
-    Wrong,
+    /// Not a request, for this reason.
+    Invalid(String),
     /// It had its outcome already.
     Before,
-    /// Empty, or a heading.
-    Nothing,
 }
 
 /// The channel that has them, as it is followed and as it is written to.
@@ -47,15 +47,6 @@ impl Outcomes {
         };
         Ok(Self { followed: target(Opcode::E)?, published: target(Opcode::EW)? })
     }
-}
-
-/// The request that a line is.
-#[derive(Debug, PartialEq, Eq)]
-struct Asked {
-    /// What its author calls it.
-    name: String,
-    target: Fqmn,
-    body: Option<String>,
 }
 
 /// Asks the node, in its own name. Clones share all that they have.
@@ -79,17 +70,14 @@ impl Miner {
         access: Arc<Access>,
         sender: Rc<Sender>,
         outcomes: Outcomes,
-        source: &Source,
+        queue: &str,
         place: &Place,
     ) -> anyhow::Result<Self> {
-        let (name, id) = (source.name(), Uuid::now_v7());
-        let begins = json!({"begins": name.as_deref().unwrap_or("-")});
-        // What can't be read again has no requests that are known again.
-        let queue = name.unwrap_or_else(|| id.to_string()).into();
         let (done, last_event) = (Rc::default(), Rc::default());
-        let mut miner = Self { access, sender, queue, outcomes, done, last_event };
-        miner.publish(&begins, id).await?;
-        if let Some(first) = place.begun().iter().map(|span| span.event).min() {
+        let mut miner = Self { access, sender, queue: queue.into(), outcomes, done, last_event };
+        miner.publish(&json!({"begins": queue}), Uuid::now_v7()).await?;
+        let interrupted = place.unfinished().into_iter().filter(|span| !span.is_paused);
+        if let Some(first) = interrupted.map(|span| span.event).min() {
             let told = first + 1..=miner.last_event();
             let done = events::outcomes(&miner.access, &miner.outcomes.followed, told).await?;
             miner.done = Rc::new(done);
@@ -102,23 +90,26 @@ impl Miner {
         self.last_event.get()
     }
 
-    /// Gives a line its outcome; `time` is that of its id, in milliseconds since 1970.
-    pub(super) async fn mine(self, line: Line, time: u64) -> anyhow::Result<Outcome> {
-        let id = line.position.id(&self.queue, time);
+    /// Publishes that lines are or may be lost.
+    pub(super) async fn report_gap(&self, gap: &str) -> anyhow::Result<()> {
+        self.publish(&json!({"queue": *self.queue, "gap": gap}), Uuid::now_v7()).await
+    }
+
+    /// Gives a record its outcome.
+    pub(super) async fn mine(self, record: Record, begun: &Begun) -> anyhow::Result<Outcome> {
+        let id = record.position.id(&begun.queue, begun.time);
         if self.done.contains(&id.to_string()) {
             return Ok(Outcome::Before);
         }
-        let mut event = json!({"line": line.position.line + 1, "message_id": id.to_string()});
-        let (said, outcome) = match read(&line) {
-            Ok(None) => return Ok(Outcome::Nothing),
-            Ok(Some(asked)) => {
-                event["id"] = json!(asked.name);
-                self.ask(asked, id, is_late(time)).await?
+        let mut event = json!({"line": record.position.line + 1, "message_id": id.to_string()});
+        let (said, outcome) = match record.command {
+            Ok(command) => {
+                event["id"] = json!(command.id);
+                self.ask(command, id, begun).await?
             }
             Err(reason) => {
-                let text: String =
-                    String::from_utf8_lossy(&line.text).chars().take(SHOWN).collect();
-                (json!({"wrong": reason, "text": text.trim_end()}), Outcome::Wrong)
+                let text: String = record.text.chars().take(SHOWN).collect();
+                (json!({"wrong": reason, "text": text.trim_end()}), Outcome::Invalid(reason))
             }
         };
         if let (Value::Object(event), Value::Object(said)) = (&mut event, said) {
@@ -126,14 +117,25 @@ impl Miner {
         }
         // An id of its own: of the same time, as long as the node knows it again.
         let of_event =
-            if is_late(time) { Uuid::now_v7() } else { Uuid::from_u128(id.as_u128() ^ 1) };
-        self.publish(&event, of_event).await?;
+            if is_late(begun.time) { Uuid::now_v7() } else { Uuid::from_u128(id.as_u128() ^ 1) };
+        if let Err(error) = self.publish(&event, of_event).await {
+            // With the body, the event may be larger than the node accepts.
+            if !remove_body(&mut event) {
+                return Err(error);
+            }
+            self.publish(&event, of_event).await?;
+        }
         Ok(outcome)
     }
 
     /// Sends a request, and says what came of it.
-    async fn ask(&self, asked: Asked, id: Uuid, is_late: bool) -> anyhow::Result<(Value, Outcome)> {
-        let Asked { target, body, .. } = asked;
+    async fn ask(
+        &self,
+        command: Command,
+        id: Uuid,
+        begun: &Begun,
+    ) -> anyhow::Result<(Value, Outcome)> {
+        let (Command { target, body, .. }, is_late) = (command, is_late(begun.time));
         let (name, is_write) = (target.to_string(), target.is_write());
         // A wide --write covers this channel too, and the event would pass for one of the miner's.
         if target.target() == self.outcomes.published.target() {
@@ -141,7 +143,7 @@ impl Miner {
             let event = json!({"request": name, "status": Status::FORBIDDEN.0, "detail": detail});
             return Ok((event, Outcome::Refused));
         }
-        if is_late && is_write {
+        if is_late && is_write && begun.is_replay {
             let detail = "the miner stood still for so long that nobody knows whether this was done; look first";
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
             return Ok((event, Outcome::Refused));
@@ -164,7 +166,7 @@ impl Miner {
                 return Ok((event, Outcome::Refused));
             }
         };
-        let Response { status, detail, is_outcome_unknown, is_stream } = response;
+        let Response { status, detail, is_outcome_unknown, is_stream, body } = response;
         let mut event = json!({"request": name, "status": status.0});
         if let Some(detail) = detail {
             event["detail"] = json!(detail);
@@ -174,6 +176,9 @@ impl Miner {
         }
         if is_stream {
             event["stream_closed"] = json!(true);
+        }
+        if let Some(body) = body {
+            add_body(&mut event, &body);
         }
         Ok((event, if status < Status::BAD_REQUEST { Outcome::Answered } else { Outcome::Refused }))
     }
@@ -198,107 +203,38 @@ fn is_late(time: u64) -> bool {
     now().saturating_sub(time) > u64::try_from(KNOWN.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The request that a line is; nothing where it is empty or a heading.
-fn read(line: &Line) -> Result<Option<Asked>, String> {
-    if line.text.len() as u64 > LINE_MAX {
-        return Err(format!("a line has {LINE_MAX} bytes at most"));
-    }
-    let text = std::str::from_utf8(&line.text).map_err(|_other| "no UTF-8")?;
-    let text = text.trim_start_matches('\u{feff}').trim();
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let separator = text.chars().find(|it| [';', '\t', ','].contains(it));
-    let Some((separator, (name, rest))) =
-        separator.and_then(|separator| Some((separator, text.split_once(separator)?)))
-    else {
-        return Err("expected ID;TARGET, such as 17;0xS:hello:[\"Ada\"]".to_owned());
-    };
-    let (target, body) = cells(rest, separator);
-    let (name, target, body) = (unquoted(name), unquoted(target), body.map(unquoted));
-    if line.position.line == 0 && !target.starts_with("0x") {
-        return Ok(None);
-    }
-    let parsed = Fqmn::parse(&target).map_err(|error| format!("{target:?} is no target: {error}"));
-    parsed.map(|target| Some(Asked { name, target, body }))
-}
-
-/// The cell with the target, and the one with the body where there is one. Arguments may have separators in them.
-fn cells(rest: &str, separator: char) -> (&str, Option<&str>) {
-    let mut is_quoted = false;
-    let mut depth = 0_u32;
-    let end = rest.find(|letter: char| {
-        match letter {
-            '"' => is_quoted = !is_quoted,
-            '[' | '{' if !is_quoted => depth += 1,
-            ']' | '}' if !is_quoted => depth = depth.saturating_sub(1),
-            _ => {}
+/// Adds the start of a response body to an outcome.
+fn add_body(event: &mut Value, body: &[u8]) {
+    let start = &body[..body.len().min(BODY_MAX)];
+    let text = match str::from_utf8(start) {
+        // The limit is inside a character.
+        Err(error) if error.error_len().is_none() && body.len() > BODY_MAX => {
+            str::from_utf8(&start[..error.valid_up_to()])
         }
-        letter == separator && !is_quoted && depth == 0
-    });
-    end.map_or((rest, None), |end| {
-        let (target, body) = rest.split_at(end);
-        (target, body.strip_prefix(separator))
-    })
+        text => text,
+    };
+    match text {
+        Ok(text) => event["body"] = json!(text),
+        Err(_binary) => event["body_base64"] = json!(BASE64.encode(start)),
+    }
+    if body.len() > BODY_MAX {
+        event["body_truncated"] = json!(true);
+    }
 }
 
-/// As spreadsheets write what has quotes itself.
-fn unquoted(cell: &str) -> String {
-    let cell = cell.trim();
-    let inner = cell.strip_prefix('"').and_then(|cell| cell.strip_suffix('"'));
-    inner.map_or_else(|| cell.to_owned(), |cell| cell.replace("\"\"", "\""))
+/// Removes the response body from an outcome. Returns whether it had one.
+fn remove_body(event: &mut Value) -> bool {
+    let Some(members) = event.as_object_mut() else { return false };
+    let had_body = members.remove("body").or_else(|| members.remove("body_base64")).is_some();
+    if had_body {
+        event["body_truncated"] = json!(true);
+    }
+    had_body
 }
 
-/// Bytes of a line: the longest target with the longest arguments, and a name.
-pub(super) const LINE_MAX: u64 = 64 * 1024;
 /// How long a node knows a request again; less than its window, for clocks that are off.
 pub(super) const KNOWN: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
 /// Characters of a line that is no request.
 const SHOWN: usize = 200;
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-mod tests {
-    use super::*;
-    use crate::mine::source::Position;
-
-    fn at(line: u64, text: &str) -> Result<Option<(String, String, Option<String>)>, String> {
-        let position = Position { line, ..Position::default() };
-        let read = read(&Line { position, text: text.as_bytes().to_vec() })?;
-        Ok(read.map(|it| (it.name, it.target.to_string(), it.body)))
-    }
-
-    #[test]
-    fn lines_are_read_as_people_write_them() {
-        for text in [
-            "7;0xS:hello:[\"Ada\"]\n",
-            "\u{feff}7;0xS:hello:[\"Ada\"]\r\n",
-            "  7 ; 0xS:hello:[\"Ada\"]  ",
-            "7\t0xS:hello:[\"Ada\"]",
-            "7,0xS:hello:[\"Ada\"]",
-            "7;\"0xS:hello:[\"\"Ada\"\"]\"\n",
-        ] {
-            let expected = ("7".to_owned(), "0xS:hello:[\"Ada\"]".to_owned(), None);
-            assert_eq!(at(0, text), Ok(Some(expected)), "{text:?}");
-        }
-        for (text, target, body) in [
-            ("7;0xSW:0x001:color;blue", "0xSW:0x001:color", Some("blue")),
-            ("7;0xSW:0x001:color;a;b,c\n", "0xSW:0x001:color", Some("a;b,c")),
-            ("7;0xSW:a:[\"x;y]\",1];{}", "0xSW:a:[\"x;y]\",1]", Some("{}")),
-            ("7,0xSW:a:[1,2],\"1,5\"", "0xSW:a:[1,2]", Some("1,5")),
-        ] {
-            let expected = ("7".to_owned(), target.to_owned(), body.map(str::to_owned));
-            assert_eq!(at(0, text), Ok(Some(expected)), "{text:?}");
-        }
-        assert_eq!((at(3, " \r\n"), at(0, "id;fqmn\n")), (Ok(None), Ok(None)));
-        for (text, says) in [
-            ("id;fqmn", "is no target"),
-            ("0xS:hello", "ID;TARGET"),
-            ("7;0xS:hello:[", "is no target"),
-        ] {
-            assert!(at(1, text).unwrap_err().contains(says), "{text}");
-        }
-        let long = at(1, &"a".repeat(70_000)).unwrap_err();
-        assert!(long.contains("65536"), "{long}");
-    }
-}
+/// Bytes of a response body in an outcome.
+const BODY_MAX: usize = 16 * 1024;

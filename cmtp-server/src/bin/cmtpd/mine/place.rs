@@ -1,5 +1,6 @@
-//! How far a queue is: kept on the disk, so that a miner that was killed goes on.
+//! The saved position in a queue, from which a miner resumes after a stop or a crash.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,15 +10,18 @@ use cmtp_client::{Existing, write_whole};
 use cmtp_codec::Digest;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use crate::mine::source::{Position, Source};
+use crate::mine::records::Record;
+use crate::mine::source::Position;
+use crate::mine::tail::FileState;
 
-/// Lines that were begun together.
+/// Records that were read together. Earlier releases did not save the members after `left`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Span {
     pub(super) from: Position,
     pub(super) to: Position,
-    /// What stands before both, as a hash: by it a file is known again.
+    /// The hashes of the last bytes before `from` and before `to`.
     pub(super) before: (String, String),
     /// Milliseconds since 1970, for the ids of its requests.
     pub(super) time: u64,
@@ -25,79 +29,194 @@ pub(super) struct Span {
     pub(super) event: u64,
     /// How many lines have no outcome yet.
     pub(super) left: usize,
+    /// The name of the queue in the ids of its requests.
+    #[serde(default)]
+    pub(super) queue: String,
+    /// The offsets of the records that have no outcome yet.
+    pub(super) pending: Option<BTreeSet<u64>>,
+    /// Whether the miner stopped cleanly, so that no pending record was sent.
+    #[serde(default)]
+    pub(super) is_paused: bool,
+    /// Whether the last line may be cut off.
+    #[serde(default)]
+    pub(super) is_cut: bool,
+    /// The hash of all bytes before `to`.
+    pub(super) whole: Option<String>,
+    /// What is known of the files at `to`. Only the last span has it.
+    pub(super) files: Option<FileState>,
+    /// In a channel, the time of the event before `to`.
+    pub(super) event_time: Option<SystemTime>,
+    /// Whether no earlier miner can have sent a pending record.
+    #[serde(skip)]
+    pub(super) is_own: bool,
 }
 
-/// The place in a queue.
-#[derive(Default)]
+/// The position in a queue.
 pub(super) struct Place {
-    /// None for a queue that can't be read again.
-    file: Option<PathBuf>,
-    _lock: Option<File>,
+    queue: String,
+    /// One for each name of the queue; none if it can't be read again.
+    files: Vec<PathBuf>,
+    _locks: Vec<File>,
     /// Those that lack outcomes, and the last one.
     spans: Vec<Span>,
+    /// Whether a span was finished after the last save.
+    has_finished_span: bool,
+}
+
+/// How to send the records of a span.
+pub(super) struct Begun {
+    pub(super) from: Position,
+    pub(super) queue: String,
+    pub(super) time: u64,
+    /// Whether an earlier miner may have sent them.
+    pub(super) is_replay: bool,
 }
 
 impl Place {
-    /// Reads how far the queue is, and keeps other miners from it.
-    pub(super) fn open(data: &Path, source: &Source) -> anyhow::Result<Self> {
-        let Some(queue) = source.name() else { return Ok(Self::default()) };
+    /// Locks a queue against other miners, and loads the latest position that was saved under any of its `names`.
+    pub(super) fn open(data: &Path, names: &[String]) -> anyhow::Result<Self> {
         let folder = data.join(FOLDER);
         let shown = || folder.display().to_string();
-        fs::create_dir_all(&folder).with_context(shown)?;
-        let digest = HEXLOWER.encode(&Digest::of(queue.as_bytes()).0);
-        let lock = File::create(folder.join(format!("{digest}.lock"))).with_context(shown)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => bail!("{queue}: another cmtpd mine drains it"),
-            Err(TryLockError::Error(error)) => return Err(error).with_context(shown),
+        let (mut files, mut locks) = (Vec::new(), Vec::new());
+        for name in names {
+            fs::create_dir_all(&folder).with_context(shown)?;
+            let digest = HEXLOWER.encode(&Digest::of(name.as_bytes()).0);
+            let lock = File::create(folder.join(format!("{digest}.lock"))).with_context(shown)?;
+            match lock.try_lock() {
+                Ok(()) => locks.push(lock),
+                Err(TryLockError::WouldBlock) => bail!("{name}: another cmtpd mine drains it"),
+                Err(TryLockError::Error(error)) => return Err(error).with_context(shown),
+            }
+            files.push(folder.join(format!("{digest}.json")));
         }
-        let file = folder.join(format!("{digest}.json"));
-        let spans = match fs::read(&file) {
-            Ok(kept) => serde_json::from_slice(&kept).with_context(|| {
-                format!("{}: not how far a queue is; without it all begins anew", file.display())
-            })?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(error).with_context(|| file.display().to_string()),
-        };
-        Ok(Self { file: Some(file), _lock: Some(lock), spans })
+        let mut saved = Vec::new();
+        for (file, name) in files.iter().zip(names) {
+            match fs::metadata(file).and_then(|metadata| metadata.modified()) {
+                Ok(time) => saved.push((time, file, name)),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error).with_context(|| file.display().to_string()),
+            }
+        }
+        // `max_by_key` takes the last of equals, and the first name is saved first.
+        let latest = saved.into_iter().rev().max_by_key(|(time, ..)| *time);
+        let spans = latest.map(|(_, file, name)| load(file, name)).transpose()?.unwrap_or_default();
+        // Ids must not repeat among pipes.
+        let queue = names.first().cloned().unwrap_or_else(|| Uuid::now_v7().to_string());
+        Ok(Self { queue, files, _locks: locks, spans, has_finished_span: false })
     }
 
-    /// What earlier starts began and did not end.
-    pub(super) fn begun(&self) -> Vec<Span> {
+    /// Whether the position is saved. That of a pipe is not.
+    pub(super) const fn is_saved(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// The spans that lack outcomes.
+    pub(super) fn unfinished(&self) -> Vec<Span> {
         self.spans.iter().filter(|span| span.left > 0).cloned().collect()
     }
 
-    /// Where the first line begins that was never read, and what stands before it.
-    pub(super) fn next(&self) -> Option<(Position, String)> {
-        self.spans.last().map(|span| (span.to, span.before.1.clone()))
+    /// The span that ends where reading continues.
+    pub(super) fn last(&self) -> Option<Span> {
+        self.spans.last().cloned()
     }
 
-    /// Notes, before any is sent, that these lines are begun. What they were begun with at an earlier start holds.
-    pub(super) fn begin(&mut self, read: Span, last_event: u64) -> anyhow::Result<Span> {
-        if let Some(known) = self.spans.iter_mut().find(|span| span.from == read.from) {
-            known.left = read.left;
-            return Ok(known.clone());
-        }
-        let span = Span { time: now(), event: last_event, ..read };
+    /// Saves a new span, before any of its records is sent.
+    pub(super) fn begin(
+        &mut self,
+        read: Span,
+        records: &[Record],
+        last_event: u64,
+    ) -> anyhow::Result<Begun> {
+        let (queue, time, from) = (self.queue.clone(), now(), read.from);
+        let mut span = Span { queue: queue.clone(), time, event: last_event, is_own: true, ..read };
+        span.set_pending(records);
         self.spans.retain(|span| span.left > 0);
-        self.spans.push(span.clone());
-        self.keep()?;
-        Ok(span)
+        self.spans.iter_mut().for_each(|span| span.files = None);
+        self.spans.push(span);
+        self.save()?;
+        Ok(Begun { from, queue, time, is_replay: false })
     }
 
-    /// Notes that one of the lines that begin here has its outcome.
-    pub(super) fn ended(&mut self, from: Position) {
-        if let Some(span) = self.spans.iter_mut().find(|span| span.from == from) {
-            span.left = span.left.saturating_sub(1);
+    /// Takes up the unfinished span that starts at `from`, and drops the records that are known to be done.
+    pub(super) fn resume(
+        &mut self,
+        from: Position,
+        records: &mut Vec<Record>,
+        last_event: u64,
+    ) -> anyhow::Result<Begun> {
+        let span = self.find(from).context("the saved position has no such span")?;
+        if let Some(pending) = &span.pending {
+            records.retain(|record| pending.contains(&record.position.at));
+        }
+        span.set_pending(records);
+        let is_replay = !span.is_paused;
+        span.is_own = span.is_paused;
+        if span.is_paused {
+            (span.time, span.event, span.is_paused) = (now(), last_event, false);
+        }
+        let begun = Begun { from, queue: span.queue.clone(), time: span.time, is_replay };
+        self.save()?;
+        Ok(begun)
+    }
+
+    /// Notes that the record at `record`, of the span that starts at `from`, has its outcome.
+    pub(super) fn finish(&mut self, from: Position, record: Position) {
+        if let Some(span) = self.find(from)
+            && let Some(pending) = &mut span.pending
+        {
+            pending.remove(&record.at);
+            span.left = pending.len();
+            let is_done = pending.is_empty();
+            self.has_finished_span |= is_done;
         }
     }
 
-    /// Writes it down.
-    pub(super) fn keep(&self) -> anyhow::Result<()> {
-        let Some(file) = &self.file else { return Ok(()) };
-        write_whole(file, &serde_json::to_vec(&self.spans)?, Existing::Replace)
-            .with_context(|| file.display().to_string())
+    /// Notes that no request is in flight, so that the pending records of this miner's spans are known to be unsent.
+    pub(super) fn pause(&mut self) {
+        self.spans.iter_mut().for_each(|span| span.is_paused |= span.is_own);
     }
+
+    /// Saves the position if a span was finished. Otherwise a miner that is killed while idle would need that span's file.
+    pub(super) fn save_if_done(&mut self) -> anyhow::Result<()> {
+        if self.has_finished_span { self.save() } else { Ok(()) }
+    }
+
+    pub(super) fn save(&mut self) -> anyhow::Result<()> {
+        self.has_finished_span = false;
+        for file in &self.files {
+            write_whole(file, &serde_json::to_vec(&self.spans)?, Existing::Replace)
+                .with_context(|| file.display().to_string())?;
+        }
+        Ok(())
+    }
+
+    fn find(&mut self, from: Position) -> Option<&mut Span> {
+        self.spans.iter_mut().find(|span| span.from == from && span.left > 0)
+    }
+}
+
+impl Span {
+    /// The message for an unfinished span that is given up.
+    pub(super) fn abandoned(&self) -> String {
+        let (first, last) = (self.from.line + 1, self.to.line);
+        format!("up to {} of lines {first} to {last} have no outcome and were given up", self.left)
+    }
+
+    fn set_pending(&mut self, records: &[Record]) {
+        self.pending = Some(records.iter().map(|record| record.position.at).collect());
+        self.left = records.len();
+    }
+}
+
+fn load(file: &Path, name: &str) -> anyhow::Result<Vec<Span>> {
+    let saved = fs::read(file).with_context(|| file.display().to_string())?;
+    let mut spans: Vec<Span> = serde_json::from_slice(&saved).with_context(|| {
+        format!("{} is damaged; delete it, and choose the next line with --from", file.display())
+    })?;
+    for span in spans.iter_mut().filter(|span| span.queue.is_empty()) {
+        name.clone_into(&mut span.queue);
+    }
+    Ok(spans)
 }
 
 /// Milliseconds since 1970.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use cmtp_client::{ChannelError, Request};
 use cmtp_spec::{Retry, Status};
 use tokio::time::{Instant, sleep, timeout};
@@ -13,6 +14,7 @@ use crate::operator::{Access, Refused};
 pub(super) struct Sender {
     access: Access,
     timeout: Duration,
+    keeps_bodies: bool,
 }
 
 /// The parts of a response that go into an outcome.
@@ -22,11 +24,13 @@ pub(super) struct Response {
     pub(super) is_outcome_unknown: bool,
     /// Whether the response was a stream that the miner closed before its end.
     pub(super) is_stream: bool,
+    /// Only if the sender keeps bodies.
+    pub(super) body: Option<Bytes>,
 }
 
 impl Sender {
-    pub(super) const fn new(access: Access, timeout: Duration) -> Self {
-        Self { access, timeout }
+    pub(super) const fn new(access: Access, timeout: Duration, keeps_bodies: bool) -> Self {
+        Self { access, timeout, keeps_bodies }
     }
 
     /// Sends a request, and retries it while that is safe. Returns `None` if a read gets no response in time.
@@ -51,6 +55,7 @@ impl Sender {
             detail: answer.detail().map(str::to_owned),
             is_outcome_unknown: answer.is_outcome_unknown(),
             is_stream: false,
+            body: self.keeps_bodies.then(|| answer.body()).flatten(),
         })
     }
 
@@ -84,23 +89,33 @@ impl Sender {
         request: &Request,
     ) -> Result<(Response, Option<Duration>), ChannelError> {
         let mut streaming = self.access.channel().open(request.clone()).await?.begins_within(KNOWN);
+        if self.keeps_bodies {
+            streaming = streaming.keeping();
+        }
         while let Some(chunk) = streaming.next().await? {
             if chunk.is_sealed() && !streaming.is_over() {
                 let status = streaming.deciding().map_or(Status::OK, |layer| layer.status);
-                let response =
-                    Response { status, detail: None, is_outcome_unknown: false, is_stream: true };
+                let response = Response {
+                    status,
+                    detail: None,
+                    is_outcome_unknown: false,
+                    is_stream: true,
+                    body: self.keeps_bodies.then_some(chunk.data),
+                };
                 return Ok((response, None));
             }
         }
         let ending = streaming.finish().await?;
         let wait = Duration::from_secs(ending.retry_after().unwrap_or_default());
+        let wait = matches!(ending.retry(), Retry::Same | Retry::Later).then_some(wait);
         let response = Response {
             status: ending.status(),
             detail: ending.detail().map(str::to_owned),
             is_outcome_unknown: false,
             is_stream: false,
+            body: ending.into_answer().filter(|_| self.keeps_bodies).and_then(|it| it.body()),
         };
-        Ok((response, matches!(ending.retry(), Retry::Same | Retry::Later).then_some(wait)))
+        Ok((response, wait))
     }
 }
 

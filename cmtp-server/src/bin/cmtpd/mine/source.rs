@@ -1,32 +1,59 @@
 //! Where requests come from.
 
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use cmtp_codec::{Digest, Fqmn};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use uuid::{Builder, Uuid};
 
 use crate::mine::events;
-use crate::mine::lines;
-use crate::mine::place::{Place, Span};
+use crate::mine::place::Span;
+use crate::mine::records::{End, Next, Record, Records};
+use crate::mine::tail::{self, is_finished};
 use crate::operator::Access;
 
 /// A queue.
 pub(super) enum Source {
-    /// A file, and whether more is waited for at its end.
-    File(PathBuf, bool),
+    /// A regular file, by its absolute path.
+    File(PathBuf),
+    /// A named pipe or a device.
+    Pipe(PathBuf),
     Stdin,
     /// A channel.
     Events(Fqmn),
 }
 
-/// Lines that were read together.
-pub(super) struct Batch {
-    pub(super) lines: Vec<Line>,
-    pub(super) span: Span,
+/// Where to start reading, and when to stop.
+pub(super) struct Plan {
+    /// Spans that earlier miners did not finish.
+    pub(super) unfinished: Vec<Span>,
+    /// The span after which reading continues.
+    pub(super) last: Option<Span>,
+    /// The line or event to start with instead.
+    pub(super) from: Option<u64>,
+    /// Whether to wait for more at the end.
+    pub(super) follow: bool,
+    /// Whether a last line without a line ending is known to be whole.
+    pub(super) is_complete: bool,
+}
+
+/// What a source delivers.
+pub(super) enum Input {
+    /// Records that were never read before. Without any, it only moves the position.
+    Fresh(Vec<Record>, Box<Span>),
+    /// The records of the unfinished span that starts at this position, as far as they still exist.
+    Resumed(Vec<Record>, Position),
+    /// Lines that are or may be lost.
+    Gap(String),
+    /// A last line that was left for the next run.
+    Unfinished(String),
 }
 
 /// A place in a queue.
@@ -40,14 +67,8 @@ pub(super) struct Position {
     pub(super) line: u64,
 }
 
-/// A line of a queue.
-pub(super) struct Line {
-    pub(super) position: Position,
-    pub(super) text: Vec<u8>,
-}
-
 /// Takes what is read; an error ends it.
-pub(super) type Batches = mpsc::Sender<anyhow::Result<Batch>>;
+pub(super) type Inputs = mpsc::Sender<anyhow::Result<Input>>;
 
 impl Position {
     /// The id of the request that stands here: the same at each start, where the time is, in milliseconds since 1970.
@@ -61,7 +82,7 @@ impl Position {
 
 impl Source {
     /// What `-`, a channel or a file's name stands for.
-    pub(super) fn find(queue: &str, follow: bool) -> anyhow::Result<Self> {
+    pub(super) fn find(queue: &str) -> anyhow::Result<Self> {
         if queue == "-" {
             return Ok(Self::Stdin);
         }
@@ -70,53 +91,117 @@ impl Source {
             return Ok(Self::Events(channel.with_context(|| format!("{queue} is no channel"))?));
         }
         let path = std::path::absolute(queue)?;
-        std::fs::File::open(&path).with_context(|| queue.to_owned())?;
-        Ok(Self::File(path, follow))
+        let metadata = fs::metadata(&path).with_context(|| queue.to_owned())?;
+        ensure!(!metadata.is_dir(), "{queue} is a directory; name a file in it");
+        // Opening and closing a pipe would end its writer.
+        if !metadata.is_file() {
+            return Ok(Self::Pipe(path));
+        }
+        File::open(&path).with_context(|| queue.to_owned())?;
+        Ok(Self::File(path))
     }
 
-    /// By which its place is found again; none where nothing can be read again.
-    pub(super) fn name(&self) -> Option<String> {
+    pub(super) fn name(&self) -> String {
         match self {
-            Self::File(path, _) => Some(path.display().to_string()),
-            Self::Stdin => None,
-            Self::Events(channel) => Some(channel.target().to_owned()),
+            Self::File(path) | Self::Pipe(path) => path.display().to_string(),
+            Self::Stdin => "-".to_owned(),
+            Self::Events(channel) => channel.target().to_owned(),
         }
     }
 
-    /// Bytes, where they are known and no more are to come.
+    /// The names under which the position is saved.
+    ///
+    /// The canonical path is the same for every spelling. The given path stays the same if a link in it is redirected.
+    pub(super) fn saved_names(&self) -> Vec<String> {
+        let mut names = match self {
+            Self::File(path) => {
+                let canonical = fs::canonicalize(path).map(|path| path.display().to_string());
+                [self.name()].into_iter().chain(canonical).collect()
+            }
+            Self::Events(_) => vec![self.name()],
+            Self::Pipe(_) | Self::Stdin => Vec::new(),
+        };
+        names.dedup();
+        names
+    }
+
+    /// The length of a file, in bytes.
     pub(super) fn size(&self) -> Option<u64> {
-        match self {
-            Self::File(path, false) => path.metadata().ok().map(|file| file.len()),
-            _ => None,
-        }
+        let Self::File(path) = self else { return None };
+        path.metadata().ok().map(|file| file.len())
     }
 
-    /// Begins to read: first what earlier starts began and did not end, then what they did not read.
-    pub(super) fn read(self, place: &Place, access: Arc<Access>, batches: Batches) {
-        let (begun, next) = (place.begun(), place.next());
+    /// Starts reading in the background.
+    pub(super) fn read(self, plan: Plan, access: Arc<Access>, inputs: Inputs) {
+        let name = self.name();
         match self {
             Self::Events(target) => {
                 tokio::spawn(async move {
-                    if let Err(error) = events::read(&target, begun, next, &access, &batches).await
-                    {
-                        // Who does not listen any more has stopped.
-                        let _stopped = batches.send(Err(error)).await;
+                    if let Err(error) = events::read(&target, plan, &access, &inputs).await {
+                        let _stopped = inputs.send(Err(error)).await;
                     }
                 });
             }
-            // Files and pipes keep a thread waiting, which ends with the process.
-            Self::File(path, follow) => in_thread(batches, move |batches| {
-                lines::read_file(&path, follow, &begun, next, batches)
+            Self::File(path) => in_thread(name, inputs, move |it| tail::read(&path, &plan, it)),
+            Self::Pipe(path) => in_thread(name, inputs, move |inputs| {
+                let pipe = File::open(&path)?;
+                // With a writer of its own, a named pipe outlasts its producers. That of `<(producer)` has no real path.
+                let stays_open = plan.follow
+                    && pipe.metadata()?.file_type().is_fifo()
+                    && fs::canonicalize(&path).is_ok();
+                let _writer =
+                    stays_open.then(|| File::options().write(true).open(&path)).transpose()?;
+                read_pipe(pipe, plan.is_complete, &plan, inputs)
             }),
-            Self::Stdin => in_thread(batches, lines::read_stdin),
+            Self::Stdin => in_thread("standard input".to_owned(), inputs, move |inputs| {
+                let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+                let is_complete =
+                    plan.is_complete || file.metadata()?.is_file() && is_finished(&file)?;
+                read_pipe(file, is_complete, &plan, inputs)
+            }),
         }
     }
 }
 
-fn in_thread(batches: Batches, read: impl FnOnce(&Batches) -> anyhow::Result<()> + Send + 'static) {
+/// Files and pipes block a thread, which ends with the process.
+fn in_thread(
+    name: String,
+    inputs: Inputs,
+    read: impl FnOnce(&Inputs) -> io::Result<()> + Send + 'static,
+) {
     std::thread::spawn(move || {
-        if let Err(error) = read(&batches) {
-            let _stopped = batches.blocking_send(Err(error));
+        if let Err(error) = read(&inputs).context(name) {
+            let _stopped = inputs.blocking_send(Err(error));
         }
     });
 }
+
+fn read_pipe(pipe: impl Read, is_complete: bool, plan: &Plan, inputs: &Inputs) -> io::Result<()> {
+    let mut records = Records::new(pipe, if is_complete { End::Complete } else { End::Cut });
+    let (mut batch, mut from) = (Vec::new(), Position::default());
+    loop {
+        let next = records.next()?;
+        let is_end = matches!(next, Next::End);
+        if let Next::Record(record) = next
+            && plan.from.is_none_or(|line| record.position.line + 1 >= line)
+        {
+            batch.push(record);
+        }
+        if !batch.is_empty() && (batch.len() == BATCH_MAX || !records.has_line()) {
+            let span = Span { from, to: records.position(), ..Span::default() };
+            from = span.to;
+            deliver(inputs, Input::Fresh(std::mem::take(&mut batch), Box::new(span)))?;
+        }
+        if is_end {
+            return Ok(());
+        }
+    }
+}
+
+/// Blocks until the miner takes `input`. Fails if the miner has stopped.
+pub(super) fn deliver(inputs: &Inputs, input: Input) -> io::Result<()> {
+    inputs.blocking_send(Ok(input)).or(Err(io::ErrorKind::BrokenPipe.into()))
+}
+
+/// Records in a span. The position is saved once for each span.
+pub(super) const BATCH_MAX: usize = 1024;

@@ -1,0 +1,160 @@
+//! The miner's main loop.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Context;
+use cmtp_client::program::{Shutdown, StopSignal};
+use futures::StreamExt;
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+
+use crate::mine::order::{Claim, Schedule};
+use crate::mine::outcome::{Miner, Outcome};
+use crate::mine::place::{Begun, Place};
+use crate::mine::records::Record;
+use crate::mine::report::Report;
+use crate::mine::source::{Input, Position};
+
+/// Gives each record of a source its outcome.
+pub(super) struct Drain {
+    miner: Miner,
+    place: Place,
+    at_once: usize,
+    is_ordered: bool,
+    schedule: Schedule<Job>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'static, Finished>>,
+    /// The gap that is being published. Input waits for it, so that the position does not pass an unreported gap.
+    gap: FuturesUnordered<LocalBoxFuture<'static, anyhow::Result<()>>>,
+}
+
+struct Job {
+    record: Record,
+    begun: Rc<Begun>,
+}
+
+struct Finished {
+    span: Position,
+    position: Position,
+    claim: Option<Claim>,
+    outcome: anyhow::Result<Outcome>,
+}
+
+impl Drain {
+    pub(super) fn new(miner: Miner, place: Place, at_once: usize, is_ordered: bool) -> Self {
+        let (in_flight, gap) = (FuturesUnordered::new(), FuturesUnordered::new());
+        Self { miner, place, at_once, is_ordered, schedule: Schedule::new(), in_flight, gap }
+    }
+
+    /// Runs until the source ends or a signal comes, and saves the position. Returns the signal.
+    pub(super) async fn run(
+        mut self,
+        mut inputs: mpsc::Receiver<anyhow::Result<Input>>,
+        report: &mut Report,
+        shutdown: &mut Shutdown,
+    ) -> anyhow::Result<Option<StopSignal>> {
+        // If the source fails, the records that it has delivered are finished first.
+        let mut ended = None;
+        let mut ticks = tokio::time::interval(TICK);
+        while ended.is_none() || !self.in_flight.is_empty() {
+            let wants_input = ended.is_none() && self.gap.is_empty() && self.schedule.wants_more();
+            tokio::select! {
+                Some(finished) = self.in_flight.next() => self.finish(finished, report)?,
+                Some(published) = self.gap.next() => published?,
+                input = inputs.recv(), if wants_input => match input {
+                    Some(Ok(input)) => self.take(input, report)?,
+                    Some(Err(error)) => ended = Some(Err(error)),
+                    None => ended = Some(Ok(None)),
+                },
+                signal = shutdown.recv() => {
+                    return self.stop(report, shutdown).await.map(|()| Some(signal));
+                }
+                _ = ticks.tick() => {
+                    report.show();
+                    self.place.save_if_done()?;
+                }
+            }
+            self.start_jobs();
+        }
+        self.place.save()?;
+        ended.unwrap_or(Ok(None))
+    }
+
+    fn take(&mut self, input: Input, report: &mut Report) -> anyhow::Result<()> {
+        let last_event = self.miner.last_event();
+        let (begun, records) = match input {
+            Input::Fresh(records, span) => {
+                (self.place.begin(*span, &records, last_event)?, records)
+            }
+            Input::Resumed(mut records, from) => {
+                (self.place.resume(from, &mut records, last_event)?, records)
+            }
+            Input::Gap(gap) => {
+                report.warn(&gap);
+                let miner = self.miner.clone();
+                self.gap.push(Box::pin(async move { miner.report_gap(&gap).await }));
+                return Ok(());
+            }
+            Input::Unfinished(warning) => {
+                report.warn(&warning);
+                return Ok(());
+            }
+        };
+        let begun = Rc::new(begun);
+        for record in records {
+            let command = record.command.as_ref().ok().filter(|_| self.is_ordered);
+            let claim = command.map(|command| Claim::of(&command.target));
+            self.schedule.push(claim, Job { record, begun: Rc::clone(&begun) });
+        }
+        Ok(())
+    }
+
+    fn start_jobs(&mut self) {
+        while self.in_flight.len() < self.at_once
+            && let Some((claim, Job { record, begun })) = self.schedule.pop()
+        {
+            let (miner, position) = (self.miner.clone(), record.position);
+            self.in_flight.push(Box::pin(async move {
+                let outcome = miner.mine(record, &begun).await;
+                Finished { span: begun.from, position, claim, outcome }
+            }));
+        }
+    }
+
+    fn finish(&mut self, finished: Finished, report: &mut Report) -> anyhow::Result<()> {
+        let Finished { span, position, claim, outcome } = finished;
+        let line = position.line + 1;
+        let outcome = outcome
+            .with_context(|| format!("stopped at line {line}; the next run resumes there"))?;
+        report.count(position, &outcome);
+        self.place.finish(span, position);
+        claim.into_iter().for_each(|claim| self.schedule.finish(claim));
+        Ok(())
+    }
+
+    /// Waits for the requests in flight, unless that takes too long or another signal comes.
+    async fn stop(mut self, report: &mut Report, shutdown: &mut Shutdown) -> anyhow::Result<()> {
+        let deadline = tokio::time::Instant::now() + GRACE;
+        while let Ok(Ok(Some(finished))) =
+            shutdown.or(tokio::time::timeout_at(deadline, self.in_flight.next())).await
+        {
+            self.finish(finished, report)?;
+        }
+        match self.in_flight.len() {
+            0 => self.place.pause(),
+            count => report.note(format_args!("{count} requests in flight have no outcome yet")),
+        }
+        if let (false, Some((_, job))) = (self.place.is_saved(), self.schedule.pop()) {
+            let line = job.record.position.line + 1;
+            report.warn(&format!(
+                "line {line} is the first that was read from the pipe and not sent"
+            ));
+        }
+        self.place.save()
+    }
+}
+
+const TICK: Duration = Duration::from_millis(500);
+/// How long a stop waits for requests in flight. It is below the default of systemd and of Kubernetes.
+const GRACE: Duration = Duration::from_secs(20);

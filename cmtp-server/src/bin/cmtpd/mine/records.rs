@@ -1,0 +1,218 @@
+//! Lines to records: headers, blank lines, fields that span lines, and an unfinished last line.
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Seek};
+use std::mem;
+
+use cmtp_client::text::{Line, LineFault, LineReader};
+
+use crate::mine::parse::{Command, Invalid, Layout, is_blank};
+use crate::mine::source::Position;
+
+/// One entry of a queue. Each gets one outcome.
+pub(super) struct Record {
+    pub(super) position: Position,
+    pub(super) text: String,
+    /// The request, or why there is none.
+    pub(super) command: Result<Command, String>,
+}
+
+/// What the end of the input means for a last line without a line ending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// More may come: leave the line.
+    Open,
+    /// The line is whole.
+    Complete,
+    /// Nothing more comes, and the line may be cut off: never send it as a write.
+    Cut,
+}
+
+/// What [`Records::next`] found.
+pub(super) enum Next {
+    Record(Record),
+    /// A blank line or a header.
+    Skipped,
+    /// The unfinished record that starts on this line, with [`End::Open`].
+    Unfinished(u64),
+    End,
+}
+
+/// Reads the records of a file or a pipe.
+pub(super) struct Records<R> {
+    lines: LineReader<R>,
+    /// Lines that were read in search of a closing quote, each with the offset of its end.
+    ahead: VecDeque<(Line, u64)>,
+    /// `None` until the header or the first request.
+    layout: Option<Layout>,
+    end: End,
+    /// The end of the last record.
+    position: Position,
+    /// Whether the next line is the rest of one that has an outcome.
+    is_inside_line: bool,
+}
+
+impl Record {
+    /// The record that an event of a channel is.
+    pub(super) fn of_event(position: Position, data: &[u8]) -> Self {
+        let command = match str::from_utf8(data) {
+            _ if data.len() > LINE_MAX => Err(LineFault::TooLong { max: LINE_MAX }.to_string()),
+            Ok(text) => {
+                let text = text.trim_start_matches('\u{feff}');
+                Layout::Plain.parse(text).map_err(Invalid::into_reason)
+            }
+            Err(_not_utf8) => Err("not UTF-8".to_owned()),
+        };
+        let text = String::from_utf8_lossy(&data[..data.len().min(LINE_MAX)]).into_owned();
+        Self { position, text, command }
+    }
+}
+
+impl<R: Read> Records<R> {
+    pub(super) fn new(input: R, end: End) -> Self {
+        let (lines, position) = (LineReader::new(input, LINE_MAX), Position::default());
+        Self { lines, ahead: VecDeque::new(), layout: None, end, position, is_inside_line: false }
+    }
+
+    /// The end of the last record.
+    pub(super) const fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Whether the next line has arrived.
+    pub(super) fn has_line(&self) -> bool {
+        !self.ahead.is_empty() || self.lines.has_line()
+    }
+
+    pub(super) fn next(&mut self) -> io::Result<Next> {
+        if !self.look_ahead(0)? {
+            return Ok(Next::End);
+        }
+        let line = self.ahead[0].0.clone();
+        let mut text = String::from_utf8_lossy(line.bytes()).into_owned();
+        let is_rest = mem::take(&mut self.is_inside_line);
+        if line.text().is_ok_and(is_blank) || !is_rest && self.take_header(&line) {
+            self.ahead.pop_front();
+            return Ok(Next::Skipped);
+        }
+        let mut command = match line.text() {
+            _ if is_rest => Err(Invalid::Other(REST.to_owned())),
+            // Other lines of such a file would be taken for the body.
+            Ok(text) if line.number == 1 && text.trim().contains('\r') => {
+                Err(Invalid::Other(MIXED_ENDINGS.to_owned()))
+            }
+            Ok(text) => self.parse(text),
+            Err(fault) => Err(Invalid::Other(fault.to_string())),
+        };
+        let mut count = 1;
+        if command == Err(Invalid::OpenQuote) {
+            match self.join(&text)? {
+                Joined::Closed { lines, text: joined } => match self.parse(&joined) {
+                    Err(Invalid::OpenQuote | Invalid::StrayQuote) => {}
+                    parsed => (count, text, command) = (lines, joined, parsed),
+                },
+                Joined::AtEnd if self.end == End::Open => return Ok(Next::Unfinished(line.number)),
+                Joined::AtEnd | Joined::Never => {}
+            }
+        }
+        let (last, end) = &self.ahead[count - 1];
+        if !last.is_terminated {
+            let is_write = command.as_ref().is_ok_and(|command| command.target.is_write());
+            match self.end {
+                End::Open => return Ok(Next::Unfinished(line.number)),
+                End::Cut if is_write => command = Err(Invalid::Other(CUT.to_owned())),
+                End::Cut | End::Complete => {}
+            }
+        }
+        let file = self.position.file;
+        self.position = Position { file, at: *end, line: last.number };
+        self.ahead.drain(..count);
+        let position = Position { file, at: line.offset, line: line.number - 1 };
+        Ok(Next::Record(Record { position, text, command: command.map_err(Invalid::into_reason) }))
+    }
+
+    fn parse(&self, text: &str) -> Result<Command, Invalid> {
+        self.layout.as_ref().unwrap_or(&Layout::Plain).parse(text)
+    }
+
+    /// Settles the layout if `line` is the header or the first request. Returns whether the line only describes the file.
+    fn take_header(&mut self, line: &Line) -> bool {
+        if self.layout.is_some() {
+            return false;
+        }
+        // The name of an unknown column may be in any encoding.
+        let text = String::from_utf8_lossy(line.bytes());
+        if line.number > HEADER_WITHIN || Layout::Plain.parse(&text).is_ok() {
+            self.layout = Some(Layout::Plain);
+            return false;
+        }
+        if text.trim().contains('\r') {
+            return false;
+        }
+        self.layout = Layout::of_header(&text);
+        let is_excel_hint = line.number == 1 && text.len() == 5 && text.starts_with("sep=");
+        self.layout.is_some() || is_excel_hint
+    }
+
+    /// Appends lines to `first` until its open quote is closed.
+    fn join(&mut self, first: &str) -> io::Result<Joined> {
+        let (mut text, mut lines) = (first.to_owned(), 1);
+        while self.look_ahead(lines)? {
+            let (line, _) = &self.ahead[lines];
+            let next = match line.text() {
+                Ok(next) if text.len() + next.len() < LINE_MAX => next,
+                // Its last character may be incomplete.
+                Err(_) if !line.is_terminated => return Ok(Joined::AtEnd),
+                _ => return Ok(Joined::Never),
+            };
+            text.extend(["\n", next]);
+            lines += 1;
+            if next.matches('"').count() % 2 == 1 {
+                // Half of an escaped quote looks like a closing one.
+                let is_open = !line.is_terminated && self.end == End::Open;
+                return Ok(if is_open { Joined::AtEnd } else { Joined::Closed { lines, text } });
+            }
+        }
+        Ok(Joined::AtEnd)
+    }
+
+    /// Returns whether `ahead` has a line at `index`, which is at most its length.
+    fn look_ahead(&mut self, index: usize) -> io::Result<bool> {
+        if index == self.ahead.len() {
+            let Some(mut line) = self.lines.read_line()? else { return Ok(false) };
+            line.is_terminated |= self.lines.finish_line()?;
+            self.ahead.push_back((line, self.lines.offset()));
+        }
+        Ok(true)
+    }
+}
+
+impl<R: Read + Seek> Records<R> {
+    /// Reads the header, if there is one, and then continues at `position`.
+    pub(super) fn resume(input: R, end: End, position: Position) -> io::Result<Self> {
+        let mut records = Self { position, ..Self::new(input, end) };
+        while records.layout.is_none()
+            && records.lines.offset() < position.at
+            && let Some(line) = records.lines.read_line()?
+        {
+            records.take_header(&line);
+        }
+        records.is_inside_line = records.lines.resume(position.at, position.line)?;
+        Ok(records)
+    }
+}
+
+enum Joined {
+    Closed { lines: usize, text: String },
+    AtEnd,
+    Never,
+}
+
+/// Bytes of a record: the longest target with the longest arguments, and an ID.
+const LINE_MAX: usize = 64 * 1024;
+/// Exports have titles and other details above the header.
+const HEADER_WITHIN: u64 = 32;
+const CUT: &str = "the input ends inside this line, so the write was not sent; end the line with a newline, or pass --complete";
+const REST: &str =
+    "text was appended to a line that already has an outcome; add the request again on a new line";
+const MIXED_ENDINGS: &str = "the file mixes CR and LF line endings; convert it: tr '\\r' '\\n'";

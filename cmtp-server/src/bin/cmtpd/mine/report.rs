@@ -1,0 +1,113 @@
+//! Progress, warnings and the summary, on standard error.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use cmtp_client::printable;
+use cmtp_client::program::Progress;
+
+use crate::mine::outcome::Outcome;
+use crate::mine::source::Position;
+use crate::terminal::note;
+
+/// Counts outcomes and shows them.
+pub(super) struct Report {
+    /// Started with the first outcome, because only then the amount of work is known.
+    bar: Option<Progress>,
+    /// The length of the file, if no more is to come.
+    size: Option<u64>,
+    /// The offsets of the first record of this run, and of the furthest that has an outcome.
+    range: Option<(u64, u64)>,
+    began: Instant,
+    logged: Instant,
+    counts: Counts,
+    has_warned: bool,
+}
+
+#[derive(Default)]
+struct Counts {
+    answered: u64,
+    refused: u64,
+    invalid: u64,
+    before: u64,
+}
+
+impl Report {
+    pub(super) fn new(size: Option<u64>) -> Self {
+        let (now, counts) = (Instant::now(), Counts::default());
+        Self { bar: None, size, range: None, began: now, logged: now, counts, has_warned: false }
+    }
+
+    pub(super) fn count(&mut self, position: Position, outcome: &Outcome) {
+        let (first, furthest) = self.range.get_or_insert((position.at, position.at));
+        *furthest = position.at.max(*furthest);
+        let total = self.size.map(|size| size.saturating_sub(*first));
+        self.bar.get_or_insert_with(|| Progress::new(total));
+        match outcome {
+            Outcome::Answered => self.counts.answered += 1,
+            Outcome::Refused => self.counts.refused += 1,
+            Outcome::Before => self.counts.before += 1,
+            Outcome::Invalid(reason) => {
+                self.counts.invalid += 1;
+                if self.counts.invalid <= INVALID_SHOWN {
+                    self.warn(&format!("line {}: {reason}", position.line + 1));
+                } else if self.counts.invalid == INVALID_SHOWN + 1 {
+                    self.warn("further invalid lines are reported only in the outcomes");
+                }
+            }
+        }
+    }
+
+    pub(super) fn warn(&mut self, warning: &str) {
+        self.has_warned = true;
+        self.note(format_args!("warning: {}", printable(warning)));
+    }
+
+    pub(super) fn note(&self, text: impl fmt::Display) {
+        match &self.bar {
+            Some(bar) => bar.suspend(|| note(text)),
+            None => note(text),
+        }
+    }
+
+    /// Whether every line was a request and none may be lost.
+    pub(super) const fn is_clean(&self) -> bool {
+        !self.has_warned
+    }
+
+    /// Updates the bar on a terminal. Elsewhere, prints a line each minute.
+    pub(super) fn show(&mut self) {
+        let (Some(bar), Some((first, furthest))) = (&self.bar, self.range) else { return };
+        let Counts { answered, refused, invalid, .. } = self.counts;
+        let rate = (answered + refused + invalid) as f64 / self.began.elapsed().as_secs_f64();
+        let text = || format!("{}, {rate:.0}/s", self.counts);
+        bar.update(furthest - first, text);
+        if !bar.is_visible() && self.logged.elapsed() >= Duration::from_secs(60) {
+            note(text());
+            self.logged = Instant::now();
+        }
+    }
+
+    /// Prints the summary.
+    pub(super) fn finish(self) {
+        drop(self.bar);
+        note(self.counts);
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} requests answered, {} refused", self.answered, self.refused)?;
+        match self.invalid {
+            0 => {}
+            1 => f.write_str(", 1 invalid line")?,
+            invalid => write!(f, ", {invalid} invalid lines")?,
+        }
+        if self.before > 0 {
+            write!(f, "; {} had their outcome before", self.before)?;
+        }
+        Ok(())
+    }
+}
+
+const INVALID_SHOWN: u64 = 10;

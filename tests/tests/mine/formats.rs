@@ -1,0 +1,156 @@
+//! What the miner makes of a line, and what an outcome contains.
+
+use std::fs;
+use std::io::Write;
+use std::process::Command;
+
+use cmtp_tests::clock::Clock;
+use cmtp_tests::{Home, signal};
+use serde_json::{Value, json};
+
+use super::{Miner, Scene, append, next_with};
+
+#[test]
+fn files_from_editors_and_spreadsheets_give_the_same_writes() {
+    let scene = Scene::new("");
+    let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let files: [(Vec<u8>, &str); 9] = [
+        (wide("\u{feff}id\ttarget\tbody\r\n1\t0xSW:0x001:a\t\"Zoë, M\"\r\n"), "Zoë, M"),
+        ("0;0xS:echo\r1;0xSW:0x001:a;mac\r".into(), "mac"),
+        ("sep=;\nBody;Target;ID\nreversed;0xSW:0x001:a;1\n;;\n".into(), "reversed"),
+        ("id;target;body;remarks\n1;0xSW:0x001:a;extra;checked\n".into(), "extra"),
+        ("id;target;body;\n1;0xSW:0x001:a;trailing;\n".into(), "trailing"),
+        ("id,target,body\r\n1,0xSW:0x001:a,\"two\r\nlines\"\r\n".into(), "two\nlines"),
+        ("1;0xSW:0x001:a;\"a\" and \"b\"\n".into(), "\"a\" and \"b\""),
+        ("1;0xSW:0x001:a;\"a JSON string\"\n".into(), "\"a JSON string\""),
+        ("{\"id\":1,\"target\":\"0xSW:0x001:a\",\"body\":{\"n\":1.10}}\n".into(), "{\"n\":1.10}"),
+    ];
+    for (file, value) in files {
+        fs::write(&scene.queue, file).unwrap();
+        let (code, said) = scene.run(&["--from", "1", "--strict"]);
+        assert_eq!(code, Some(0), "{value}: {said}");
+        assert_eq!(scene.cmtp("get", "0x001:a", &[]), value);
+    }
+}
+
+#[test]
+fn the_header_applies_after_a_restart() {
+    let scene = Scene::new("body,target\nfirst,0xSW:0x001:a\n");
+    scene.drain();
+    append(&scene.queue, "second,0xSW:0x001:a\n");
+    assert!(scene.drain().contains("1 requests answered"));
+    assert_eq!(scene.cmtp("get", "0x001:a", &[]), "second");
+}
+
+#[test]
+fn invalid_lines_get_an_outcome_and_a_warning() {
+    let scene = Scene::new("");
+    let long = format!("4;0xS:echo;{}\n5;0xS:echo\n", "x".repeat(200_000));
+    let start = b"1;OxSW:0x001:a;x\n2;0xSW:0x001:a;caf\xe9\n\n";
+    fs::write(&scene.queue, [start, long.as_bytes()].concat()).unwrap();
+    let (code, said) = scene.run(&["--strict"]);
+    assert_eq!(code, Some(4), "{said}");
+    for part in ["line 1: \"OxSW", "line 2: not UTF-8", "line 4: longer than", "3 invalid lines"] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    let mut lines: Vec<_> = scene.outcomes().iter().map(|it| it["line"].as_u64()).collect();
+    lines.sort_unstable();
+    assert_eq!(lines, [1, 2, 4, 5].map(Some));
+    assert_eq!(scene.run(&["--from", "1"]).0, Some(0));
+}
+
+#[test]
+fn the_later_write_to_a_key_wins() {
+    let draft = "x".repeat(20_000);
+    let lines = |key| {
+        let key = format!("0x001:k{key}");
+        format!("a;0xSW:{key};{draft}\nb;0xSW:{key};final\nread;0xS:{key}\n")
+    };
+    let scene = Scene::new(&(0..30).map(lines).collect::<String>());
+    assert_eq!(scene.run(&["--bodies"]).0, Some(0));
+    let outcomes = scene.outcomes();
+    let read: Vec<_> = outcomes.iter().filter(|it| it["id"] == "read").collect();
+    assert!(read.len() == 30 && read.iter().all(|it| it["body"] == "final"));
+}
+
+#[test]
+fn response_bodies_are_published_only_on_request_and_can_be_erased() {
+    let value = format!("x{}", "é".repeat(10_000));
+    let scene = Scene::new(&format!("1;0xSW:0x001:a;{value}\n2;0xS:0x001:a\n"));
+    scene.drain();
+    assert!(scene.outcomes().iter().all(|outcome| outcome.get("body").is_none()));
+    assert_eq!(scene.run(&["--from", "2", "--bodies"]).0, Some(0));
+    let outcome = scene.outcomes().pop().unwrap();
+    assert_eq!(outcome["body"], value[..16 * 1024 - 1]);
+    assert_eq!(outcome["body_truncated"], true);
+    let erase = ["erase", "--forget", "--of", "0xS:0x001:a", "--mentions", "--yes"];
+    assert!(scene.node.cmtpd(&erase).status.success());
+    let events = scene.cmtp("sub", "mined", &["--from", "1", "--count", "7", "--json"]);
+    assert!(events.contains("erased") && !events.contains("éé"), "{events}");
+}
+
+#[test]
+fn pipes_are_read_and_a_write_that_is_cut_off_is_not_sent() {
+    let scene = Scene::new("");
+    fs::remove_file(&scene.queue).unwrap();
+    assert!(Command::new("mkfifo").arg(&scene.queue).status().unwrap().success());
+    let mut miner = Miner(scene.start(&[scene.queue.to_str().unwrap()]));
+    fs::write(&scene.queue, "1;0xSW:0x001:a;fifo\n2;0xSW:0x001:a").unwrap();
+    assert!(miner.0.wait().unwrap().success());
+    // This is what a shell passes for `<(producer)`.
+    let mut miner = Miner(scene.start(&["/dev/fd/0", "--complete"]));
+    miner.0.stdin.take().unwrap().write_all(b"3;0xSW:0x001:b;whole").unwrap();
+    assert!(miner.0.wait().unwrap().success());
+    assert_eq!(scene.cmtp("get", "0x001:a", &[]), "fifo");
+    assert_eq!(scene.cmtp("get", "0x001:b", &[]), "whole");
+    let is_cut = |it: &Value| it["wrong"].as_str().is_some_and(|it| it.contains("--complete"));
+    assert!(scene.outcomes().iter().any(|it| it["line"] == 2 && is_cut(it)));
+}
+
+#[tokio::test]
+async fn a_followed_named_pipe_outlasts_its_producers() {
+    let scene = Scene::new("");
+    fs::remove_file(&scene.queue).unwrap();
+    assert!(Command::new("mkfifo").arg(&scene.queue).status().unwrap().success());
+    let (_miner, mut events) = (scene.follow(&[]), scene.watch());
+    for id in ["1", "2"] {
+        append(&scene.queue, &format!("{id};0xS:echo\n"));
+        assert_eq!(next_with(&mut events, "line").await["id"], id);
+    }
+}
+
+#[tokio::test]
+async fn expired_events_of_a_mined_channel_are_reported() {
+    let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
+    let config = "[retention]\nage = \"2h\"\n";
+    let mine = |arguments: &[&str], input: &str| {
+        let mut command = Command::new("env");
+        command.args(clock.variables()).arg(cmtp_tests::binary("cmtpd")).arg("mine");
+        command.args(arguments).arg("--data").arg(data.path()).stdin(std::process::Stdio::piped());
+        let mut miner = Miner(command.spawn().unwrap());
+        miner.0.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        miner
+    };
+    let publish = |line: &str| {
+        let arguments = ["-", "--write", "0xE:asked", "--outcomes", "published"];
+        assert!(mine(&arguments, &format!("1;0xEW:asked;{line}\n")).0.wait().unwrap().success());
+    };
+    clock.set("-3h");
+    let mut node = clock.start(data.path(), "").unwrap();
+    publish("old;0xS:echo");
+    node.kill();
+    clock.set("+0");
+    let mut node = clock.start(data.path(), "").unwrap();
+    publish("new;0xS:echo");
+    node.kill();
+    let (node, home) = (clock.start(data.path(), config).unwrap(), Home::new());
+    let scene = Scene { node, queue: home.file("none"), home };
+    let has_swept = || super::entries(&scene.node).iter().any(|it| it["type"] == "expired");
+    cmtp_tests::until("the first event expires", async || has_swept()).await;
+    let (mut miner, mut events) = (mine(&["0xE:asked"], ""), scene.watch());
+    let gap = json!({"queue": "0xE:asked", "gap": "events 1 to 1 expired before they were read"});
+    assert_eq!(next_with(&mut events, "gap").await, gap);
+    assert_eq!(next_with(&mut events, "line").await["id"], "new");
+    signal(miner.0.id(), "TERM");
+    assert_eq!(miner.0.wait().unwrap().code(), Some(143));
+}
