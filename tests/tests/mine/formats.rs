@@ -34,6 +34,20 @@ fn files_from_editors_and_spreadsheets_give_the_same_writes() {
 }
 
 #[test]
+fn an_ambiguous_body_is_sent_with_a_warning() {
+    let scene = Scene::new("");
+    for (file, says) in [
+        ("1;0xSW:0x001:a;x;\n2;0xSW:0x001:a;y;\n", "the separator at its end"),
+        ("1;0xSW:0x001:a;\"x\n", "not closed"),
+        ("id;target;remarks\n1;0xSW:0x001:a;x\n", "the third column"),
+    ] {
+        fs::write(&scene.queue, file).unwrap();
+        let (code, said) = scene.run(&["--from", "1", "--strict"]);
+        assert!(code == Some(4) && said.matches(says).count() == 1, "{said}");
+    }
+}
+
+#[test]
 fn the_header_applies_after_a_restart() {
     let scene = Scene::new("body,target\nfirst,0xSW:0x001:a\n");
     scene.drain();

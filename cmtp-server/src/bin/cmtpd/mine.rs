@@ -94,7 +94,7 @@ pub(crate) struct Mine {
     /// Copy up to 16 KiB of each response body into its outcome. Every reader of the outcomes can then read it.
     #[arg(long)]
     bodies: bool,
-    /// Exit with 4 if a line was invalid or unfinished, or if lines may be lost.
+    /// Exit with 4 after a warning: a line was invalid, ambiguous or unfinished, or lines may be lost.
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

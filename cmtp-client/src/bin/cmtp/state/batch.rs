@@ -183,7 +183,7 @@ fn explain(error: &clap::Error, line: &str) -> anyhow::Error {
             anyhow!("unexpected word {word:?}; if it is part of the value, {QUOTE}")
         }
         (ErrorKind::InvalidSubcommand, _) => {
-            let word = line.split_whitespace().next().unwrap_or_default();
+            let word = line.split_ascii_whitespace().next().unwrap_or_default();
             anyhow!("expected put, del or a JSON object, found {word:?}")
         }
         _ => {

@@ -103,8 +103,12 @@ impl Drain {
         };
         let begun = Rc::new(begun);
         for record in records {
-            let command = record.command.as_ref().ok().filter(|_| self.is_ordered);
-            let claim = command.map(|command| Claim::of(&command.target));
+            let command = record.command.as_ref().ok();
+            if let Some(doubt) = command.and_then(|command| command.doubt) {
+                report.doubt(record.position, doubt);
+            }
+            let claim =
+                command.filter(|_| self.is_ordered).map(|command| Claim::of(&command.target));
             self.schedule.push(claim, Job { record, begun: Rc::clone(&begun) });
         }
         Ok(())

@@ -11,6 +11,8 @@ pub(super) struct Command {
     pub(super) id: String,
     pub(super) target: Fqmn,
     pub(super) body: Option<String>,
+    /// A warning, if the body may not be what the producer meant.
+    pub(super) doubt: Option<&'static str>,
 }
 
 /// How the lines of a file are split.
@@ -20,7 +22,7 @@ pub(super) enum Layout {
     #[default]
     Plain,
     /// The same order under a header, so quotes around a body are always those of CSV.
-    Headed,
+    Headed { has_unknown_column: bool },
     /// CSV with the columns in any order.
     Table(Columns),
 }
@@ -59,7 +61,7 @@ impl Layout {
         let id = find(&["id"]).or((target > 0 && body != Some(0)).then_some(0));
         let is_plain_order = id == Some(0) && target == 1;
         if is_plain_order && (names.len() == 2 || names.len() == 3 && !names[2].is_empty()) {
-            return Some(Self::Headed);
+            return Some(Self::Headed { has_unknown_column: names.len() == 3 && body.is_none() });
         }
         let is_known = |index| [id, Some(target), body].contains(&Some(index));
         let mut named = names.iter().enumerate().filter(|(_, name)| !name.is_empty());
@@ -75,7 +77,14 @@ impl Layout {
         match self {
             Self::Table(columns) => columns.parse(line),
             _ if is_json => parse_json(line),
-            _ => parse_positional(line.trim(), *self == Self::Headed),
+            Self::Plain => parse_positional(line.trim(), false),
+            Self::Headed { has_unknown_column } => {
+                let mut command = parse_positional(line.trim(), true)?;
+                if *has_unknown_column && command.body.is_some() {
+                    command.doubt = Some(UNKNOWN_COLUMN);
+                }
+                Ok(command)
+            }
         }
     }
 }
@@ -98,7 +107,8 @@ impl Columns {
                 "the header has a column {unknown:?} but no column \"body\"; rename or remove it"
             )));
         }
-        Ok(Command { id: field(self.id).unwrap_or_default(), target, body: field(self.body) })
+        let id = field(self.id).unwrap_or_default();
+        Ok(Command { id, target, body: field(self.body), doubt: None })
     }
 }
 
@@ -146,7 +156,8 @@ fn parse_json(line: &str) -> Result<Command, Invalid> {
         other => Ok(other.to_owned()),
     };
     let id = json.id.map(text).transpose()?.unwrap_or_default();
-    Ok(Command { id, target: parse_target(&json.target)?, body: json.body.map(text).transpose()? })
+    let body = json.body.map(text).transpose()?;
+    Ok(Command { id, target: parse_target(&json.target)?, body, doubt: None })
 }
 
 /// This is not CSV: arguments and the body may contain the separator without quotes.
@@ -157,9 +168,16 @@ fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
     let separator = char::from(line.as_bytes()[index]);
     let (id, (target, body)) = (line[..index].trim(), split_target(&line[index + 1..], separator));
     let (target, body) = (target.trim(), body.map(str::trim));
-    if is_csv && body.is_some_and(|it| it.starts_with('"') && quoted_length(it).is_none()) {
-        return Err(Invalid::OpenQuote);
-    }
+    let doubt = match body {
+        Some(body) if body.starts_with('"') && quoted_length(body).is_none() => {
+            if is_csv {
+                return Err(Invalid::OpenQuote);
+            }
+            Some(OPEN_QUOTE)
+        }
+        Some(body) if body.ends_with(separator) => Some(TRAILING_SEPARATOR),
+        _ => None,
+    };
     // Without a sign of CSV, quotes that CSV would not need belong to the body, as those of a JSON string do.
     let is_csv = is_csv || target.starts_with('"') || id.starts_with('"');
     let needs_quotes = |text: &String| {
@@ -171,7 +189,7 @@ fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
         unquote(body).filter(|it| is_csv || needs_quotes(it)).unwrap_or_else(|| body.to_owned())
     });
     let text = |field: &str| unquote(field).unwrap_or_else(|| field.to_owned());
-    Ok(Command { id: text(id), target: parse_target(&text(target))?, body })
+    Ok(Command { id: text(id), target: parse_target(&text(target))?, body, doubt })
 }
 
 /// Splits at the first separator outside the target's quotes and arguments.
@@ -246,6 +264,10 @@ fn fields(line: &str, separator: u8) -> Result<Vec<String>, Invalid> {
 }
 
 const SEPARATORS: [u8; 3] = *b";\t,";
+const UNKNOWN_COLUMN: &str =
+    "the third column is sent as the body; if that is right, name it \"body\"";
+const OPEN_QUOTE: &str = "the body is sent with an opening quote that is not closed; for a body that spans lines, add the header id;target;body";
+const TRAILING_SEPARATOR: &str = "the body is sent with the separator at its end; if that is an empty column, remove it, or else quote the body";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -259,7 +281,7 @@ mod tests {
 
     fn command(target: &str, body: Option<&str>) -> Result<Command, String> {
         let target = Fqmn::parse(target).unwrap();
-        Ok(Command { id: "7".to_owned(), target, body: body.map(str::to_owned) })
+        Ok(Command { id: "7".to_owned(), target, body: body.map(str::to_owned), doubt: None })
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub(super) struct Report {
     logged: Instant,
     counts: Counts,
     has_warned: bool,
+    doubts: Vec<&'static str>,
 }
 
 #[derive(Default)]
@@ -35,7 +36,16 @@ struct Counts {
 impl Report {
     pub(super) fn new(size: Option<u64>) -> Self {
         let (now, counts) = (Instant::now(), Counts::default());
-        Self { bar: None, size, range: None, began: now, logged: now, counts, has_warned: false }
+        Self {
+            bar: None,
+            size,
+            range: None,
+            began: now,
+            logged: now,
+            counts,
+            has_warned: false,
+            doubts: Vec::new(),
+        }
     }
 
     pub(super) fn count(&mut self, position: Position, outcome: &Outcome) {
@@ -63,6 +73,14 @@ impl Report {
         self.note(format_args!("warning: {}", printable(warning)));
     }
 
+    /// Warns of the first line with this doubt.
+    pub(super) fn doubt(&mut self, position: Position, doubt: &'static str) {
+        if !self.doubts.contains(&doubt) {
+            self.doubts.push(doubt);
+            self.warn(&format!("line {}, and any like it: {doubt}", position.line + 1));
+        }
+    }
+
     pub(super) fn note(&self, text: impl fmt::Display) {
         match &self.bar {
             Some(bar) => bar.suspend(|| note(text)),
@@ -70,7 +88,7 @@ impl Report {
         }
     }
 
-    /// Whether every line was a request and none may be lost.
+    /// Whether there was no warning.
     pub(super) const fn is_clean(&self) -> bool {
         !self.has_warned
     }
