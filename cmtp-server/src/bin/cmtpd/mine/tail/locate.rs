@@ -128,7 +128,7 @@ impl Tail<'_> {
         let done = self.position.line;
         io::Error::other(format!(
             "the file has changed in the {done} lines that were already read; stopped so that no request is sent twice. \
-             Continue with --from LINE: {} if no line was inserted or removed, or 1 to send every line again",
+             Append corrected requests at the end, and continue with --from LINE: {} if no line was inserted or removed, or 1 to send every line again",
             done + 1
         ))
     }
