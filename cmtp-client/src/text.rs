@@ -6,6 +6,7 @@
 //!
 //! Start from [`read`] for a file, [`decode`] for bytes that came another way, and [`variable`] for the environment.
 
+mod lines;
 mod time;
 
 use std::borrow::Cow;
@@ -19,6 +20,7 @@ use cmtp_codec::{DidError, PublicKey};
 use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
+pub use self::lines::{Line, LineFault, LineReader};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 
 /// Reads a file of text that has `max` bytes at most; each line ends with a line feed alone.

@@ -74,6 +74,11 @@ fn an_operator_sets_how_long_messages_are_kept() {
 }
 
 #[test]
+fn a_queue_of_requests_is_mined() {
+    run_all("docs/miner.md");
+}
+
+#[test]
 fn a_contract_is_written_deployed_and_run_again() {
     run_all("docs/contracts.md");
 }

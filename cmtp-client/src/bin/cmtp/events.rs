@@ -1,48 +1,17 @@
-//! `cmtp pub` and `cmtp sub`: events. `cmtp-spec/spec/29-events.md`.
-
-use std::io::{self, BufRead};
+//! `cmtp sub`: events. `cmtp-spec/spec/29-events.md`.
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Beginning, Event, Events, NodeUrl, Request};
-use cmtp_codec::{Field, Fqmn};
-use cmtp_spec::{FieldIndex, limits};
-use futures::{Stream, StreamExt, stream};
+use cmtp_client::{Beginning, Event, Events, NodeUrl};
+use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::ask::{Stopped, act, act_until_stopped, target, written};
+use crate::ask::{Stopped, act, act_until_stopped, target};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::terminal;
 use crate::work::{Work, Worker};
-
-/// Publish an event on a channel of a node; prints its number.
-///
-///   cmtp pub cmtp://127.0.0.1/alarms:kitchen fire
-///   cmtp pub cmtp://127.0.0.1/readings --lines < readings.txt
-///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
-#[derive(Args)]
-#[command(verbatim_doc_comment)]
-pub(crate) struct Pub {
-    /// The channel at its node: cmtp://host:port/CHANNEL
-    url: NodeUrl,
-    /// The event: text, @file, or @- for standard input.
-    #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
-    event: Option<String>,
-    /// Publish each line of standard input, one after the other.
-    #[arg(long, conflicts_with = "event")]
-    lines: bool,
-    /// How many lines are under way at once, 1 to 256. More than one is faster, and the events may get another order than the lines.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
-    at_once: u16,
-    /// What events have in common that groups are to work off one after the other, such as a customer's number.
-    #[arg(long)]
-    key: Option<String>,
-    #[command(flatten)]
-    caller: CallerArgs,
-}
 
 /// Follow a channel of a node, or the changes of what a node keeps.
 ///
@@ -86,64 +55,6 @@ pub(crate) struct Sub {
     pub(crate) work: Work,
     #[command(flatten)]
     caller: CallerArgs,
-}
-
-impl Pub {
-    pub(crate) fn run(self) -> Outcome {
-        let target = channel(&self.url, "0xEW").map_err(Failure::usage)?;
-        let key = self.key.map(|key| Field::new("key", key).context("--key")).transpose();
-        let key = key.map_err(Failure::usage)?;
-        let publish = |event: Vec<u8>| {
-            let request = Request::new(target.clone()).body(event);
-            key.iter().cloned().fold(request, Request::field)
-        };
-        let first = match self.event.as_deref().map(|it| (it, it.strip_prefix('@'))) {
-            Some((_, Some("-"))) => terminal::read_in(limits::BODY_CEILING)?,
-            Some((_, Some(path))) => terminal::read_file(path, limits::BODY_CEILING)?,
-            Some((text, None)) => text.as_bytes().to_vec(),
-            None => match next_line()? {
-                Some(line) => line,
-                None => return Ok(Exit::Success),
-            },
-        };
-        act((&self.caller, &self.url), &target, async |channel| {
-            let events =
-                stream::iter([Ok(first)]).chain(stream::iter(self.lines.then(lines)).flatten());
-            let answers =
-                events.map(async |event| written(&target, channel.call(publish(event?)).await));
-            let mut answers = answers.buffered(self.at_once.into());
-            while let Some(answer) = answers.next().await {
-                let sequence =
-                    answer?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
-                terminal::write_line(&sequence.to_string())?;
-            }
-            Ok(())
-        })
-    }
-}
-
-/// The lines that are left, read by a thread that ends with the process: the connection is kept alive meanwhile.
-fn lines() -> impl Stream<Item = anyhow::Result<Vec<u8>>> {
-    let (sender, mut lines) = tokio::sync::mpsc::channel(64);
-    std::thread::spawn(move || {
-        std::iter::from_fn(|| next_line().transpose())
-            .try_for_each(|line| sender.blocking_send(line))
-    });
-    stream::poll_fn(move |context| lines.poll_recv(context))
-}
-
-/// A line of standard input without its end; empty ones are none.
-fn next_line() -> anyhow::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    while io::stdin().lock().read_until(b'\n', &mut line).context("standard input")? > 0 {
-        let length = line.trim_ascii_end().len();
-        if length > 0 {
-            line.truncate(length);
-            return Ok(Some(line));
-        }
-        line.clear();
-    }
-    Ok(None)
 }
 
 impl Sub {

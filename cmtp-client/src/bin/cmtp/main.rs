@@ -32,6 +32,7 @@ mod manual;
 mod name;
 mod passphrase;
 mod prove;
+mod publish;
 mod receipts;
 mod refusal;
 mod services;
@@ -85,7 +86,7 @@ enum Command {
     Watch(state::Watch),
     #[command(subcommand)]
     Name(name::Name),
-    Pub(events::Pub),
+    Pub(publish::Pub),
     Sub(events::Sub),
     #[command(subcommand)]
     Group(group::Group),
