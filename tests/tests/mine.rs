@@ -323,6 +323,27 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     assert!(!output.status.success() && said.contains("--outcomes"), "{said}");
 }
 
+#[tokio::test]
+async fn a_position_from_another_history_of_the_channel_stops_the_miner() {
+    let mut scene = Scene::new("1;0xEW:asked;a;0xS:echo\n");
+    assert_eq!(scene.run(&["--write", "0xE:asked", "--outcomes", "published"]).0, Some(0));
+    fs::remove_file(scene.place()).unwrap();
+    scene.queue = "0xE:asked".into();
+    let (mut miner, mut events) = (scene.follow(&[]), scene.watch());
+    next_with(&mut events, "line").await;
+    cmtp_tests::signal(miner.0.id(), "TERM");
+    miner.0.wait().unwrap();
+    // After a restore, the event with the saved number has another time.
+    let mut saved: Value = serde_json::from_slice(&fs::read(scene.place()).unwrap()).unwrap();
+    saved[0]["event_time"]["secs_since_epoch"] = 1_700_000_000.into();
+    fs::write(scene.place(), saved.to_string()).unwrap();
+    let mut miner = scene.follow(&[]);
+    until("the miner stops", async || miner.0.try_wait().unwrap().is_some()).await;
+    assert!(scene.log().contains("with --from"), "{}", scene.log());
+    let _miner = scene.follow(&["--from", "1"]);
+    assert_eq!(next_with(&mut events, "line").await["id"], "a");
+}
+
 #[test]
 fn lines_have_none_of_the_miners_rights() {
     let scene = Scene::new("1;0xEW:mined;{\"line\":9,\"id\":\"forged\"}\n2;0xE:mined\n");

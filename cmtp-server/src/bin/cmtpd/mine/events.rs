@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use cmtp_client::{Beginning, Event, Events, EventsError};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
@@ -27,7 +27,10 @@ struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     fn new(access: &'a Access, target: &'a Fqmn, next: u64, time: Option<SystemTime>) -> Self {
-        let events = Events::new(access.channel(), target.clone(), Beginning::Event(next));
+        let events = match time {
+            Some(_) => Events::resume(access.channel(), target.clone(), next - 1, time),
+            None => Events::new(access.channel(), target.clone(), Beginning::Event(next)),
+        };
         Self { access, target, next, time, events, refused: Refused::default() }
     }
 
@@ -36,14 +39,17 @@ impl<'a> Follower<'a> {
         loop {
             match self.events.next().await {
                 Ok(Some(event)) => {
-                    let time = event.json()["time"].as_str().map(cmtp_client::text::time);
-                    (self.next, self.time) = (event.sequence() + 1, time.and_then(Result::ok));
+                    (self.next, self.time) = (event.sequence() + 1, event.time());
                     return Ok(event);
                 }
                 // The node stops.
                 Ok(None) => tokio::time::sleep(PAUSE).await,
                 Err(EventsError::Refused(ending))
                     if self.refused.again(self.access, ending.status()).await => {}
+                Err(error @ EventsError::Diverged(_)) => {
+                    let target = self.target.target();
+                    bail!("{target}: {error}; choose the next event with --from");
+                }
                 Err(error) => return Err(error).context(self.target.target().to_owned()),
             }
             self.events = Self::new(self.access, self.target, self.next, self.time).events;
