@@ -1,5 +1,7 @@
 //! `cmtp sub`: events. `cmtp-spec/spec/29-events.md`.
 
+use std::ops::RangeInclusive;
+
 use anyhow::Context;
 use clap::Args;
 use cmtp_client::{Beginning, Event, Events, NodeUrl};
@@ -10,12 +12,15 @@ use crate::ask::{Stopped, act, act_until_stopped, target};
 use crate::caller::CallerArgs;
 use crate::duration::beginning;
 use crate::exit::{Failure, Outcome};
-use crate::terminal;
+use crate::output::until_closed;
+use crate::terminal::{self, say};
 use crate::work::{Work, Worker};
 
 /// Follow a channel of a node, or the changes of what a node keeps.
 ///
-/// Each event is a line. Where the connection is lost the command goes on behind the last event that came.
+/// Each event is a line. A pipe or file gets the text unchanged, except that line ends become \n and \r; --json is exact.
+/// After a lost connection the command resumes after its last event. It names expired events on standard error, exits 1 if a restore
+/// from a backup took its position away, and exits 0 when its output is closed.
 ///
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen --from 1 --count 10 --json
@@ -67,37 +72,57 @@ impl Sub {
         }
         act((&self.caller, &self.url), &target, async |channel| {
             let from = self.from.unwrap_or(Beginning::Now);
-            self.follow(Events::new(channel.clone(), target.clone(), from)).await
+            until_closed(self.follow(Events::new(channel.clone(), target.clone(), from))).await
         })
     }
 
-    /// Prints events until enough came.
-    async fn follow(&self, mut events: Events) -> Result<(), Stopped> {
+    /// Prints events until enough came. Returns whether standard output is still open.
+    async fn follow(&self, mut events: Events) -> Result<bool, Stopped> {
+        events.subscribe().await?;
+        if let (Some(Beginning::Event(from)), Some(newest)) = (self.from, events.previous())
+            && from.saturating_sub(1) > newest
+        {
+            say!(
+                "cmtp: --from {from} is in the future: the newest number is {newest}; events before {from} will be skipped"
+            );
+        }
         let mut left = self.count;
         while left != Some(0)
             && let Some(event) = events.next().await?
         {
-            self.print(&event)?;
+            match event.expired_before().map(RangeInclusive::into_inner) {
+                Some((first, last)) if first == last => say!("cmtp: event {first} expired"),
+                Some((first, last)) => say!("cmtp: events {first} to {last} expired"),
+                None => {}
+            }
+            if !self.print(&event)? {
+                return Ok(false);
+            }
             left = left.map(|left| left - 1);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Prints an event. Returns whether standard output is still open.
     pub(crate) fn print(&self, event: &Event) -> anyhow::Result<bool> {
         let line = match self.json {
             true => terminal::Json(event.json()).to_string(),
-            false => shown(event.json()),
+            false => terminal::one_line(&described(event.json())),
         };
         terminal::write_on(format!("{line}\n").as_bytes())
     }
 }
 
-/// An event for a person: what was published, or what changed.
+/// An event for a person, with control characters escaped.
 pub(crate) fn shown(event: &Value) -> String {
-    let text = |key: &str| event[key].as_str().map(terminal::printable);
+    terminal::printable(&described(event))
+}
+
+/// What was published, or what changed. The text is not escaped.
+pub(crate) fn described(event: &Value) -> String {
+    let text = |key: &str| event[key].as_str().map(str::to_owned);
     if let Some(changes) = event["changes"].as_array() {
-        return changes.iter().map(shown).collect::<Vec<_>>().join("; ");
+        return changes.iter().map(described).collect::<Vec<_>>().join("; ");
     }
     if let Some(changed) = text("changed") {
         return match (event["version"].as_u64(), event["size"].as_u64(), text("owner")) {

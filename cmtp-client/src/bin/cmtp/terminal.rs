@@ -5,6 +5,7 @@ use std::fmt;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::Context;
 use clap::ColorChoice;
@@ -31,6 +32,14 @@ pub(crate) fn fitted(stream: &impl AsFd, tree: String) -> String {
         Some((Width(columns), _)) => cmtp_client::fit(&tree, columns.into()),
         None => tree,
     }
+}
+
+/// A peer's text as one line of standard output.
+///
+/// A terminal gets it [`printable`]. A pipe or a file gets it unchanged, except that line ends become `\n` and `\r`.
+pub(crate) fn one_line(text: &str) -> String {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    if *IS_TERMINAL { printable(text) } else { text.replace('\n', "\\n").replace('\r', "\\r") }
 }
 
 /// Writes to standard output; a reader that went away is no error.

@@ -1,0 +1,42 @@
+//! Ends a long-running command when the reader of its standard output is gone, as after `| head -1`.
+
+use std::future::pending;
+use std::io;
+use std::os::fd::AsFd;
+
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
+
+use crate::terminal::say;
+
+/// Runs `work` until it ends, or until standard output is closed. Says so in that case, and returns `Ok`.
+///
+/// `work` returns whether its last write succeeded, as [`write_on`](crate::terminal::write_on) tells it. A closed pipe is noticed
+/// even while `work` has nothing to write.
+pub(crate) async fn until_closed<E>(work: impl Future<Output = Result<bool, E>>) -> Result<(), E> {
+    let is_open = tokio::select! {
+        biased;
+        is_open = work => is_open?,
+        () = closed() => false,
+    };
+    if !is_open {
+        say!("cmtp: stopped because standard output was closed");
+    }
+    Ok(())
+}
+
+/// Waits until the other end of standard output is closed.
+async fn closed() {
+    // The checked constructor would make standard output non-blocking. This one fails only for a file, which has no reader.
+    let out = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
+    if let Ok(out) = out {
+        while let Ok(ready) = out.ready(Interest::WRITABLE).await {
+            if ready.is_write_closed() {
+                return;
+            }
+            // Clears the readiness, so that the next wait lasts until something changes.
+            let _would_block = out.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        }
+    }
+    pending().await
+}
