@@ -17,6 +17,7 @@ use crate::ending::Ending;
 use crate::events::position::{PREVIOUS, Position};
 use crate::lines::Lines;
 use crate::request::Request;
+use crate::state::StateError;
 
 /// The events of a channel, or the changes of what a node keeps.
 ///
@@ -100,6 +101,9 @@ pub enum EventsError {
     /// and follow again from a time or from the start.
     #[error("{}", .0.detail().unwrap_or("this position is not in the node's history"))]
     Diverged(Box<Ending>),
+    /// A [`Watch`](crate::Watch) could not read a key.
+    #[error(transparent)]
+    State(#[from] StateError),
     /// What came is no event.
     #[error("an event can't be read: {0}")]
     Malformed(String),
@@ -140,6 +144,12 @@ impl Events {
     pub fn dead_letters(channel: Channel, target: Fqmn, group: &str) -> Self {
         let fields = vec![("group", group.to_owned()), ("verb", "dead".to_owned())];
         Self { kind: Kind::DeadLetters, fields, ..Self::new(channel, target, Beginning::Now) }
+    }
+
+    /// [EVT-8] Asks a change feed for erasure notices.
+    pub(crate) fn with_erasures(mut self) -> Self {
+        self.fields.push(("notify", "erasures".to_owned()));
+        self
     }
 
     /// Waits until the node has confirmed the subscription. [`Events::next`] does this too, if needed.
@@ -341,7 +351,36 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use std::sync::Arc;
+
+    use cmtp_spec::binding;
+
     use super::*;
+    use crate::testing::{FakeNode, NODE, Sample};
+    use crate::{Client, ClientConfig, Identity, Trust, reading};
+
+    #[tokio::test]
+    async fn a_follower_outwaits_an_older_node_that_sends_nothing_at_first() {
+        // [EVT-4]
+        let node = FakeNode::listen(NODE, binding::ALPN);
+        let identity = Arc::new(Identity::ephemeral().unwrap());
+        let client = Client::new(ClientConfig::new(identity)).unwrap();
+        let channel = Channel::new(client, "127.0.0.1", node.address().port(), Trust::FirstUse);
+        let (connected, (peer, _control)) = tokio::join!(channel.connect(), node.greet());
+        connected.unwrap();
+        let mut events =
+            Events::new(channel.clone(), Fqmn::parse("0xE:quiet").unwrap(), Beginning::Now);
+        let patience =
+            reading::patience(&channel.prepare(events.request().unwrap()).await.unwrap());
+        let late = async {
+            let request = peer.request().await;
+            tokio::time::sleep(patience + Duration::from_secs(1)).await;
+            let status = Status::FORBIDDEN;
+            request.answer(&Sample { status, refused: true, ..peer.answer() }).await;
+        };
+        let (next, ()) = tokio::join!(events.next(), late);
+        assert!(matches!(next, Err(EventsError::Refused(_))), "{next:?}");
+    }
 
     #[test]
     fn an_event_is_what_its_line_says() {

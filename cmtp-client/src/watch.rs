@@ -1,13 +1,27 @@
 //! What a node keeps below a key, and then each change of it. `cmtp-spec/spec/27-state.md`, `29-events.md`.
 
+mod live_keys;
+
 use std::collections::{HashMap, VecDeque};
 use std::slice;
+use std::time::Duration;
 
+use bytes::Bytes;
+use cmtp_spec::Status;
+use futures::future::try_join_all;
+use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::events::{Events, EventsError};
+use crate::clock;
+use crate::events::{Event, Events, EventsError};
+use crate::state::{KeptRow, Presence, State, StateError};
+use crate::watch::live_keys::LiveKeys;
 
 /// The keys that are there, a mark, and from then on each change, once and in its order: [`State::watch`](crate::State::watch).
+///
+/// A key that is erased or reaches the end of its `ttl` is reported as [`Watched::Delete`], once the node confirms that it is
+/// gone. Older nodes report no erasures, and a `ttl` only for the keys of the first list. If the node is restored from a
+/// backup, the watch fails with [`EventsError::Diverged`]; start a new one.
 ///
 /// ```no_run
 /// # async fn example(state: cmtp_client::State) -> Result<(), Box<dyn std::error::Error>> {
@@ -24,13 +38,20 @@ use crate::events::{Events, EventsError};
 /// ```
 #[derive(Debug)]
 pub struct Watch {
-    ready: VecDeque<Watched>,
+    state: State,
+    /// The watched key or address.
+    above: String,
+    changes: Events,
+    with_values: bool,
+    ready: VecDeque<Update>,
     /// Versions of the keys that were there: changes begin before they were listed.
     listed: HashMap<String, u64>,
-    changes: Events,
+    live: LiveKeys,
+    /// Whether an erasure notice has arrived since the keys were last listed.
+    must_list: bool,
 }
 
-/// What a watch tells. Closed: a key has a value or none. That a value's `ttl` ends is no change.
+/// What a watch tells. Closed: a key has a value or none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watched {
     /// A key has a value.
@@ -40,23 +61,71 @@ pub enum Watched {
         /// The value's.
         version: u64,
     },
-    /// A key was removed.
+    /// A key was deleted or erased, or its `ttl` ended.
     Delete {
         /// Such as `0x001:color`.
         key: String,
-        /// The removal's.
+        /// The deletion's. An erasure or expiry has none, and repeats the version of the last [`Watched::Put`].
         version: u64,
     },
     /// All keys were told that were there; changes follow.
     CaughtUp,
 }
 
+/// A [`Watched`] with its details.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Update {
+    /// What happened.
+    pub watched: Watched,
+    /// The value of a [`Watched::Put`], if the watch is from [`State::watch_with_values`] and the node still has it.
+    pub value: Option<Bytes>,
+    /// Set if a key was removed without a write, or the value of a [`Watched::Put`] was gone before it could be read.
+    pub cause: Option<RemovalCause>,
+}
+
+/// Why a value is gone although nobody deleted it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemovalCause {
+    /// The node's operator erased it.
+    Erased,
+    /// Its `ttl` ended.
+    Expired,
+}
+
+/// A key that exists when a watch starts.
+pub(crate) struct Listed {
+    pub(crate) row: KeptRow,
+    pub(crate) value: Option<Bytes>,
+}
+
 impl Watch {
-    /// `changes` begin before these keys and versions were read.
-    pub(crate) fn new(listed: Vec<(String, u64)>, changes: Events) -> Self {
-        let there = listed.iter().cloned().map(|(key, version)| Watched::Put { key, version });
-        let ready = there.chain([Watched::CaughtUp]).collect();
-        Self { ready, listed: listed.into_iter().collect(), changes }
+    pub(crate) fn new(state: State, above: &str, changes: Events, with_values: bool) -> Self {
+        let (ready, listed, live) = Default::default();
+        Self {
+            state,
+            above: above.to_owned(),
+            changes,
+            with_values,
+            ready,
+            listed,
+            live,
+            must_list: false,
+        }
+    }
+
+    /// Reports these keys first. They were read after the start of the changes.
+    pub(crate) fn after(mut self, listed: Vec<Listed>) -> Self {
+        for Listed { row, value } in listed {
+            let (key, version) = (key_of(&row.target), row.version);
+            self.live.put(&key, version, row.expires.as_deref().and_then(micros));
+            self.listed.insert(key.clone(), version);
+            let value = value.filter(|_| self.with_values);
+            self.ready.push_back(Update { value, ..Update::new(Watched::Put { key, version }) });
+        }
+        self.ready.push_back(Update::new(Watched::CaughtUp));
+        self
     }
 
     /// Waits for what comes next; `None` where the node has no more, ever. May be dropped and called again.
@@ -64,32 +133,144 @@ impl Watch {
     /// # Errors
     /// [`EventsError`].
     pub async fn next(&mut self) -> Result<Option<Watched>, EventsError> {
+        Ok(self.next_update().await?.map(|update| update.watched))
+    }
+
+    /// Like [`Watch::next`], with the value and the cause of a removal.
+    ///
+    /// # Errors
+    /// [`EventsError`].
+    pub async fn next_update(&mut self) -> Result<Option<Update>, EventsError> {
         while self.ready.is_empty() {
-            let Some(event) = self.changes.next().await? else { break };
-            let event = event.json();
-            for change in event["changes"].as_array().map_or(slice::from_ref(event), Vec::as_slice)
-            {
-                self.take(change)
-                    .ok_or_else(|| EventsError::Malformed("no change of State".to_owned()))?;
+            // Changes that have arrived go first: they may renew a key, or bring further erasure notices.
+            let is_idle = !self.changes.is_at_hand();
+            if is_idle && self.must_list {
+                self.find_missing().await?;
+                continue;
+            }
+            let check_at = self.live.next_check().filter(|_| is_idle);
+            tokio::select! {
+                biased;
+                () = wait_until(check_at) => self.check_due().await?,
+                event = self.changes.next() => match event? {
+                    Some(event) => self.apply(&event)?,
+                    None => return Ok(None),
+                },
             }
         }
+        self.read_value().await?;
         Ok(self.ready.pop_front())
     }
 
-    fn take(&mut self, change: &Value) -> Option<()> {
-        let (key, version) = (key_of(change["changed"].as_str()?), change["version"].as_u64()?);
-        if self.listed.get(&key).is_none_or(|listed| *listed < version) {
-            self.listed.remove(&key);
-            self.ready.push_back(match change["size"] {
-                Value::Null => Watched::Delete { key, version },
-                _ => Watched::Put { key, version },
-            });
+    fn apply(&mut self, event: &Event) -> Result<(), EventsError> {
+        if event.is_erased() {
+            self.must_list |= !self.live.is_empty();
+            return Ok(());
         }
+        let json = event.json();
+        let changes = json["changes"].as_array().map_or(slice::from_ref(json), Vec::as_slice);
+        let applied = changes.iter().try_for_each(|change| self.apply_change(change));
+        applied.ok_or_else(|| EventsError::Malformed("no change of State".to_owned()))
+    }
+
+    fn apply_change(&mut self, change: &Value) -> Option<()> {
+        let (key, version) = (key_of(change["changed"].as_str()?), change["version"].as_u64()?);
+        if self.listed.get(&key).is_some_and(|listed| *listed >= version) {
+            return Some(());
+        }
+        self.listed.remove(&key);
+        let watched = if change["size"].is_null() {
+            self.live.remove(&key);
+            Watched::Delete { key, version }
+        } else {
+            self.live.put(&key, version, change["expires"].as_str().and_then(micros));
+            Watched::Put { key, version }
+        };
+        self.ready.push_back(Update::new(watched));
         Some(())
+    }
+
+    /// [EVT-8] An erasure notice names no key, so the keys are listed again.
+    async fn find_missing(&mut self) -> Result<(), StateError> {
+        let rows = self.state.list(&self.above).await?;
+        self.live.check_missing(&rows.iter().map(|row| key_of(&row.target)).collect());
+        self.must_list = false;
+        Ok(())
+    }
+
+    /// Asks the node about keys that may be gone. Only its clock decides that a `ttl` has ended.
+    async fn check_due(&mut self) -> Result<(), StateError> {
+        let keys: Vec<_> = self.live.due(clock::now()).take(CHECKS).cloned().collect();
+        let found = try_join_all(keys.iter().map(|key| self.state.presence(key))).await?;
+        for (key, presence) in keys.into_iter().zip(found) {
+            let Some(live) = self.live.get(&key) else { continue };
+            let cause = match presence {
+                Presence::Erased => Some(RemovalCause::Erased),
+                // Without a `ttl`, retention removed the deletion before the feed could send it.
+                Presence::Absent { newest } if newest <= live.version => {
+                    live.expires.map(|_| RemovalCause::Expired)
+                }
+                // The node's clock is behind, or the feed is about to bring a later write.
+                Presence::Value | Presence::Absent { .. } => {
+                    let again = clock::now().saturating_add(clock::micros(RECHECK));
+                    self.live.check_at(&key, live.expires.map(|expires| expires.max(again)));
+                    continue;
+                }
+                Presence::Hidden => {
+                    self.live.remove(&key);
+                    continue;
+                }
+            };
+            self.live.remove(&key);
+            let watched = Watched::Delete { key, version: live.version };
+            self.ready.push_back(Update { cause, ..Update::new(watched) });
+        }
+        Ok(())
+    }
+
+    /// Reads the value of the next update, if it is wanted and missing.
+    async fn read_value(&mut self) -> Result<(), StateError> {
+        let update = self.ready.front_mut().filter(|it| self.with_values && it.value.is_none());
+        let Some(Update { watched: Watched::Put { key, version }, value, cause }) = update else {
+            return Ok(());
+        };
+        *value = match self.state.get_version(key, *version).await {
+            Err(StateError::Refused(answer)) if answer.status() == Status::ERASED => None,
+            kept => kept?.map(|kept| kept.data),
+        };
+        if value.is_none() {
+            let has_ttl = self.live.get(key).is_some_and(|live| live.expires.is_some());
+            *cause = Some(if has_ttl { RemovalCause::Expired } else { RemovalCause::Erased });
+        }
+        Ok(())
     }
 }
 
+impl Update {
+    const fn new(watched: Watched) -> Self {
+        Self { watched, value: None, cause: None }
+    }
+}
+
+/// Waits until the wall clock reaches `time`, or for ever. Looks again and again, because that clock can jump.
+async fn wait_until(time: Option<u64>) {
+    let Some(time) = time else { return std::future::pending().await };
+    while let Some(left) = time.checked_sub(clock::now()) {
+        tokio::time::sleep(Duration::from_micros(left).min(RECHECK)).await;
+    }
+}
+
+/// A time in RFC 3339 as microseconds since 1970.
+fn micros(text: &str) -> Option<u64> {
+    text.parse::<Timestamp>().ok()?.as_microsecond().try_into().ok()
+}
+
 /// What stands behind a target's opcode.
-pub(crate) fn key_of(target: &str) -> String {
+fn key_of(target: &str) -> String {
     target.split_once(':').map_or(target, |(_, key)| key).to_owned()
 }
+
+/// Keys that are checked concurrently.
+const CHECKS: usize = 16;
+/// The pause before a key is checked again.
+const RECHECK: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_spec::Status;
 use futures::{StreamExt, stream};
 
 use crate::clock;
@@ -18,6 +19,7 @@ use crate::services::events::changes::router::{Next, Router, Subscription, write
 use crate::services::events::lines::SEGMENT;
 use crate::services::events::position::{History, Times};
 use crate::services::events::recent::Recent;
+use crate::services::fields::text;
 use crate::services::iam::standing::Standing;
 use crate::services::registrar;
 use crate::services::service::{Call, Reply};
@@ -36,6 +38,7 @@ struct Feed {
     subscription: Subscription,
     /// The feed has the changes of this target and of all below it.
     target: String,
+    wants_erasures: bool,
     standing: Standing,
     room: Portion<'static>,
     /// Writes that may concern the feed, and are not sent yet.
@@ -70,7 +73,16 @@ impl Feeds {
         let times = |entry| Ok(Some(Times { published: time_of(journal, entry)?, erased: None }));
         let history = History { journal, last: there.saturating_sub(1), times: &times };
         let start = history.start(call.origin, next)?;
+        let wants_erasures = match text(call.origin, NOTIFY)? {
+            None => false,
+            Some("erasures") => true,
+            Some(other) => {
+                let detail = format!("the field {NOTIFY} is {other:?}; expected erasures");
+                return Err(Refusal::new(Status::BAD_REQUEST, detail));
+            }
+        };
         let feed = Feed {
+            wants_erasures,
             recent: Arc::clone(&self.recent),
             subscription: self.router.subscribe(&target),
             target,
@@ -134,8 +146,13 @@ impl Feed {
             tokio::time::sleep(RETRY).await;
             return Ok(None);
         };
-        for write in writes {
+        for (index, write) in writes.iter().enumerate() {
             let Some(&entry) = self.due.front() else { break };
+            // [EVT-8] One notice covers a run of erasures.
+            let ends_run = write.is_erased && writes.get(index + 1).is_none_or(|it| !it.is_erased);
+            if self.wants_erasures && ends_run {
+                return Ok(Some(write.notice(entry)));
+            }
             if let Some(line) = write.line(entry, &self.target, &rights) {
                 return Ok(Some(line));
             }
@@ -153,6 +170,8 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
+/// The field of an origin that asks for erasure notices.
+const NOTIFY: &str = "notify";
 /// Writes that are looked up at a time.
 const PAGE: usize = 64;
 const RETRY: Duration = Duration::from_millis(50);

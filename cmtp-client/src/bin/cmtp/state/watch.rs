@@ -1,19 +1,21 @@
 //! `cmtp watch`.
 
 use clap::Args;
-use cmtp_client::{State, Watched};
+use cmtp_client::{RemovalCause, State, Update, Watched};
 use data_encoding::BASE64;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::ask::Stopped;
-use crate::events::shown;
+use crate::events::described;
 use crate::exit::Outcome;
+use crate::output::until_closed;
 use crate::state::KeyArgs;
 use crate::terminal;
 
 /// Print a key and those below it, then the line caught-up, then each change.
 ///
-/// No change is missed or told twice, also where the connection is lost. That a value's ttl ends is no change.
+/// No change is missed or repeated, even if the connection is lost. A key that is erased, or whose ttl ends, is printed as a
+/// delete with (erased) or (expired). The command exits 1 if the node is restored from a backup, and 0 when its output is closed.
 ///
 ///   cmtp watch cmtp://127.0.0.1/0x001
 ///   cmtp watch cmtp://127.0.0.1/0x001:color --count 1 --json
@@ -27,7 +29,7 @@ pub(crate) struct Watch {
     /// End after so many changes.
     #[arg(long, value_name = "NUMBER")]
     count: Option<u64>,
-    /// Leave the values out, each of which takes a request.
+    /// Leave the values out. Each changed or large value takes a request.
     #[arg(long)]
     keys_only: bool,
     /// Print each line as JSON.
@@ -37,55 +39,61 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) fn run(self) -> Outcome {
-        let changes = format!("0xE:{}", self.key.target("0xS")?.target());
-        self.key.act("0xS", async |state, key| {
-            let (mut watch, mut left) = (state.watch(key).await?, None);
-            let stopped = |error| match Stopped::from(error) {
-                Stopped::Refused(refusal, _) => {
-                    Stopped::Refused(refusal, cmtp_codec::Fqmn::parse_target(&changes).ok())
-                }
-                other => other,
-            };
-            while left != Some(0)
-                && let Some(watched) = watch.next().await.map_err(stopped)?
-            {
-                left = if watched == Watched::CaughtUp {
-                    self.count
-                } else {
-                    left.map(|left| left - 1)
-                };
-                let line = self.line(&state, watched).await?;
-                if !terminal::write_on(format!("{line}\n").as_bytes())? {
-                    break;
-                }
-            }
-            Ok(())
-        })
+        self.key.act("0xS", async |state, key| until_closed(self.follow(&state, key)).await)
     }
 
-    async fn line(&self, state: &State, watched: Watched) -> Result<String, Stopped> {
-        let (kind, key, version) = match watched {
+    /// Prints updates until enough came. Returns whether standard output is still open.
+    async fn follow(&self, state: &State, key: &str) -> Result<bool, Stopped> {
+        let mut watch = match self.keys_only {
+            true => state.watch(key).await?,
+            false => state.watch_with_values(key).await?,
+        };
+        let stopped = |error| match Stopped::from(error) {
+            Stopped::Refused(refusal, _) => Stopped::Refused(
+                refusal,
+                cmtp_codec::Fqmn::parse_target(&format!("0xE:0xS:{key}")).ok(),
+            ),
+            other => other,
+        };
+        let mut left = None;
+        while left != Some(0)
+            && let Some(update) = watch.next_update().await.map_err(stopped)?
+        {
+            left = match update.watched {
+                Watched::CaughtUp => self.count,
+                _ => left.map(|left| left - 1),
+            };
+            if !terminal::write_on(format!("{}\n", self.line(update)).as_bytes())? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn line(&self, update: Update) -> String {
+        let (kind, key, version) = match update.watched {
             Watched::Put { key, version } => ("put", key, version),
             Watched::Delete { key, version } => ("delete", key, version),
-            Watched::CaughtUp if self.json => return Ok(json!({"type": "caught-up"}).to_string()),
-            Watched::CaughtUp => return Ok("caught-up".to_owned()),
+            Watched::CaughtUp if self.json => return json!({"type": "caught-up"}).to_string(),
+            Watched::CaughtUp => return "caught-up".to_owned(),
         };
         let target = format!("0xS:{key}");
         let mut line = json!({"type": kind, "target": target, "version": version});
-        if kind == "put" && !self.keys_only {
-            match state.get_version(&key, version).await? {
-                Some(kept) => match std::str::from_utf8(&kept.data) {
-                    Ok(text) => line["data"] = json!(text),
-                    Err(_no_text) => line["base64"] = json!(BASE64.encode(&kept.data)),
-                },
-                None => line["erased"] = Value::Bool(true),
-            }
+        match update.value.as_deref().map(|value| (value, str::from_utf8(value))) {
+            Some((_, Ok(text))) => line["data"] = json!(text),
+            Some((value, Err(_no_text))) => line["base64"] = json!(BASE64.encode(value)),
+            None => {}
+        }
+        let cause =
+            update.cause.map(|it| if it == RemovalCause::Expired { "expired" } else { "erased" });
+        if let Some(cause) = cause {
+            line[cause] = json!(true);
         }
         if self.json {
-            return Ok(terminal::Json(&line).to_string());
+            return terminal::Json(&line).to_string();
         }
-        let line =
-            format!("{kind} {}  version {version}  {}", terminal::printable(&target), shown(&line));
-        Ok(line.trim_end().to_owned())
+        let value = cause.map_or_else(|| described(&line), |cause| format!("({cause})"));
+        let gap = if value.is_empty() { "" } else { "  " };
+        terminal::one_line(&format!("{kind} {target}  version {version}{gap}{value}"))
     }
 }

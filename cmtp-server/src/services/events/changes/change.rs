@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::Fqmn;
 use cmtp_codec::journal::Record;
-use cmtp_spec::Opcode;
+use cmtp_codec::{Entry, Fqmn};
+use cmtp_spec::{EntryType, Opcode};
 use serde_json::{Value, json};
 
 use crate::clock::text_of;
@@ -20,6 +20,8 @@ use crate::services::state::{Writes, Written};
 pub(super) struct Write {
     time: u64,
     is_batch: bool,
+    /// Whether the entry is a write to State that can't be read any more, or the note of its erasure.
+    pub(super) is_erased: bool,
     changes: Arc<[Change]>,
 }
 
@@ -33,6 +35,11 @@ impl Write {
     /// The changed targets.
     pub(super) fn targets(&self) -> impl Iterator<Item = &str> {
         self.changes.iter().map(|change| change.target.as_str())
+    }
+
+    /// [EVT-8] The erasure notice for this entry.
+    pub(super) fn notice(&self, entry: u64) -> Bytes {
+        line::erased(entry, self.time)
     }
 
     /// The line for a follower of `followed`; `None` if the write changed nothing there that the follower may read.
@@ -63,7 +70,9 @@ impl Decoded for Write {
             Some(Writes::Batch(written)) => (true, written.iter().map(Change::of_key).collect()),
             None => (false, registrar::name_write(piece).iter().map(Change::of_name).collect()),
         };
-        Self { time: piece.entry.time, is_batch, changes: changes.into() }
+        let is_erased = is_erasure(&piece.entry)
+            || piece.entry.opcode == Opcode::SW && !piece.hidden.keys.has_content();
+        Self { time: piece.entry.time, is_batch, is_erased, changes: changes.into() }
     }
 
     fn weight(&self) -> usize {
@@ -73,7 +82,10 @@ impl Decoded for Write {
 
 impl Change {
     fn of_key(written: &Written) -> Self {
-        let about = json!({ "version": written.version, "size": written.made.size });
+        let mut about = json!({ "version": written.version, "size": written.made.size });
+        if let Some(expires) = written.made.expires.and_then(text_of) {
+            about["expires"] = json!(expires);
+        }
         Self { target: format!("{}:{}", Opcode::S, written.key), about }
     }
 
@@ -86,6 +98,12 @@ impl Change {
         json["changed"] = json!(self.target);
         json
     }
+}
+
+/// Whether an entry notes the erasure of a write to State.
+pub(super) fn is_erasure(entry: &Entry) -> bool {
+    entry.opcode == Opcode::SW
+        && [EntryType::REDACTED, EntryType::FORGOTTEN].contains(&entry.entry_type)
 }
 
 /// Bytes of a change's JSON object in memory, about.

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::refusal::Refusal;
-use crate::services::events::changes::change::Write;
+use crate::services::events::changes::change::{Write, is_erasure};
 use crate::services::events::recent::Recent;
 use crate::services::order::unreadable;
 use crate::storage::journal::Follower;
@@ -133,7 +133,10 @@ async fn route(recent: &Recent<Write>, inboxes: &Inboxes, all: Range<u64>) -> Re
     while !rest.is_empty() {
         let writes = recent.read(rest).await?;
         for (&entry, write) in rest.iter().zip(&writes) {
-            for inbox in write.targets().flat_map(prefixes).filter_map(|it| inboxes.get(it)) {
+            // The note of an erasure has only hashes of its keys, so it may concern any feed.
+            let all = write.is_erased.then(|| inboxes.values()).into_iter().flatten();
+            let named = write.targets().flat_map(prefixes).filter_map(|it| inboxes.get(it));
+            for inbox in named.chain(all) {
                 inbox.send_if_modified(|inbox| inbox.push(entry));
             }
         }
@@ -142,7 +145,7 @@ async fn route(recent: &Recent<Write>, inboxes: &Inboxes, all: Range<u64>) -> Re
     Ok(next)
 }
 
-/// The successful writes to State and names among the first of these durable entries, and the first entry that is left.
+/// The successful writes to State and names, and the erasures in State, among the first of these durable entries, and the first entry that is left.
 pub(super) async fn writes(
     journal: &Follower,
     all: Range<u64>,
@@ -153,6 +156,7 @@ pub(super) async fn writes(
         entry.entry_type == EntryType::OUTCOME
             && [Opcode::SW, Opcode::RW].contains(&entry.opcode)
             && entry.status < Status::BAD_REQUEST
+            || is_erasure(&entry)
     };
     let numbered = (all.start..).zip(&entries);
     let writes = numbered.filter(|(_, entry)| Entry::from_bytes(entry).is_some_and(is_write));

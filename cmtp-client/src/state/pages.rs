@@ -1,0 +1,64 @@
+//! Lists and histories, page by page.
+
+use bytes::Bytes;
+use cmtp_spec::Opcode;
+use data_encoding::BASE64;
+use futures::{Stream, TryStreamExt, stream};
+use serde::Deserialize;
+
+use crate::request::Request;
+use crate::state::{KeptRow, State, StateError, read, target};
+
+#[derive(Deserialize)]
+struct Page {
+    keys: Vec<Row>,
+    next: Option<String>,
+}
+
+/// A row, with its value if the node included that.
+#[derive(Deserialize)]
+pub(super) struct Row {
+    #[serde(flatten)]
+    pub(super) kept: KeptRow,
+    data: Option<String>,
+    base64: Option<String>,
+}
+
+impl State {
+    /// Like [`State::list`], but yields each page of up to 1,000 keys as it arrives. A page may be empty.
+    pub fn list_pages(&self, above: &str) -> impl Stream<Item = Result<Vec<KeptRow>, StateError>> {
+        let pages = self.pages(above, vec![("verb", "list".to_owned())]);
+        pages.map_ok(|rows| rows.into_iter().map(|row| row.kept).collect())
+    }
+
+    /// The rows of all pages.
+    pub(super) async fn rows(&self, key: &str, verb: &str) -> Result<Vec<KeptRow>, StateError> {
+        let rows: Vec<Row> = self.pages(key, vec![("verb", verb.to_owned())]).try_concat().await?;
+        Ok(rows.into_iter().map(|row| row.kept).collect())
+    }
+
+    /// The pages of a read with these fields.
+    pub(super) fn pages(
+        &self,
+        key: &str,
+        fields: Vec<(&'static str, String)>,
+    ) -> impl Stream<Item = Result<Vec<Row>, StateError>> {
+        stream::try_unfold(Some(fields), move |fields| async move {
+            let Some(mut fields) = fields else { return Ok(None) };
+            let request = Request::new(target(Opcode::S, key)?).saying(fields.clone());
+            let Page { keys, next } = read(&self.ask(request).await?)?;
+            fields.retain(|(name, _)| *name != AFTER);
+            let next = next.map(|next| [fields, vec![(AFTER, next)]].concat());
+            Ok(Some((keys, next)))
+        })
+    }
+}
+
+impl Row {
+    pub(super) fn take_value(&mut self) -> Option<Bytes> {
+        let bytes = || BASE64.decode(self.base64.take()?.as_bytes()).ok();
+        self.data.take().map(String::into_bytes).or_else(bytes).map(Bytes::from)
+    }
+}
+
+const AFTER: &str = "after";

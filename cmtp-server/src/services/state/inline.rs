@@ -1,0 +1,77 @@
+//! Values inside the rows of a list, so that a reader of many keys needs no request for each.
+
+use std::time::Duration;
+
+use cmtp_spec::Status;
+use data_encoding::BASE64;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::refusal::Refusal;
+use crate::services::fields::text;
+use crate::services::service::Call;
+use crate::services::state::list::Line;
+use crate::services::state::values::Values;
+use crate::share::pot::Portion;
+
+/// A value as a member of its row. It is at most twice as long as the value.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Inline {
+    Data(String),
+    Base64(String),
+}
+
+impl Inline {
+    fn new(value: &[u8]) -> Self {
+        // JSON takes six bytes for each of the other control characters.
+        let is_short = |text: &&str| text.bytes().all(|it| it >= b' ' || b"\t\n\r".contains(&it));
+        match str::from_utf8(value).ok().filter(is_short) {
+            Some(text) => Self::Data(text.to_owned()),
+            None => Self::Base64(BASE64.encode(value)),
+        }
+    }
+}
+
+/// [EVT-10] Adds values to the rows if the request asks for them, as far as size, memory and time allow.
+pub(super) async fn add_values(
+    lines: &mut [Line],
+    values: &Values,
+    call: &Call<'_>,
+    room: &mut Portion<'_>,
+) -> Result<(), Refusal> {
+    match text(call.origin, INCLUDE)? {
+        None => return Ok(()),
+        Some("values") => {}
+        Some(other) => {
+            let detail = format!("the field {INCLUDE} is {other:?}; expected values");
+            return Err(Refusal::new(Status::BAD_REQUEST, detail));
+        }
+    }
+    // [LIM-10] The rows are held while values are read. Without room the caller reads the values itself.
+    if room.take(lines.iter().map(|line| line.target.len() as u64 + ROW_BYTES).sum()).is_err() {
+        return Ok(());
+    }
+    let (mut left, deadline) = (PAGE_BYTES, Instant::now() + PAGE_TIME);
+    for line in lines {
+        let Some(size) = line.size.filter(|size| *size <= left.min(VALUE_BYTES)) else { continue };
+        if Instant::now() > deadline || room.take(2 * size).is_err() {
+            break;
+        }
+        left -= size;
+        let key = line.target.split_once(':').map_or("", |(_, key)| key).to_owned();
+        let value = values.read(line.entry, key, Some(room.account())).await?;
+        line.value = value.map(|value| Inline::new(&value.data));
+    }
+    Ok(())
+}
+
+const INCLUDE: &str = "include";
+/// The largest value that is included. For a larger one, a request of its own costs little.
+const VALUE_BYTES: u64 = 16 << 10;
+/// Bytes of values in a page: 1 KiB for each of 1,000 keys.
+const PAGE_BYTES: u64 = 1 << 20;
+/// Time for reading them, well below the deadline of a request.
+const PAGE_TIME: Duration = Duration::from_secs(5);
+/// Bytes of a row without its target and value, at most.
+const ROW_BYTES: u64 = 160;
