@@ -1,10 +1,14 @@
 //! Followers of channels and change feeds, and the routes that lead there. `cmtp-spec/spec/29-events.md`.
 
+mod output;
+pub(crate) mod program;
+mod restore;
+
 use std::time::Duration;
 
-use cmtp_client::{Beginning, Channel, Events, Request};
-use cmtp_codec::Fqmn;
-use cmtp_tests::load::{Caller, entries};
+use cmtp_client::{Beginning, Channel, Events, Request, Status};
+use cmtp_codec::{Field, Fqmn};
+use cmtp_tests::load::Caller;
 use cmtp_tests::{Node, until};
 use tokio::time::timeout;
 
@@ -28,11 +32,7 @@ async fn a_follower_that_is_cut_before_its_first_event_misses_none() {
         let caller = Caller::allowed(&node, &ALL);
         write(&caller.channel(), written, "old").await;
         let mut events = follow(&caller, followed, Beginning::Now);
-        until("the follower has begun", async || {
-            assert!(timeout(Duration::from_millis(100), events.next()).await.is_err());
-            entries(&node).iter().any(|entry| entry["type"] == "segment")
-        })
-        .await;
+        events.subscribe().await.unwrap();
         node.signal("TERM");
         node.wait();
         node.restart();
@@ -114,17 +114,77 @@ async fn a_stream_without_events_begins_at_once() {
     let node = Node::start("");
     let caller = Caller::allowed(&node, &ALL);
     let connection = caller.connect().await;
-    for (target, field, value) in
-        [("0xE:quiet", "group", "idle"), ("0xE:quiet", "from", "1"), ("0xE:0xS:0x001", "from", "0")]
-    {
-        let field = cmtp_codec::Field::new(field, value).unwrap();
+    for (target, field, value) in [
+        ("0xE:audit", "accept", "text/plain"),
+        ("0xE:quiet", "group", "idle"),
+        ("0xE:quiet", "from", "1"),
+        ("0xE:0xS:0x001", "from", "0"),
+    ] {
+        let field = Field::new(field, value).unwrap();
         let request = Request::new(Fqmn::parse(target).unwrap()).field(field);
         let mut stream = connection.open(request).await.unwrap();
         // A client gives up on a response that does not begin.
         until("the serve layer is sealed", async || {
-            assert!(timeout(Duration::from_millis(50), stream.next()).await.is_err());
+            let next = timeout(Duration::from_millis(50), stream.next()).await;
+            // The node's own work may add an entry to the audit stream.
+            assert!(next.is_err() || target == "0xE:audit");
             stream.deciding().is_some()
         })
         .await;
+    }
+}
+
+#[tokio::test]
+async fn an_erased_event_keeps_its_time() {
+    // [EVT-1] [EVT-6]
+    let node = Node::start("");
+    let caller = Caller::allowed(&node, &ALL);
+    let target = Fqmn::parse("0xE:orders").unwrap();
+    let first = async |from| follow(&caller, "0xE:orders", from).next().await.unwrap().unwrap();
+    write(&caller.channel(), "0xEW:orders", "secret").await;
+    let time = first(Beginning::Event(1)).await.time().unwrap();
+    assert!(node.cmtpd(&["erase", "--forget", "--of", "0xE:orders", "--yes"]).status.success());
+    write(&caller.channel(), "0xEW:orders", "public").await;
+    let erased = first(Beginning::Since(time)).await;
+    assert_eq!((erased.sequence(), erased.is_erased(), erased.time()), (1, true, Some(time)));
+    assert_eq!(first(Beginning::Since(time + Duration::from_micros(1))).await.sequence(), 2);
+    let mut resumed = Events::resume(caller.channel(), target, 1, Some(time));
+    assert_eq!(resumed.next().await.unwrap().unwrap().data(), b"public");
+}
+
+#[tokio::test]
+async fn requests_that_would_be_misunderstood_are_rejected() {
+    // [EVT-9]
+    let node = Node::start("");
+    let connection = Caller::allowed(&node, &ALL).connect().await;
+    for (target, fields, status) in [
+        ("0xEW:audit", "", Status::BAD_REQUEST),
+        ("0xEW:audit:mine", "", Status::CREATED),
+        ("0xE:0xS:0x001", "group=g", Status::BAD_REQUEST),
+        ("0xE:0xS:0x001", "verb=groups", Status::BAD_REQUEST),
+        ("0xE:0xS:0x001", "notify=all", Status::BAD_REQUEST),
+        ("0xE:orders", "previous=yesterday", Status::BAD_REQUEST),
+        ("0xE:orders", "group=g from=1", Status::BAD_REQUEST),
+        ("0xE:orders", "group=g at-once=1 from=2026-12-24T20:00:00Z", Status::BAD_REQUEST),
+        ("0xE:orders", "group=g at-once=1 previous=0", Status::BAD_REQUEST),
+        // Clients of earlier releases send these when they reconnect.
+        ("0xE:orders", "group=g at-once=1 from=2", Status::OK),
+        ("0xE:orders", "group=g verb=dead from=2", Status::OK),
+    ] {
+        let pairs = fields.split(' ').filter_map(|field| field.split_once('='));
+        let request = pairs
+            .map(|(name, value)| Field::new(name, value).unwrap())
+            .fold(Request::new(Fqmn::parse(target).unwrap()), Request::field);
+        let mut stream = connection.open(request).await.unwrap();
+        until("the response begins", async || {
+            drop(timeout(Duration::from_millis(20), stream.next()).await);
+            stream.is_over() || stream.deciding().is_some()
+        })
+        .await;
+        let found = match stream.is_over() {
+            true => stream.finish().await.unwrap().status(),
+            false => stream.deciding().unwrap().status,
+        };
+        assert_eq!(found, status, "{target} {fields}");
     }
 }

@@ -1,9 +1,14 @@
 //! Watches of State, begun while others write.
 
-use cmtp_client::{Change, State, Watched};
-use cmtp_tests::Node;
-use cmtp_tests::load::Caller;
+use std::process::Command;
+
+use cmtp_client::{Change, RemovalCause, State, Watched};
+use cmtp_tests::clock::Clock;
+use cmtp_tests::load::{Caller, entries};
+use cmtp_tests::{Home, Node, binary};
 use futures::future::join_all;
+
+use crate::events::program::Program;
 
 const ALL: [&str; 6] = ["--scope", "0xS:**", "--write", "0xS:**", "--scope", "0xE:**"];
 
@@ -66,4 +71,91 @@ async fn a_watch_shows_only_what_its_caller_may_read() {
     for told in [put("0x001:mine", 1), Some(Watched::CaughtUp), put("0x001:mine", 2)] {
         assert_eq!(watch.next().await.unwrap(), told);
     }
+}
+
+#[tokio::test]
+async fn an_erased_key_is_reported_as_deleted() {
+    // [EVT-8]
+    let node = Node::start("");
+    let state = State::new(Caller::allowed(&node, &ALL).channel());
+    for key in ["0x001:ann", "0x001:bob", "0x002:eve"] {
+        state.write(key, Change::put("x")).await.unwrap();
+    }
+    let mut watches = Vec::new();
+    for above in ["0x001", "0x001:ann"] {
+        let mut watch = state.watch(above).await.unwrap();
+        while watch.next().await.unwrap() != Some(Watched::CaughtUp) {}
+        watches.push(watch);
+    }
+    let erase =
+        |key| assert!(node.cmtpd(&["erase", "--forget", "--of", key, "--yes"]).status.success());
+    // The first watch follows while the keys are erased, the second only afterwards.
+    state.write("0x001:bob", Change::put("y")).await.unwrap();
+    assert_eq!(watches[0].next().await.unwrap(), put("0x001:bob", 2));
+    erase("0xS:0x002:eve");
+    erase("0xS:0x001:ann");
+    for watch in &mut watches {
+        let update = watch.next_update().await.unwrap().unwrap();
+        let deleted = Watched::Delete { key: "0x001:ann".to_owned(), version: 1 };
+        assert_eq!((update.watched, update.cause), (deleted, Some(RemovalCause::Erased)));
+    }
+    state.write("0x001:ann", Change::put("again")).await.unwrap();
+    for watch in &mut watches {
+        assert_eq!(watch.next().await.unwrap(), put("0x001:ann", 2));
+    }
+}
+
+#[test]
+fn the_end_of_a_ttl_is_reported_unless_the_key_was_renewed() {
+    let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(data.path(), "").unwrap();
+    let token = node.grant(&home.did, &ALL);
+    let start = |line: &str| {
+        let mut command = Command::new("env");
+        command.args(clock.variables()).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
+        Program::start(
+            command.args(line.replace('~', &node.url("")).split(' ')).args(["--token", &token]),
+        )
+    };
+    let run = |line| assert_eq!(start(line).wait().0, Some(0), "{line}");
+    run("put ~0x001:leader ann --ttl 300");
+    run("put ~0x001:leader:listed x --ttl 300");
+    let mut watch = start("watch ~0x001:leader");
+    while watch.line() != "caught-up" {}
+    for line in [
+        "put ~0x001:leader:new x --ttl 300",
+        "put ~0x001:leader:renewed x --ttl 300",
+        "put ~0x001:leader:renewed x --ttl 9000",
+    ] {
+        run(line);
+        assert!(watch.line().starts_with("put"));
+    }
+    clock.set("+10m");
+    for key in ["leader", "leader:listed", "leader:new"] {
+        assert_eq!(watch.line(), format!("delete 0xS:0x001:{key}  version 1  (expired)"));
+    }
+    run("del ~0x001:leader:renewed");
+    assert_eq!(watch.line(), "delete 0xS:0x001:leader:renewed  version 3");
+}
+
+#[tokio::test]
+async fn the_first_values_take_no_request_each() {
+    // [EVT-10] [STT-5]
+    let node = Node::start("");
+    let state = State::new(Caller::allowed(&node, &ALL).channel());
+    let mut values = vec![vec![], vec![0], vec![0xff], vec![b'x'; 20_000]];
+    values.extend((0..100).map(|number| format!("value\t{number}").into_bytes()));
+    let changes =
+        values.iter().enumerate().map(|(key, it)| (format!("{key:03}"), Change::put(it.clone())));
+    state.write_all("0x001", changes).await.unwrap();
+    let mut watch = state.watch_with_values("0x001").await.unwrap();
+    for value in &values {
+        assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), value);
+    }
+    assert!(entries(&node).len() < 20, "{}", entries(&node).len());
+    let scope = ["--scope", "0xS:0x001", "--scope", "0xS:0x001:004", "--scope", "0xE:**"];
+    let guest = State::new(Caller::allowed(&node, &scope).channel());
+    let mut watch = guest.watch_with_values("0x001").await.unwrap();
+    assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), values[4]);
+    assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
 }
