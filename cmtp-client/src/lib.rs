@@ -142,7 +142,7 @@ pub use crate::trust::{Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError, without_password};
 pub use crate::value::{PrintableJson, printable};
 pub use crate::walk::walk;
-pub use crate::watch::{Watch, Watched};
+pub use crate::watch::{RemovalCause, Update, Watch, Watched};
 
 /// What [`page`] was called before, without the file.
 #[deprecated(note = "it is called `page`")]

@@ -1,10 +1,13 @@
 //! Values that a node keeps, each under a key, in versions. `cmtp-spec/spec/27-state.md`.
 
+mod pages;
+mod watching;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Fqmn, FqmnError};
-use cmtp_spec::{FieldIndex, JournalMode, Opcode, Status, binding};
+use cmtp_spec::{FieldIndex, Opcode, Status, binding};
 use data_encoding::BASE64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -12,9 +15,8 @@ use serde_json::{Value, json};
 
 use crate::answer::Answer;
 use crate::channel::{Channel, ChannelError};
-use crate::events::{Beginning, Events};
 use crate::request::{PrepareError, Request};
-use crate::watch::{Watch, key_of};
+pub(crate) use crate::state::watching::Presence;
 
 /// The State of a node. A key is an address and what stands behind it.
 ///
@@ -94,13 +96,6 @@ pub enum StateError {
     /// What the node says makes no sense.
     #[error("the node's answer can't be read: {0}")]
     Malformed(String),
-}
-
-/// A page of a list.
-#[derive(Deserialize)]
-struct Page {
-    keys: Vec<KeptRow>,
-    next: Option<String>,
 }
 
 /// What a batch made.
@@ -197,41 +192,6 @@ impl State {
     /// [`StateError`].
     pub async fn history(&self, key: &str) -> Result<Vec<KeptRow>, StateError> {
         self.rows(key, "history").await
-    }
-
-    /// Watches a key, or an address, and all keys below it that the caller may read. It has to be allowed to read `0xE:0xS:KEY`, too.
-    ///
-    /// # Errors
-    /// [`StateError`].
-    pub async fn watch(&self, key: &str) -> Result<Watch, StateError> {
-        // What is read behind this answer has all changes up to its entry.
-        let fields = [("verb", "list".to_owned()), ("limit", "1".to_owned())];
-        let now = Request::new(target(Opcode::S, key)?).journal(JournalMode::WAL).saying(fields);
-        let receipt = self.ask(now).await?.to_saved().seal.receipt;
-        let from = Beginning::Event(receipt.and_then(|it| it.index()).unwrap_or_default());
-        let own = if key.contains(':') { self.get(key).await } else { Ok(None) };
-        let own = match own {
-            Err(StateError::Refused(answer)) if answer.status() == Status::ERASED => None,
-            own => own?.map(|kept| (key.to_owned(), kept.version)),
-        };
-        let below = self.list(key).await?.into_iter().map(|row| (key_of(&row.target), row.version));
-        let changes = target(Opcode::E, &format!("{}:{key}", Opcode::S))?;
-        let changes = Events::new(self.channel.clone(), changes, from);
-        Ok(Watch::new(own.into_iter().chain(below).collect(), changes))
-    }
-
-    async fn rows(&self, key: &str, verb: &str) -> Result<Vec<KeptRow>, StateError> {
-        let (target, mut rows) = (target(Opcode::S, key)?, Vec::new());
-        let mut after = None;
-        loop {
-            let fields = [("verb", verb.to_owned())].into_iter().chain(after);
-            let page: Page = read(&self.ask(Request::new(target.clone()).saying(fields)).await?)?;
-            rows.extend(page.keys);
-            match page.next {
-                Some(next) => after = Some(("after", next)),
-                None => return Ok(rows),
-            }
-        }
     }
 
     async fn ask(&self, request: Result<Request, PrepareError>) -> Result<Answer, StateError> {

@@ -1,6 +1,7 @@
 //! A node that has messages expire, under a clock that the test sets. `cmtp-spec/spec/17-journal.md`, section Retention.
 
 mod clock;
+mod followers;
 mod groups;
 
 use std::fs;

@@ -176,7 +176,7 @@ fn events_come_in_their_order_to_who_may_see_them() {
     assert_eq!(data, ["smoke", "fire", "\u{1b}[2Jout"]);
     assert_eq!(events[2]["from"], scene.home.did.as_str());
     let shown = scene.says("sub", "alarms:kitchen", &["--from", "3", "--count", "1"]);
-    assert!(!shown.contains('\u{1b}') && shown.contains("out"), "{shown}");
+    assert_eq!(shown, "\u{1b}[2Jout", "a pipe gets the text unchanged");
     // It lost its node meanwhile, and asked again.
     scene.says("put", "0x001:color", &["blue"]);
     scene.says("put", "0x002:color", &["red"]);

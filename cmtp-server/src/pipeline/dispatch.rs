@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
-use cmtp_spec::{BusAuth, EntryFlags, EntryType, Status, Step};
+use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status, Step};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
@@ -149,7 +149,9 @@ impl Exchange<'_, '_> {
         if let Ok(Reply { segments, .. }) = &mut reply
             && let Some(segments) = segments.take()
         {
-            let seals_head = matches!(route.service, Handler::Channels(_));
+            let target = targets.resolved.last().unwrap_or(&targets.admitted.target);
+            let seals_head =
+                target.opcode() == Opcode::E || matches!(route.service, Handler::Channels(_));
             if let Ok(reply) = reply {
                 self.answer.append_reply(reply).await?;
             }

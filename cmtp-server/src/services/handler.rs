@@ -121,7 +121,9 @@ impl Handler {
                 (Self::Log(log), _) => return log.call(call).await,
                 (Self::Http(http), _) => return Box::pin(http.call(call, room)).await,
                 (Self::State(state), None) => Box::pin(state.read(call, room)).await?,
-                (Self::State(state), Some(standing)) => state.list(call, standing)?,
+                (Self::State(state), Some(standing)) => {
+                    Box::pin(state.list(call, standing, room)).await?
+                }
                 (Self::Channels(channels), Some(standing)) => {
                     channels.read(call, standing, room)?
                 }

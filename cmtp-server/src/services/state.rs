@@ -5,6 +5,7 @@
 mod batch;
 mod checks;
 mod cursor;
+mod inline;
 mod list;
 mod rows;
 mod values;
@@ -80,8 +81,15 @@ impl State {
     }
 
     /// Lists the keys below the target that the caller may read.
-    pub(crate) fn list(&self, call: &Call<'_>, standing: &Standing) -> Result<Reply, Refusal> {
-        list::keys(&self.rows, call, standing)
+    pub(crate) async fn list(
+        &self,
+        call: &Call<'_>,
+        standing: &Standing,
+        room: &mut Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        let mut page = list::keys(&self.rows, call, standing)?;
+        inline::add_values(&mut page.keys, &self.values, call, room).await?;
+        Ok(page.reply())
     }
 
     /// Reads the value or the history of one key, and charges a value to `room`.

@@ -132,6 +132,14 @@ impl From<EventsError> for Stopped {
     fn from(error: EventsError) -> Self {
         match error {
             EventsError::Channel(error) => Self::Failed(failed(error)),
+            EventsError::State(error) => error.into(),
+            EventsError::Diverged(ending) => {
+                let detail = crate::terminal::printable(ending.detail().unwrap_or_default());
+                Self::Failed(Failure::new(
+                    Exit::Refused,
+                    anyhow::anyhow!("412: {detail}\n{DIVERGED}"),
+                ))
+            }
             EventsError::Refused(ref ending) => Self::new(Refusal::of_ending(ending), error),
             error => Self::new(None, error),
         }
@@ -159,3 +167,6 @@ impl From<anyhow::Error> for Stopped {
         Self::Failed(error.into())
     }
 }
+
+const DIVERGED: &str = "what to do: the node may have lost events that you received, and reuses their numbers; \
+                        discard what you derived from them, then start again (cmtp sub: --from 1, or a time before the backup)";

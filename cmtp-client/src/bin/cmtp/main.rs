@@ -30,6 +30,7 @@ mod login;
 mod ls;
 mod manual;
 mod name;
+mod output;
 mod passphrase;
 mod prove;
 mod publish;

@@ -1,17 +1,18 @@
 //! `cmtp get`, `put`, `del`, `batch`, `list`, `history` and `watch`: what a node keeps in its State. `cmtp-spec/spec/27-state.md`.
 
 mod batch;
+mod rows;
 mod watch;
 
-use std::io;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Change, KeptRow, NodeUrl, Request, State};
+use cmtp_client::{Change, NodeUrl, Request, State};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, limits};
 use data_encoding::BASE64;
+use futures::stream;
 use serde_json::json;
 
 use crate::ask::{self, Stopped, ask, target};
@@ -216,7 +217,8 @@ impl Del {
 impl List {
     pub(crate) fn run(self) -> Outcome {
         self.key.act("0xS", async |state, key| {
-            show(&state.list(key).await?, self.json, |row| terminal::printable(&row.target))
+            rows::print(state.list_pages(key), self.json, |row| terminal::one_line(&row.target))
+                .await
         })
     }
 }
@@ -224,7 +226,7 @@ impl List {
 impl History {
     pub(crate) fn run(self) -> Outcome {
         self.key.act("0xS", async |state, key| {
-            show(&state.history(key).await?, self.json, |_| String::new())
+            rows::print(stream::once(state.history(key)), self.json, |_| String::new()).await
         })
     }
 }
@@ -235,24 +237,4 @@ fn conditional(change: Change, version: Option<u64>) -> Change {
 
 fn say_version(version: u64) -> Result<(), Stopped> {
     Ok(terminal::write_line(&format!("version {version}"))?)
-}
-
-fn show(rows: &[KeptRow], json: bool, name: impl Fn(&KeptRow) -> String) -> Result<(), Stopped> {
-    if json {
-        terminal::write_line(&format!("{:#}", terminal::Json(&json!(rows))))?;
-        return Ok(());
-    }
-    let name_width = rows.iter().map(|row| name(row).chars().count()).max().unwrap_or_default();
-    let line = |row: &KeptRow| {
-        let size = row.size.map_or_else(|| "removed".to_owned(), |size| format!("{size} bytes"));
-        let time = terminal::printable(row.time.as_deref().unwrap_or_default());
-        let ends = row.expires.as_deref().map(|it| format!("  until {}", terminal::printable(it)));
-        let (version, ends) = (row.version, ends.unwrap_or_default());
-        let line =
-            format!("{:name_width$}  version {version:<6}  {size:>12}  {time}{ends}", name(row));
-        line.trim_start().to_owned() + "\n"
-    };
-    let table = rows.iter().map(line).collect();
-    terminal::write_out(terminal::fitted(&io::stdout(), table).as_bytes())?;
-    Ok(())
 }

@@ -11,6 +11,7 @@ use crate::services::iam::standing::Standing;
 use crate::services::order::{View, behind, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::cursor;
+use crate::services::state::inline::Inline;
 use crate::services::state::rows::{Held, Rows, Version, key_of, rows_of};
 
 /// What a read of State asks for, where it is not the value.
@@ -24,22 +25,27 @@ pub(crate) enum Verb {
 
 /// A page of rows.
 #[derive(Debug, Default, Serialize)]
-struct Page {
-    keys: Vec<Line>,
+pub(super) struct Page {
+    pub(super) keys: Vec<Line>,
     /// What to say in the field `after` to get those behind them; none where these are all.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Line {
-    target: String,
+pub(super) struct Line {
+    pub(super) target: String,
     version: u64,
     time: Option<String>,
     /// Bytes of the value; none where it was removed.
-    size: Option<u64>,
+    pub(super) size: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
+    #[serde(flatten)]
+    pub(super) value: Option<Inline>,
+    /// The entry that has the value.
+    #[serde(skip)]
+    pub(super) entry: u64,
 }
 
 impl Verb {
@@ -58,7 +64,7 @@ impl Verb {
 }
 
 /// A page of the keys below the target that the caller may read.
-pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Reply, Refusal> {
+pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Page, Refusal> {
     let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
     let below = rows_of(&format!("{}:", key(call.target)));
     let below = below.strip_suffix(&[0]).unwrap_or(&below);
@@ -70,7 +76,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
     for _ in 0..LOOKS {
         let from = behind(rows_of(&last));
         let row = view.first(from.as_slice().max(below)..&end)?;
-        let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page.reply()) };
+        let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
         let target = format!("{}:{key}", Opcode::S);
         // [STT-5] Each is judged as if it had been the target.
         if let Held::Value(version) = rows.held(&view, &key, now)?
@@ -78,7 +84,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
         {
             if page.keys.len() == limit {
                 page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());
-                return Ok(page.reply());
+                return Ok(page);
             }
             page.keys.push(Line::new(target, version));
         }
@@ -86,7 +92,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
     }
     // [STT-5] The last key that was examined may be a hidden one.
     page.next = Some(cursor::seal(rows, call, &last)?);
-    Ok(page.reply())
+    Ok(page)
 }
 
 /// A page of the key's versions, the newest first.
@@ -114,15 +120,23 @@ fn limit(call: &Call<'_>) -> Result<usize, Refusal> {
 }
 
 impl Page {
-    fn reply(&self) -> Reply {
+    pub(super) fn reply(&self) -> Reply {
         Reply::ok("application/json", serde_json::to_string(self).unwrap_or_default())
     }
 }
 
 impl Line {
-    fn new(target: String, Version { version, made, .. }: Version) -> Self {
+    fn new(target: String, Version { version, entry, made }: Version) -> Self {
         let expires = made.expires.and_then(clock::text_of);
-        Self { target, version, time: clock::text_of(made.time), size: made.size, expires }
+        Self {
+            target,
+            version,
+            time: clock::text_of(made.time),
+            size: made.size,
+            expires,
+            value: None,
+            entry,
+        }
     }
 }
 
