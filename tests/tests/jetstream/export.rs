@@ -116,7 +116,8 @@ async fn expired_events_are_reported() {
     node.restart();
     publish(&connect(&node), 3..=3).await;
     stop(&mut node);
-    fs::write(data.path().join("cmtpd.toml"), "[retention]\nage = \"7d\"").unwrap();
+    fs::write(data.path().join("cmtpd.toml"), "[retention]\nclock-wait = \"0s\"\nage = \"7d\"")
+        .unwrap();
     node.restart();
     let (channel, orders) = (connect(&node), Fqmn::parse("0xE:orders").unwrap());
     until("the old events expire", async || {

@@ -136,7 +136,7 @@ async fn a_followed_named_pipe_outlasts_its_producers() {
 #[tokio::test]
 async fn expired_events_of_a_mined_channel_are_reported() {
     let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
-    let config = "[retention]\nage = \"2h\"\n";
+    let config = "[retention]\nclock-wait = \"0s\"\nage = \"2h\"\n";
     let mine = |arguments: &[&str], input: &str| {
         let mut command = Command::new("env");
         command.args(clock.variables()).arg(cmtp_tests::binary("cmtpd")).arg("mine");

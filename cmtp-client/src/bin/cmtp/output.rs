@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::io;
 use std::os::fd::AsFd;
+use std::time::Duration;
 
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -23,6 +24,12 @@ pub(crate) async fn until_closed<E>(work: impl Future<Output = Result<bool, E>>)
         say!("cmtp: stopped because standard output was closed");
     }
     Ok(())
+}
+
+/// Whether standard output is closed already.
+pub(crate) async fn is_closed() -> bool {
+    // The runtime needs one turn to learn the pipe's state.
+    tokio::time::timeout(Duration::from_millis(10), closed()).await.is_ok()
 }
 
 /// Waits until the other end of standard output is closed.

@@ -3,9 +3,8 @@
 mod job;
 
 use std::collections::{HashSet, VecDeque};
-use std::os::fd::AsFd;
+use std::mem;
 use std::time::Duration;
-use std::{io, mem};
 
 use anyhow::anyhow;
 use clap::Args;
@@ -15,12 +14,11 @@ use cmtp_codec::Fqmn;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use tokio::io::Interest;
-use tokio::net::unix::pipe;
 
 use crate::ask::Stopped;
 use crate::events::Sub;
 use crate::group::{check_write, named};
+use crate::output;
 use crate::refusal::failed;
 use crate::terminal::{printable, say};
 
@@ -231,7 +229,7 @@ impl<'a> Worker<'a> {
     async fn finish(&mut self, Finished { sequence, verdict }: Finished) {
         let verdict = match verdict {
             // Every later job would fail in the same way, and fill the dead letters.
-            Verdict::Failed { .. } if is_stdout_closed().await => {
+            Verdict::Failed { .. } if output::is_closed().await => {
                 self.stop.get_or_insert_with(|| output_closed(sequence).into());
                 return;
             }
@@ -287,16 +285,6 @@ fn output_closed(event: u64) -> anyhow::Error {
     anyhow!(
         "standard output is closed because its reader has exited; event {event} stays in the group"
     )
-}
-
-/// Whether standard output is a pipe without a reader.
-async fn is_stdout_closed() -> bool {
-    let pipe = io::stdout().as_fd().try_clone_to_owned();
-    // This does not make the pipe non-blocking, which would affect the jobs. It fails for a file.
-    let Ok(pipe) = pipe.and_then(pipe::Sender::from_owned_fd_unchecked) else { return false };
-    // Only a full pipe with a reader is not ready at once.
-    let ready = tokio::time::timeout(Duration::from_millis(10), pipe.ready(Interest::WRITABLE));
-    matches!(ready.await, Ok(Ok(ready)) if ready.is_write_closed())
 }
 
 /// Before an event is tried again: longer each time.
