@@ -31,7 +31,7 @@ enum Event {
     ClosedPipe,
 }
 
-const RESTORED: Outcome = Exits("restored");
+const RESTORED: Outcome = Exits("restore");
 const EXPIRED: Outcome = Exits("token");
 const STOPPED: Outcome = Exits("SIGTERM");
 const CLOSED: Outcome = Exits("output");
