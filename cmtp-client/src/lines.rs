@@ -64,3 +64,46 @@ impl Lines {
         self.streaming.finish().await
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use cmtp_codec::Fqmn;
+    use cmtp_spec::binding;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::testing::{FakeNode, NODE, Streamed};
+    use crate::{Client, ClientConfig, Identity, Request, Trust};
+
+    #[tokio::test]
+    async fn the_start_of_a_long_line_is_searched_only_once() {
+        let node = FakeNode::listen(NODE, binding::ALPN);
+        let client =
+            Client::new(ClientConfig::new(Arc::new(Identity::ephemeral().unwrap()))).unwrap();
+        let connecting = client.connect(node.address(), "localhost", Trust::FirstUse);
+        let (connection, (peer, _control)) = tokio::join!(connecting, node.greet());
+        let request = Request::new(Fqmn::parse("0xS:time:ticks").unwrap());
+        let mut lines = Lines::new(connection.unwrap().open(request).await.unwrap());
+        let node_side = async {
+            let mut streamed = Streamed::begin(peer.request().await, &peer).await;
+            streamed.segment("one ", false).await;
+            streamed.interim(|_| {}).await;
+            streamed
+        };
+        let reading = async {
+            while lines.begun.is_empty() {
+                assert!(timeout(Duration::from_millis(10), lines.next()).await.is_err());
+            }
+        };
+        let (mut streamed, ()) = tokio::join!(node_side, reading);
+        // A second search would find this line feed.
+        lines.begun[0] = b'\n';
+        streamed.segment("two\n", false).await;
+        streamed.interim(|_| {}).await;
+        assert_eq!(lines.next().await.unwrap().unwrap(), "\nne two\n");
+    }
+}
