@@ -1,5 +1,6 @@
 //! Events of a node, followed alone or shared in a group. `cmtp-spec/spec/29-events.md`.
 
+mod outage;
 mod position;
 
 use std::ops::RangeInclusive;
@@ -14,6 +15,7 @@ use serde_json::Value;
 use crate::call::CallError;
 use crate::channel::{Channel, ChannelError};
 use crate::ending::Ending;
+pub(crate) use crate::events::outage::Outage;
 use crate::events::position::{PREVIOUS, Position};
 use crate::lines::Lines;
 use crate::request::Request;
@@ -52,6 +54,7 @@ pub struct Events {
     lines: Option<Lines>,
     /// Whether the serve layer of `lines` was read.
     is_confirmed: bool,
+    outage: Outage,
 }
 
 /// Who keeps track of the position.
@@ -121,6 +124,7 @@ impl Events {
             fields: Vec::new(),
             lines: None,
             is_confirmed: false,
+            outage: Outage::new(),
         }
     }
 
@@ -172,7 +176,10 @@ impl Events {
             let head = lines.streaming().wait_for_head().await;
             let is_rejected = lines.streaming().is_rejected();
             match head {
-                Ok(()) if is_rejected => return self.finish().await.map(drop),
+                Ok(()) if is_rejected => match self.finish().await? {
+                    true => tokio::time::sleep(PAUSE).await,
+                    false => return Ok(()),
+                },
                 Ok(()) => self.confirm(),
                 Err(error) => self.recover(error).await?,
             }
@@ -250,7 +257,7 @@ impl Events {
         event
     }
 
-    /// Closes a stream that has ended, and returns whether it was cut.
+    /// Closes a stream that has ended, and returns whether to open another.
     async fn finish(&mut self) -> Result<bool, EventsError> {
         self.is_confirmed = false;
         let Some(lines) = self.lines.take() else { return Ok(true) };
@@ -261,6 +268,7 @@ impl Events {
             (Some(Step::SERVE), Status::VERSION_CONFLICT) => {
                 Err(EventsError::Diverged(Box::new(ending)))
             }
+            (Some(_), _) if self.outage.may_retry(&ending) => Ok(true),
             (Some(_), _) => Err(EventsError::Refused(Box::new(ending))),
         }
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::call::CallError;
 use crate::channel::{Channel, ChannelError};
 use crate::connection::Connection;
-use crate::events::{Event, EventsError};
+use crate::events::{Event, EventsError, Outage};
 use crate::lines::Lines;
 use crate::request::Request;
 
@@ -39,6 +39,7 @@ pub struct Member {
     fields: [(&'static str, String); 2],
     stream: Option<(Lines, Silence)>,
     join_at: Instant,
+    outage: Outage,
 }
 
 /// What a [`Member`] receives. The enum is closed, because a caller must handle both cases.
@@ -63,7 +64,14 @@ struct Silence {
 impl Member {
     pub(super) fn new(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
         let fields = [("group", group.to_owned()), ("at-once", at_once.to_string())];
-        Self { channel, target, fields, stream: None, join_at: Instant::now() }
+        Self {
+            channel,
+            target,
+            fields,
+            stream: None,
+            join_at: Instant::now(),
+            outage: Outage::new(),
+        }
     }
 
     /// Waits for the next delivery. Keep calling it while jobs run. May be dropped and called again.
@@ -86,7 +94,7 @@ impl Member {
         };
         self.join_at = Instant::now() + PAUSE;
         let cause = match (self.stream.take(), end) {
-            (Some((lines, _)), None) => cause_of_end(lines).await,
+            (Some((lines, _)), None) => cause_of_end(lines, &mut self.outage).await,
             (_, end) => end.unwrap_or_else(|| Ok(ENDED.to_owned())),
         };
         cause.map(Delivery::ClaimsLost)
@@ -126,9 +134,9 @@ impl Silence {
 }
 
 /// Why a stream ended, unless the node rejected the member.
-async fn cause_of_end(lines: Lines) -> Result<String, EventsError> {
+async fn cause_of_end(lines: Lines, outage: &mut Outage) -> Result<String, EventsError> {
     let ending = lines.finish().await.map_err(ChannelError::from)?;
-    if ending.refused_at().is_some() {
+    if ending.refused_at().is_some() && !outage.may_retry(&ending) {
         return Err(EventsError::Refused(Box::new(ending)));
     }
     Ok(ending.cut_because().unwrap_or(ENDED).to_owned())

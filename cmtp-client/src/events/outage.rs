@@ -1,0 +1,35 @@
+//! Patience with a node that accepts connections but no requests yet.
+
+use std::time::Duration;
+
+use cmtp_spec::{Status, Step};
+use tokio::time::Instant;
+
+use crate::ending::Ending;
+
+/// A series of 503 rejections, as from a node that has just restarted.
+#[derive(Debug)]
+pub(crate) struct Outage {
+    /// The times of the first and the latest rejection.
+    span: Option<(Instant, Instant)>,
+}
+
+impl Outage {
+    pub(crate) const fn new() -> Self {
+        Self { span: None }
+    }
+
+    /// Whether to send a rejected subscription again. An outage is waited out for as long as an unreachable node is.
+    pub(crate) fn may_retry(&mut self, ending: &Ending) -> bool {
+        if (ending.refused_at(), ending.status()) != (Some(Step::ADMIT), Status::UNAVAILABLE) {
+            return false;
+        }
+        let now = Instant::now();
+        let ongoing = self.span.filter(|(_, latest)| now - *latest < PATIENCE / 3);
+        let first = ongoing.map_or(now, |(first, _)| first);
+        self.span = Some((first, now));
+        now - first < PATIENCE
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
