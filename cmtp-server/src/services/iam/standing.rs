@@ -159,13 +159,12 @@ impl Standing {
         loop {
             keys.mark_unchanged();
             policies.mark_unchanged();
-            let now = clock::now();
-            let left = match self.stream_rights(now) {
-                Ok(rights) => Duration::from_micros(rights.until.saturating_sub(now)),
+            let until = match self.stream_rights(clock::now()) {
+                Ok(rights) => rights.until,
                 Err(why) => return why,
             };
             tokio::select! {
-                () = tokio::time::sleep(left) => {}
+                () = sleep_until_wall_time(until) => {}
                 Ok(()) = revocations.changed() => {}
                 Ok(()) = policies.changed() => {}
                 // [NKY-8] The key that signed a token may have been replaced.
@@ -194,6 +193,13 @@ impl StreamRights {
     /// Whether the stream may reveal this target.
     pub(crate) fn may(&self, target: &Fqmn) -> bool {
         self.tokens.iter().any(|(token, asker)| Access { token, asker }.check(target).is_ok())
+    }
+}
+
+/// Timers use the monotonic clock, so this looks at the wall clock every few seconds: it may jump.
+async fn sleep_until_wall_time(time: u64) {
+    while let Some(left) = time.checked_sub(clock::now()).filter(|left| *left > 0) {
+        tokio::time::sleep(Duration::from_micros(left).min(Duration::from_secs(5))).await;
     }
 }
 
