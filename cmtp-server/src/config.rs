@@ -32,7 +32,7 @@ use crate::config::audit::AuditTable;
 pub use crate::config::error::ConfigError;
 pub(crate) use crate::config::folders::INDEX;
 use crate::config::folders::POLICIES;
-pub use crate::config::folders::{JOURNAL, LOG};
+pub use crate::config::folders::{JOURNAL, LOG, MINED};
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
 pub(crate) use crate::config::http_route::{HttpServer, is_for_others, is_read};
 use crate::config::issuers::IssuerTable;

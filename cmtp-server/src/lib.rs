@@ -37,7 +37,7 @@ pub use cmtp_codec::journal::Degree;
 pub use crate::config::{
     AuditSettings, Binding, Bus, Config, ConfigError, Destination, HttpRoute, HttpRouteError,
     IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource, LOG, LogSettings,
-    RetentionSettings, RouteConfig, SessionSettings, StateSettings, WitnessSettings,
+    MINED, RetentionSettings, RouteConfig, SessionSettings, StateSettings, WitnessSettings,
 };
 pub use crate::descriptors::raise_descriptor_limit;
 pub use crate::doors::http::Http;

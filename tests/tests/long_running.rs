@@ -101,12 +101,14 @@ async fn a_node_restart() {
 #[tokio::test]
 async fn a_restore() {
     let mut scene = start(Credential::Session).await;
-    let backup = scene.back_up().await;
+    let backup = scene.back_up();
     scene.feed_and_wait(2).await;
-    scene.restore(&backup);
+    scene.restore(&backup).await;
     // A restored node accepts no writes for an hour.
     scene.clock.set("+130m");
     check(&mut scene, Event::Restore, 3).await;
+    scene.spawn(Program::MineFile, None);
+    assert_eq!(scene.settle(Program::MineFile, 3).await.items, [1, 2, 3]);
 }
 
 #[tokio::test]

@@ -8,3 +8,5 @@ pub const LOG: &str = "log";
 pub(crate) const INDEX: &str = "index";
 /// The folder of the policies in the data directory.
 pub(crate) const POLICIES: &str = "policies";
+/// The miner's positions, in the data directory.
+pub const MINED: &str = "mined";

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use cmtp_codec::PublicKey;
 
 use crate::clock::now;
-use crate::config::{INDEX, JOURNAL, LOG};
+use crate::config::{INDEX, JOURNAL, LOG, MINED};
 use crate::node::backup::files::{copy_file, copy_folder, give, hand_over, make, unless_gone};
 use crate::node::backup::journal::JournalCopy;
 use crate::node::backup::tree::Tree;
@@ -126,6 +126,11 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let node = keys.public();
     let newest = newest_checkpoint(&data.join(LOG), keys)?.map(|(number, _)| number);
     let mut tree = Tree::open(data, to, keys, newest)?;
+    let mut left_out = Vec::new();
+    if data.join(MINED).is_dir() {
+        // Before the journal: a later position would skip lines whose writes the copy lacks.
+        copy_folder((&data.join(MINED), &to.join(MINED)), &is_passing, &mut left_out)?;
+    }
     let (from, journal) = (data.join(JOURNAL), to.join(JOURNAL));
     make(&journal)?;
     let mut copying = JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0 };
@@ -135,7 +140,6 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         finish_in_copy(&journal, keys)?;
     }
     let logged = tree.finish(entries)?;
-    let mut left_out = Vec::new();
     let of_its_own = |name: &str| {
         let is_newest = newest.is_some_and(|number| name == number.to_string());
         is_newest || is_passing(name)
@@ -144,7 +148,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         // Logs that were followed by another: nobody writes to them any more.
         copy_folder((&data.join(LOG), &to.join(LOG)), &of_its_own, &mut left_out)?;
     }
-    let is_copied = |name: &str| COPIED_APART.contains(&name) || is_passing(name);
+    let is_copied = |name: &str| COPIED_APART.contains(&name) || name == MINED || is_passing(name);
     copy_folder((data, to), &is_copied, &mut left_out)?;
     for name in KEYS {
         copy_file(&data.join(name), &to.join(name)).or_else(unless_gone)?;

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::jetstream::Shop;
 use cmtp_tests::{Home, Node, binary, copy, signal, stdout_of, until};
+use futures::TryStreamExt;
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,20 +82,22 @@ impl Scene {
             stdout_of(scene.cmtp(home).args(["login", &scene.node.url(""), "--yes"]));
         }
         for program in programs {
-            let mut command = scene.command(program);
-            command.envs(token.iter().map(|token| ("CMTP_TOKEN", token)));
-            command
-                .stdout(Stdio::piped())
-                .stderr(File::create(scene.file(program, "log")).unwrap());
-            let mut child = command.spawn().unwrap();
-            let mut cat = Command::new("cat");
-            cat.stdin(child.stdout.take().unwrap());
-            let reader = cat.stdout(File::create(scene.file(program, "out")).unwrap()).spawn();
-            scene.running.insert(program, Process { child, reader: reader.unwrap() });
+            scene.spawn(program, token.as_deref());
         }
         until("the door listens", async || scene.read(Program::Door, "out").contains("listens"))
             .await;
         scene
+    }
+
+    pub fn spawn(&mut self, program: Program, token: Option<&str>) {
+        let mut command = self.command(program);
+        command.envs(token.map(|token| ("CMTP_TOKEN", token)));
+        command.stdout(Stdio::piped()).stderr(File::create(self.file(program, "log")).unwrap());
+        let mut child = command.spawn().unwrap();
+        let mut cat = Command::new("cat");
+        cat.stdin(child.stdout.take().unwrap());
+        let reader = cat.stdout(File::create(self.file(program, "out")).unwrap()).spawn();
+        self.running.insert(program, Process { child, reader: reader.unwrap() });
     }
 
     fn command(&self, program: Program) -> Command {
@@ -140,6 +143,16 @@ impl Scene {
             let seen = self.settle(program, number).await;
             assert!(seen.items.contains(&number), "{program:?}: {seen:?}");
         }
+        // A request that is in flight when a test moves the clock would expire.
+        let context = self.shop.context().await;
+        until("every item is acknowledged", async || {
+            let stream = context.get_stream("SHOP").await.unwrap();
+            let consumers: Vec<_> = stream.consumers().try_collect().await.unwrap();
+            consumers.iter().all(|consumer| consumer.num_ack_pending == 0)
+                && self.groups("orders")["groups"][0]["left"] == 0
+                && ["of-file", "of-channel"].iter().all(|it| self.groups(it)["last"] == number + 1)
+        })
+        .await;
     }
 
     /// Offers an item to every command.
@@ -225,28 +238,40 @@ impl Scene {
         serde_json::from_str(&groups).unwrap()
     }
 
-    /// Backs the node up, once the group has acknowledged its events.
-    pub async fn back_up(&self) -> PathBuf {
-        until("the group is done", async || self.groups("orders")["groups"][0]["left"] == 0).await;
+    pub fn back_up(&self) -> PathBuf {
         let backup = self.tester.file("backup");
         stdout_of(self.cmtpd("backup").arg(&backup));
         fs::copy(self.node.data().join("cmtpd.toml"), backup.join("cmtpd.toml")).unwrap();
         backup
     }
 
-    pub fn restore(&mut self, backup: &Path) {
+    /// Restores the node, and waits until the commands that hold a connection have reached it.
+    pub async fn restore(&mut self, backup: &Path) {
         self.node.kill();
         fs::rename(self.node.data(), self.tester.file("data.broken")).unwrap();
         copy(backup, self.node.data());
         self.node.restart();
+        for program in
+            [Program::Sub, Program::Watch, Program::MineChannel, Program::Export, Program::Import]
+        {
+            self.wait_for_exit(program).await;
+        }
+        until("the member joins again", async || {
+            self.groups("orders")["groups"][0]["members"] == 1
+        })
+        .await;
     }
 
     pub async fn terminate_all(&mut self) {
-        for (program, Process { child, .. }) in &mut self.running {
-            signal(child.id(), "TERM");
-            until(&format!("{program:?} exits"), async || child.try_wait().unwrap().is_some())
-                .await;
+        for program in Vec::from_iter(self.running.keys().copied()) {
+            signal(self.running[&program].child.id(), "TERM");
+            self.wait_for_exit(program).await;
         }
+    }
+
+    async fn wait_for_exit(&mut self, program: Program) {
+        let child = &mut self.running.get_mut(&program).unwrap().child;
+        until(&format!("{program:?} exits"), async || child.try_wait().unwrap().is_some()).await;
     }
 
     /// Connections at the node, besides the one that asks.

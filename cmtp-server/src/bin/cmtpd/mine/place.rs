@@ -61,6 +61,8 @@ pub(super) struct Place {
     spans: Vec<Span>,
     /// Whether a span was finished after the last save.
     has_finished_span: bool,
+    /// The content of the first file, as this miner last saw it.
+    on_disk: Option<Vec<u8>>,
 }
 
 /// How to send the records of a span.
@@ -75,7 +77,7 @@ pub(super) struct Begun {
 impl Place {
     /// Locks a queue against other miners, and loads the latest position that was saved under any of its `names`.
     pub(super) fn open(data: &Path, names: &[String]) -> anyhow::Result<Self> {
-        let folder = data.join(FOLDER);
+        let folder = data.join(cmtp_server::MINED);
         let shown = || folder.display().to_string();
         let (mut files, mut locks) = (Vec::new(), Vec::new());
         for name in names {
@@ -102,7 +104,8 @@ impl Place {
         let spans = latest.map(|(_, file, name)| load(file, name)).transpose()?.unwrap_or_default();
         // Ids must not repeat among pipes.
         let queue = names.first().cloned().unwrap_or_else(|| Uuid::now_v7().to_string());
-        Ok(Self { queue, files, _locks: locks, spans, has_finished_span: false })
+        let on_disk = files.first().and_then(|file| fs::read(file).ok());
+        Ok(Self { queue, files, _locks: locks, spans, has_finished_span: false, on_disk })
     }
 
     /// Whether the position is saved. That of a pipe is not.
@@ -183,9 +186,28 @@ impl Place {
 
     pub(super) fn save(&mut self) -> anyhow::Result<()> {
         self.has_finished_span = false;
+        self.check_not_restored()?;
+        let saved = serde_json::to_vec(&self.spans)?;
         for file in &self.files {
-            write_whole(file, &serde_json::to_vec(&self.spans)?, Existing::Replace)
+            write_whole(file, &saved, Existing::Replace)
                 .with_context(|| file.display().to_string())?;
+            self.on_disk = Some(saved.clone());
+        }
+        Ok(())
+    }
+
+    /// A restore takes back writes and position together. Saving over that position would skip the lines of the lost writes.
+    fn check_not_restored(&self) -> anyhow::Result<()> {
+        let Some(file) = self.files.first() else { return Ok(()) };
+        let on_disk = match fs::read(file) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+            read => Some(read.with_context(|| file.display().to_string())?),
+        };
+        if on_disk != self.on_disk {
+            bail!(
+                "the saved position in {} was replaced, as by a restore from a backup; start the miner again to continue from it",
+                self.queue
+            );
         }
         Ok(())
     }
@@ -224,6 +246,3 @@ pub(super) fn now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
-
-/// In the data directory.
-const FOLDER: &str = "mined";
