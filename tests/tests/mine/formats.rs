@@ -57,6 +57,27 @@ fn the_header_applies_after_a_restart() {
 }
 
 #[test]
+fn the_header_applies_after_a_rotation() {
+    let scene = Scene::new("id,target,body,note\n1,0xSW:0x001:a,blue,by Ada\n");
+    scene.drain();
+    for (number, line, value) in
+        [(1, "2,0xSW:0x001:a,red,by Bob\n", "red"), (2, "3;0xSW:0x001:a;x,y\n", "x,y")]
+    {
+        fs::rename(&scene.queue, format!("{}-2026010{number}", scene.queue.display())).unwrap();
+        fs::write(&scene.queue, line).unwrap();
+        assert!(scene.drain().contains("1 requests answered"));
+        assert_eq!(scene.cmtp("get", "0x001:a", &[]), value);
+    }
+}
+
+#[test]
+fn the_first_failure_is_explained() {
+    let scene = Scene::new("1;0xS:0x001:a\n2;0xS:0x001:a\n");
+    let log = scene.drain();
+    assert_eq!(log.matches("failed: 404 nothing is kept").count(), 1, "{log}");
+}
+
+#[test]
 fn invalid_lines_get_an_outcome_and_a_warning() {
     let scene = Scene::new("");
     let long = format!("4;0xS:echo;{}\n5;0xS:echo\n", "x".repeat(200_000));

@@ -140,7 +140,7 @@ impl Seek for Prefix<'_> {
 /// Calls `visit` until it returns false.
 fn each_record(file: &File, length: u64, mut visit: impl FnMut(Record) -> bool) -> io::Result<()> {
     let mut records =
-        Records::resume(Prefix::new(file, length), End::Complete, Position::default())?;
+        Records::resume(Prefix::new(file, length), End::Complete, Position::default(), None)?;
     loop {
         let wants_more = match records.next()? {
             Next::Record(record) => visit(record),

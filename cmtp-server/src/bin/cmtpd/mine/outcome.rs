@@ -25,11 +25,24 @@ use crate::operator::Access;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Answered,
-    Refused,
+    /// With the reason.
+    Refused(String),
     /// Not a request, for this reason.
     Invalid(String),
     /// It had its outcome already.
     Before,
+}
+
+impl Outcome {
+    /// The outcome that an event describes.
+    fn of(event: &Value) -> Self {
+        let detail = event["detail"].as_str().unwrap_or_default();
+        match event["status"].as_u64() {
+            Some(status) if status < Status::BAD_REQUEST.0.into() => Self::Answered,
+            Some(status) => Self::Refused(format!("{status} {detail}")),
+            None => Self::Refused(detail.to_owned()),
+        }
+    }
 }
 
 /// The channel that has them, as it is followed and as it is written to.
@@ -105,7 +118,9 @@ impl Miner {
         let (said, outcome) = match record.command {
             Ok(command) => {
                 event["id"] = json!(command.id);
-                self.ask(command, id, begun).await?
+                let said = self.ask(command, id, begun).await?;
+                let outcome = Outcome::of(&said);
+                (said, outcome)
             }
             Err(reason) => {
                 let text: String = record.text.chars().take(SHOWN).collect();
@@ -129,24 +144,19 @@ impl Miner {
     }
 
     /// Sends a request, and says what came of it.
-    async fn ask(
-        &self,
-        command: Command,
-        id: Uuid,
-        begun: &Begun,
-    ) -> anyhow::Result<(Value, Outcome)> {
+    async fn ask(&self, command: Command, id: Uuid, begun: &Begun) -> anyhow::Result<Value> {
         let (Command { target, body, .. }, is_late) = (command, is_late(begun.time));
         let (name, is_write) = (target.to_string(), target.is_write());
         // A wide --write covers this channel too, and the event would pass for one of the miner's.
         if target.target() == self.outcomes.published.target() {
             let detail = "a line cannot publish on the channel of outcomes";
             let event = json!({"request": name, "status": Status::FORBIDDEN.0, "detail": detail});
-            return Ok((event, Outcome::Refused));
+            return Ok(event);
         }
         if is_late && is_write && begun.is_replay {
             let detail = "the miner stood still for so long that nobody knows whether this was done; look first";
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
-            return Ok((event, Outcome::Refused));
+            return Ok(event);
         }
         let request = Request::new(target).valid_for(KNOWN);
         let request = if let Some(body) = body { request.body(body) } else { request };
@@ -156,14 +166,14 @@ impl Miner {
             Ok(None) => {
                 let detail = "no response within --timeout";
                 let event = json!({"request": name, "timed_out": true, "outcome_unknown": false, "detail": detail});
-                return Ok((event, Outcome::Refused));
+                return Ok(event);
             }
             // There is no node: the next start goes on here.
             Err(error @ ChannelError::Connect { .. }) => return Err(error.into()),
             Err(error) => {
                 let unknown = is_write && error.is_outcome_unknown();
                 let event = json!({"request": name, "outcome_unknown": unknown, "detail": format!("{:#}", anyhow::Error::from(error))});
-                return Ok((event, Outcome::Refused));
+                return Ok(event);
             }
         };
         let Response { status, detail, is_outcome_unknown, is_stream, body } = response;
@@ -180,7 +190,7 @@ impl Miner {
         if let Some(body) = body {
             add_body(&mut event, &body);
         }
-        Ok((event, if status < Status::BAD_REQUEST { Outcome::Answered } else { Outcome::Refused }))
+        Ok(event)
     }
 
     async fn publish(&self, event: &Value, id: Uuid) -> anyhow::Result<()> {

@@ -69,6 +69,17 @@ impl Layout {
         Some(Self::Table(Columns { separator, count: names.len(), id, target, body, unknown }))
     }
 
+    /// Whether this is a table, and `line` a request with exactly its columns.
+    pub(super) fn is_table_of(&self, line: &str) -> bool {
+        let Self::Table(columns) = self else { return false };
+        // A quoted body may continue on the next line.
+        let whole = |line: &str| {
+            fields(line, columns.separator).is_ok_and(|it| it.len() == columns.count)
+                && columns.parse(line).is_ok()
+        };
+        whole(line) || columns.parse(line) == Err(Invalid::OpenQuote)
+    }
+
     /// Parses a line that is not [blank](is_blank).
     pub(super) fn parse(&self, line: &str) -> Result<Command, Invalid> {
         // An ID may start with a brace, as GUIDs do.

@@ -45,6 +45,8 @@ pub(super) struct Records<R> {
     ahead: VecDeque<(Line, u64)>,
     /// `None` until the header or the first request.
     layout: Option<Layout>,
+    /// The header in use. Until the layout is settled, that of the previous file.
+    header: Option<String>,
     end: End,
     /// The end of the last record.
     position: Position,
@@ -71,12 +73,25 @@ impl Record {
 impl<R: Read> Records<R> {
     pub(super) fn new(input: R, end: End) -> Self {
         let (lines, position) = (LineReader::new(input, LINE_MAX), Position::default());
-        Self { lines, ahead: VecDeque::new(), layout: None, end, position, is_inside_line: false }
+        Self {
+            lines,
+            ahead: VecDeque::new(),
+            layout: None,
+            header: None,
+            end,
+            position,
+            is_inside_line: false,
+        }
     }
 
     /// The end of the last record.
     pub(super) const fn position(&self) -> Position {
         self.position
+    }
+
+    /// The header to pass on to the next file.
+    pub(super) fn header(&self) -> Option<String> {
+        self.header.clone()
     }
 
     /// Whether the next line has arrived.
@@ -142,14 +157,23 @@ impl<R: Read> Records<R> {
         }
         // The name of an unknown column may be in any encoding.
         let text = String::from_utf8_lossy(line.bytes());
+        // After a rotation, the producer goes on with the same columns and no header.
+        let inherited = self.header.as_deref().and_then(Layout::of_header);
+        if let Some(layout) = inherited.filter(|layout| layout.is_table_of(&text)) {
+            self.layout = Some(layout);
+            return false;
+        }
         if line.number > HEADER_WITHIN || Layout::Plain.parse(&text).is_ok() {
-            self.layout = Some(Layout::Plain);
+            (self.layout, self.header) = (Some(Layout::Plain), None);
             return false;
         }
         if text.trim().contains('\r') {
             return false;
         }
         self.layout = Layout::of_header(&text);
+        if self.layout.is_some() {
+            self.header = Some(text.to_string());
+        }
         let is_excel_hint = line.number == 1 && text.len() == 5 && text.starts_with("sep=");
         self.layout.is_some() || is_excel_hint
     }
@@ -188,9 +212,14 @@ impl<R: Read> Records<R> {
 }
 
 impl<R: Read + Seek> Records<R> {
-    /// Reads the header, if there is one, and then continues at `position`.
-    pub(super) fn resume(input: R, end: End, position: Position) -> io::Result<Self> {
-        let mut records = Self { position, ..Self::new(input, end) };
+    /// Reads the header, if there is one, and then continues at `position`. `header` is that of the previous file.
+    pub(super) fn resume(
+        input: R,
+        end: End,
+        position: Position,
+        header: Option<String>,
+    ) -> io::Result<Self> {
+        let mut records = Self { position, header, ..Self::new(input, end) };
         while records.layout.is_none()
             && records.lines.offset() < position.at
             && let Some(line) = records.lines.read_line()?

@@ -55,7 +55,15 @@ impl Report {
         self.bar.get_or_insert_with(|| Progress::new(total));
         match outcome {
             Outcome::Answered => self.counts.answered += 1,
-            Outcome::Refused => self.counts.refused += 1,
+            Outcome::Refused(reason) => {
+                self.counts.refused += 1;
+                if self.counts.refused == 1 {
+                    let (line, reason) = (position.line + 1, printable(reason));
+                    self.note(format_args!(
+                        "line {line} failed: {reason} (later failures are only in the outcomes)"
+                    ));
+                }
+            }
             Outcome::Before => self.counts.before += 1,
             Outcome::Invalid(reason) => {
                 self.counts.invalid += 1;

@@ -31,6 +31,8 @@ pub(super) struct FileState {
     live: Option<FileId>,
     samples: Samples,
     history: History,
+    /// The last header. It also applies to a later file that has none.
+    header: Option<String>,
 }
 
 struct Tail<'a> {
@@ -67,6 +69,7 @@ struct Batch {
     unfinished: Option<u64>,
     fingerprint: Fingerprint,
     digest: Box<Context>,
+    header: Option<String>,
 }
 
 /// Delivers the records of unfinished spans, and then those that were never read.
@@ -141,6 +144,8 @@ impl<'a> Tail<'a> {
             (Some(last), None) => last,
             (last, _) => {
                 tail.position.file = last.as_ref().map_or(0, |last| last.to.file + 1);
+                tail.state.header =
+                    last.as_ref().and_then(|last| last.files.as_ref()?.header.clone());
                 tail.state.history = History::after(&Rotated::list(path)?)?;
                 return Ok(tail);
             }
@@ -214,11 +219,13 @@ impl<'a> Tail<'a> {
             unfinished: None,
             fingerprint: self.fingerprint.clone(),
             digest: self.digest.clone(),
+            header: self.state.header.clone(),
         };
         if stamp.length <= from.at {
             return Ok(batch);
         }
-        let mut records = Records::resume(Prefix::new(file, stamp.length), end, from)?;
+        let mut records =
+            Records::resume(Prefix::new(file, stamp.length), end, from, batch.header.take())?;
         while batch.records.len() < BATCH_MAX && records.position().at - from.at < BATCH_BYTES {
             match records.next()? {
                 Next::Record(record) => batch.records.push(record),
@@ -230,7 +237,7 @@ impl<'a> Tail<'a> {
                 Next::End => break,
             }
         }
-        batch.to = records.position();
+        (batch.to, batch.header) = (records.position(), records.header());
         cursor::extend(&mut batch.digest, file, from.at, batch.to.at)?;
         let tail = tail_hash(file, batch.to.at)?.ok_or_else(changed)?;
         batch.fingerprint =
@@ -241,6 +248,7 @@ impl<'a> Tail<'a> {
     /// Moves the position past a batch and hands its records to the miner.
     fn deliver(&mut self, batch: Batch) -> io::Result<()> {
         self.state.samples.add(&batch.records);
+        self.state.header = batch.header;
         let (from, before) = (self.position, self.fingerprint.tail.clone());
         (self.position, self.fingerprint, self.digest) =
             (batch.to, batch.fingerprint, batch.digest);
@@ -265,7 +273,12 @@ impl<'a> Tail<'a> {
     fn read_again(&self, span: &Span) -> io::Result<Option<Vec<Record>>> {
         let Some(file) = self.find(&fingerprint(span))? else { return Ok(None) };
         let end = if span.is_cut { End::Cut } else { End::Complete };
-        let mut records = Records::resume(Prefix::new(&file, span.to.at), end, span.from)?;
+        let mut records = Records::resume(
+            Prefix::new(&file, span.to.at),
+            end,
+            span.from,
+            self.state.header.clone(),
+        )?;
         let mut found = Vec::new();
         loop {
             match records.next()? {
@@ -281,8 +294,12 @@ impl<'a> Tail<'a> {
     fn skip_to(&mut self, line: u64) -> io::Result<()> {
         let file = File::open(self.path)?;
         let stamp = Stamp::of(&file)?;
-        let mut records =
-            Records::resume(Prefix::new(&file, stamp.length), End::Complete, self.position)?;
+        let mut records = Records::resume(
+            Prefix::new(&file, stamp.length),
+            End::Complete,
+            self.position,
+            self.state.header.clone(),
+        )?;
         loop {
             match records.next()? {
                 Next::Record(record) if record.position.line + 1 < line => {
