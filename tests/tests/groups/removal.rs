@@ -30,7 +30,11 @@ async fn a_removed_group_stays_removed_and_starts_anew() {
     let mut scene = Scene::new();
     ["tea", "rice", "glass"].iter().for_each(|order| drop(scene.says("pub", &[order])));
     scene.says("sub", &["--group", "billing", "--run", "false", "--tries", "1", "--count", "1"]);
-    scene.says("group drop", &["billing", "3"]);
+    let output = scene.run("group drop", &["billing", "3"]);
+    assert!(
+        output.status.success() && text(&output.stderr).contains("event 3 was not a dead letter"),
+        "{output:?}"
+    );
     let caller = Caller::allowed(&scene.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
     let mut member = Events::shared(caller.channel(), orders("0xE"), "billing", 1);
     member.next().await.unwrap();

@@ -1,5 +1,6 @@
 //! `cmtp group`: groups that share the events of a channel. `cmtp-spec/spec/29-events.md`, section Groups.
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
@@ -137,12 +138,20 @@ impl Group {
             Self::List { channel, json } => channel.list(json),
             Self::Dead { group, json } => group.act(async |it| it.dead(json).await),
             Self::Retry { group, events } => group.act(async |it| {
-                it.must_exist().await?;
-                check_write(&it.group, it.group.nack(&events, Duration::ZERO).await)
+                let others = it.not_dead(&events).await?;
+                check_write(&it.group, it.group.nack(&events, Duration::ZERO).await)?;
+                for event in others {
+                    say!("cmtp: event {event} was not a dead letter. If it was done, it stays done; `cmtp group seek` repeats events");
+                }
+                Ok(())
             }),
             Self::Drop { group, events } => group.act(async |it| {
-                it.must_exist().await?;
-                check_write(&it.group, it.group.ack(&events).await)
+                let others = it.not_dead(&events).await?;
+                check_write(&it.group, it.group.ack(&events).await)?;
+                for event in others {
+                    say!("cmtp: event {event} was not a dead letter, and counts as done now; `cmtp group seek` repeats events");
+                }
+                Ok(())
             }),
             Self::Seek { group, to } => group.act(async |it| it.seek(to).await),
             Self::Remove { group } => {
@@ -225,10 +234,21 @@ impl Named<'_> {
         Ok(())
     }
 
-    /// A write to a misspelled group would create it. A group whose last write was erased is not listed, but has its dead letters.
-    async fn must_exist(&self) -> Result<(), Stopped> {
-        let exists = self.is_listed().await? || self.dead_letters().next().await?.is_some();
-        if exists { Ok(()) } else { Err(self.not_found()) }
+    /// Those `events` that are not dead letters. Fails for an unknown group, which a write would create.
+    async fn not_dead(&self, events: &[u64]) -> Result<BTreeSet<u64>, Stopped> {
+        let (mut letters, mut has_letters) = (self.dead_letters(), false);
+        let mut missing = BTreeSet::from_iter(events.iter().copied());
+        while !missing.is_empty()
+            && let Some(letter) = letters.next().await?
+        {
+            missing.remove(&letter.sequence());
+            has_letters = true;
+        }
+        // A group whose last write was erased is not listed, but has its dead letters.
+        if !has_letters && !self.is_listed().await? {
+            return Err(self.not_found());
+        }
+        Ok(missing)
     }
 
     async fn is_listed(&self) -> Result<bool, Stopped> {
