@@ -263,7 +263,7 @@ crate::registry! {
         VERSION_CONFLICT = 0x019c, "version-conflict", "Compare-and-set met another version.";
         BODY_TOO_LARGE = 0x019d, "body-too-large", "The body is above the node's limit.";
         TARGET_TOO_LONG = 0x019e, "target-too-long", "The target or its subject is above its limit.";
-        UNSUPPORTED_MEDIA_TYPE = 0x019f, "unsupported-media-type", "The body has a content coding that the service does not accept.";
+        UNSUPPORTED_MEDIA_TYPE = 0x019f, "unsupported-media-type", "The body has a coding or media type that the service does not accept.";
         WRONG_AUDIENCE = 0x01a5, "wrong-audience", "The origin was made for another node.";
         ID_REUSED = 0x01a6, "id-reused", "The id belongs to other bytes.";
         PAUSED = 0x01a7, "paused", "Its owner has paused the contract.";

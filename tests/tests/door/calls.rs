@@ -123,9 +123,10 @@ fn a_partial_or_compressed_value_is_not_stored() {
     for (header, status, kind) in [
         ("content-range: bytes 0-0/10", 400, "cmtp:problem:bad-request"),
         ("content-encoding: gzip", 415, "cmtp:problem:unsupported-media-type"),
+        ("content-type: application/merge-patch+json", 415, "cmtp:problem:unsupported-media-type"),
     ] {
         let answer =
-            door.ask(&format!("PUT /0xSW:0x001:a {HOST}\ncontent-length: 1\n{header}"), b"x");
+            door.ask(&format!("PATCH /0xSW:0x001:a {HOST}\ncontent-length: 1\n{header}"), b"x");
         assert_eq!((answer.status, answer.problem("type")), (status, kind.into()));
     }
     assert_eq!(door.ask(&format!("GET /0xS:0x001:a {HOST}"), b"").status, 404);

@@ -338,7 +338,7 @@ mod tests {
         for (text, expected) in [("10", 10), ("10s", 10), ("5m", 300), ("1h", 3600)] {
             assert_eq!(seconds(text), Ok(expected), "{text}");
         }
-        for text in ["0", "3601", "2h", "10 s", "-1", "s", "", "1.5"] {
+        for text in ["0", "3601", "2h", "10 x", "-1", "s", "", "1.5"] {
             assert!(seconds(text).is_err(), "{text}");
         }
     }

@@ -26,6 +26,15 @@ pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> 
         let detail = "State stores whole values; send all of the value, without content-range";
         return Err(Refusal::new(Status::BAD_REQUEST, detail));
     }
+    let is_patch =
+        |kind: &[u8]| PATCHES.iter().any(|it| kind.to_ascii_lowercase().starts_with(it.as_bytes()));
+    if values(origin, binding::HTTP_METHOD).any(|it| it == b"PATCH")
+        && values(origin, "content-type").any(is_patch)
+    {
+        let detail =
+            "State stores whole values and applies no patch; send all of the value with PUT";
+        return Err(Refusal::new(Status::UNSUPPORTED_MEDIA_TYPE, detail));
+    }
     let is_plain = |coding: &[u8]| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity");
     if !values(origin, "content-encoding").all(is_plain) {
         let detail = "State does not store a content-encoding; decode the value, or name its format in content-type";
@@ -38,3 +47,5 @@ fn values<'a>(origin: &'a Layer, name: &'a str) -> impl Iterator<Item = &'a [u8]
     let fields = origin.fields().filter(move |field| field.name.as_str() == name);
     fields.map(|field| field.value.trim_ascii())
 }
+
+const PATCHES: [&str; 2] = ["application/merge-patch+json", "application/json-patch+json"];
