@@ -213,6 +213,35 @@ mod tests {
     }
 
     #[test]
+    fn a_setback_of_the_clock_excuses_only_the_rejected_delete_of_a_value_with_a_ttl() {
+        // [AUD-14] [STT-4]
+        let allowed = || Ok("version 2".to_owned());
+        for (has_ttl, deletes, expected) in [
+            (true, true, Err(UncheckedReason::ClockSetBack)),
+            (true, false, allowed()),
+            (false, true, allowed()),
+            (false, false, allowed()),
+        ] {
+            let mut order = Order::default();
+            let [origin, serve] = layers(1, 1);
+            let origin = origin.with_body(Salt([0; 16]), "x");
+            let serve = serve.with_public(Field::number(FieldIndex::STATE_VERSION, 1));
+            let ttl = has_ttl.then(|| Field::new("ttl", "60").unwrap());
+            let [origin, serve] =
+                &[origin, serve].map(|layer| ttl.iter().cloned().fold(layer, Layer::with_public));
+            order.keys.decide(&write("0xSW:0x001:key", origin, serve)).unwrap();
+
+            let [origin, serve] = layers(1, 2);
+            let origin = &if deletes { origin } else { origin.with_body(Salt([0; 16]), "y") };
+            let serve = &serve
+                .with_status(Status::NOT_FOUND)
+                .with_public(Field::new("clock-set-back", "true").unwrap());
+            let compared = order.keys.decide(&write("0xSW:0x001:key", origin, serve));
+            assert_eq!(compared.map(|it| it.decided), expected, "ttl {has_ttl}, delete {deletes}");
+        }
+    }
+
+    #[test]
     fn a_name_that_is_taken_and_a_number_that_was_given_are_not_given_again() {
         // [AUD-14]
         let mut order = Order::default();

@@ -43,10 +43,17 @@ impl Keys {
             if is_batch { batch_changes(write) } else { Some(vec![single_change(write)]) };
         let was_set_back = write.serve.literal("clock-set-back").is_some();
         if write.serve.refuses() {
-            if was_set_back {
+            let changes = changes.ok_or(UncheckedReason::NotUnderstood)?;
+            let compared = self.refusal(&changes, write.serve.time)?;
+            // [AUD-14] The end of a `ttl` explains a rejection only if the write deletes that value.
+            let deletes_ttl_value = |change: &Change| {
+                change.delete && self.table.get(&change.key).is_some_and(|it| it.until != u64::MAX)
+            };
+            if was_set_back && compared.decided != REFUSED && changes.iter().any(deletes_ttl_value)
+            {
                 return Err(UncheckedReason::ClockSetBack);
             }
-            return self.refusal(&changes.ok_or(UncheckedReason::NotUnderstood)?, write.serve.time);
+            return Ok(compared);
         }
         let made = match is_batch {
             true => batch_versions(write.serve),
