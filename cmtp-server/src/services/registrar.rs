@@ -22,7 +22,7 @@ pub(crate) use crate::services::registrar::names::Names;
 use crate::services::registrar::record::names_of;
 pub(crate) use crate::services::registrar::record::{Record, name_write};
 pub(crate) use crate::services::registrar::spelling::followed;
-use crate::services::registrar::spelling::registered_form;
+pub use crate::services::registrar::spelling::registered_form;
 use crate::services::service::{Call, Reply};
 use crate::storage::index::Index;
 

@@ -188,6 +188,28 @@ fn a_name_and_its_target_are_erased_separately() {
 }
 
 #[test]
+fn a_name_is_erased_in_every_spelling() {
+    // [ERA-10] [NAM-8]
+    let mut scene = Scene::new();
+    scene.run("name register ~xn--bcher-kva.mcom 0xS:echo");
+    scene.run("call ~0xR:Bücher.mcom");
+    scene.run("call ~0xR:whois:bücher.mcom");
+    scene.run("sub ~0xE:0xR:XN--bcher-kva.mcom --from 1 --count 1");
+    // A stream is in the plan once the node has journalled its end.
+    scene.node.signal("TERM");
+    scene.node.wait();
+    let expected = [
+        "0xR:register:xn--bcher-kva.mcom:0xS:echo",
+        "0xR:Bücher.mcom",
+        "0xR:whois:bücher.mcom",
+        "0xE:0xR:XN--bcher-kva.mcom",
+    ];
+    for name in ["0xR:xn--bcher-kva.mcom", "0xR:BÜCHER.mcom"] {
+        assert_eq!(targets(&scene.plan(name)["messages"]), expected, "{name}");
+    }
+}
+
+#[test]
 fn feeds_and_groups_belong_to_what_they_follow() {
     // [ERA-10]
     let mut scene = Scene::new();

@@ -8,9 +8,9 @@ use unicode_security::{RestrictionLevel, RestrictionLevelDetection};
 
 use crate::services::order::key;
 
-/// [NAM-8] Converts a name to lower case and A-labels (UTS 46). Text that spells no valid name stays as it is.
-pub(super) fn registered_form(name: &str) -> Cow<'_, str> {
-    // Early releases registered A-labels that UTS 46 rejects.
+/// Converts a name to lower case and A-labels (UTS 46). Text that spells no valid name stays as it is.
+pub fn registered_form(name: &str) -> Cow<'_, str> {
+    // [NAM-8] Early releases registered A-labels that UTS 46 rejects.
     let converted = match name.is_ascii() {
         true => Some(name.to_ascii_lowercase()),
         false => idna::domain_to_ascii(name).ok(),

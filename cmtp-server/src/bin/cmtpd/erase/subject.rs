@@ -7,7 +7,7 @@ use cmtp_spec::{FieldIndex, Step};
 use memchr::memmem;
 use serde_json::Value;
 
-use crate::erase::targets::{Contracts, Exchange, is_within, read_form};
+use crate::erase::targets::{Contracts, Exchange, is_within, name_form, read_form};
 
 /// A person, or a target with everything below it.
 #[derive(Clone, Debug)]
@@ -89,9 +89,9 @@ impl FromStr for Subject {
         let (_, word) = target.target().split_once(':').ok_or(wrong)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));
         let target = match target.split_once(':') {
-            // Messages name a registered name in lower case, and a contract by its name.
-            Some(("0xR", _)) if first.contains('.') => {
-                target.replacen(first, &first.to_ascii_lowercase(), 1)
+            // Messages name a registered name in registered form, and a contract by its name.
+            Some(("0xR", _)) if name_form(first).contains('.') => {
+                target.replacen(first, &name_form(first), 1)
             }
             Some(("0xA", _)) if first.len() == CONTRACT_ADDRESS && first.starts_with("0x") => {
                 return Err("give the contract's name, not its address".to_owned());

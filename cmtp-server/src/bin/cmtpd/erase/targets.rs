@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use cmtp_codec::{Body, Layer, Link, Message, encode_segment};
+use cmtp_server::registered_form;
 use cmtp_spec::{FieldIndex, Opcode, Step, binding};
 use serde_json::Value;
 
@@ -179,12 +180,17 @@ pub(super) fn read_form(target: &str) -> String {
     }
 }
 
+/// [NAM-8] The form that all spellings of a name have in common.
+pub(super) fn name_form(name: &str) -> String {
+    registered_form(name).to_ascii_lowercase()
+}
+
 /// The key, name or contract that a target addresses under another spelling.
 fn implied(target: &str, contracts: &Contracts) -> Option<String> {
     let elements: Vec<&str> = target.split(':').collect();
-    let name =
-        |name: &str, rest: &[&str]| [&["0xR", &name.to_ascii_lowercase()], rest].concat().join(":");
+    let name = |name: &str, rest: &[&str]| [&["0xR", &name_form(name)], rest].concat().join(":");
     Some(match elements.as_slice() {
+        ["0xE", "0xR", it, rest @ ..] => name(it, rest),
         ["0xE", nested @ ("0xS" | "0xR"), rest @ ..] => [&[*nested], rest].concat().join(":"),
         ["0xR", "whois" | "register" | "transfer" | "renew" | "release", it, ..] => name(it, &[]),
         ["0xR", it, rest @ ..] => name(it, rest),
