@@ -54,7 +54,7 @@ pub fn seconds(text: &str, max: u64) -> Result<u64, BadDuration> {
 /// A time without an offset is in UTC. A time before 1970 counts as the start of 1970.
 ///
 /// # Errors
-/// [`BadTime`] for any other text, and for a number without a unit.
+/// [`BadTime`] for any other text, for a number without a unit, and for a time of day without a date.
 pub fn time(text: &str) -> Result<SystemTime, BadTime> {
     let typed = value(text);
     let absolute = || {
@@ -65,7 +65,9 @@ pub fn time(text: &str) -> Result<SystemTime, BadTime> {
         SystemTime::try_from(time?).ok()
     };
     let relative = || {
-        let ago = duration(typed.strip_suffix(" ago").unwrap_or(typed)).ok()?;
+        // `10:30:00` is also a valid duration, but means a time of day.
+        let span = typed.strip_suffix(" ago").or((!typed.contains(':')).then_some(typed))?;
+        let ago = duration(span).ok()?;
         Some(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH))
     };
     let is_number = typed.parse::<u64>().is_ok();
@@ -170,7 +172,9 @@ mod tests {
             let parsed = time(text).unwrap();
             assert!((before..=latest(SystemTime::now())).contains(&parsed), "{text}");
         }
-        for text in ["", "2026", "20260301", "03/01/2026", "2026-03-01T12:00[Asia/Tokyo]"] {
+        for text in
+            ["", "2026", "20260301", "03/01/2026", "10:30:00", "2026-03-01T12:00[Asia/Tokyo]"]
+        {
             assert!(time(text).is_err(), "{text}");
         }
     }
