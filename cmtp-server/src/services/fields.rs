@@ -1,7 +1,7 @@
 //! Literal fields of a request's origin, by which services are told more than a target says.
 
 use cmtp_codec::{Field, Layer};
-use cmtp_spec::Status;
+use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
 
@@ -37,9 +37,24 @@ pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
 }
 
 /// The literal fields of chapters 27 and 29.
-const UNIQUE: [&str; 13] = [
-    AFTER, VERB, "at-once", "delay", "events", "from", "group", "key", "limit", "reason", "to",
-    "ttl", "version",
+const UNIQUE: [&str; 17] = [
+    AFTER,
+    VERB,
+    binding::EXPECTED_SERVICE,
+    "at-once",
+    "delay",
+    "events",
+    "from",
+    "group",
+    "include",
+    "key",
+    "limit",
+    "notify",
+    "previous",
+    "reason",
+    "to",
+    "ttl",
+    "version",
 ];
 /// The field that says what a request is about, where that is more than its target.
 pub(crate) const VERB: &str = "verb";

@@ -64,6 +64,7 @@ fn fields_that_state_would_misread_are_rejected() {
         ("0xEW:orders", &["key: a", "key: b"], "400"),
         ("0xS:0x001:a", &["version: 1", "version: 2"], "400"),
         ("0xS:0x001", &["verb: list", "limit: 0"], "400"),
+        ("0xS:0x001", &["verb: list", "include: values", "include: other"], "400"),
     ] {
         let mut arguments: Vec<_> = headers.iter().flat_map(|header| ["-H", header]).collect();
         arguments.extend(target.contains("W:").then_some("--data=x"));
