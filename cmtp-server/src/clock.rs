@@ -1,5 +1,7 @@
 //! The wall clock, read in one place, and waiting for no longer than until a time.
 
+pub(crate) mod steady;
+
 use std::pin::pin;
 use std::task::Poll;
 use std::time::{SystemTime, UNIX_EPOCH};

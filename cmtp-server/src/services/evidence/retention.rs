@@ -2,7 +2,6 @@
 //!
 //! Nothing is kept of how far it came: what a crash cut, the next sweep finds again.
 
-mod steady_clock;
 mod sweep;
 
 use std::collections::HashSet;
@@ -16,10 +15,10 @@ use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
+use crate::clock::steady::{Reading, SteadyClock, micros};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::evidence::destroy::{blocking, destroy_keys};
-use crate::services::evidence::retention::steady_clock::{Reading, SteadyClock, micros};
 use crate::services::evidence::retention::sweep::{Due, Sweep};
 use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};

@@ -10,12 +10,12 @@ use cmtp_codec::journal::{Expiry, Hidden, Record};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 
+use crate::clock::steady::micros;
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::assembly;
 use crate::services::events::{channels, groups};
 use crate::services::evidence::retention::RetentionError;
-use crate::services::evidence::retention::steady_clock::micros;
 use crate::services::order::View;
 use crate::services::state::{Held, Rows, State, Written, written};
 use crate::storage::index::Row;

@@ -1,10 +1,10 @@
-//! The clock that retention goes by. It follows a forward jump of the wall clock only after the new time has lasted.
+//! A clock for decisions that cannot be undone. It follows a forward jump of the wall clock only after the new time has lasted.
 
 use std::time::{Duration, Instant};
 
 /// Wall time that advances no faster than the monotonic clock, until the wall clock has run steadily for a while.
 #[derive(Debug)]
-pub(super) struct SteadyClock {
+pub(crate) struct SteadyClock {
     /// Microseconds since 1970.
     time: u64,
     last: Reading,
@@ -14,20 +14,20 @@ pub(super) struct SteadyClock {
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
+pub(crate) struct Reading {
     /// Microseconds since 1970.
-    pub(super) wall: u64,
-    pub(super) monotonic: Instant,
+    pub(crate) wall: u64,
+    pub(crate) monotonic: Instant,
 }
 
 impl SteadyClock {
     /// Starts at `time`, which is known to have passed.
-    pub(super) const fn new(time: u64, now: Reading) -> Self {
+    pub(crate) const fn new(time: u64, now: Reading) -> Self {
         Self { time, last: now, steady_since: now.monotonic }
     }
 
     /// Returns the time, which is never ahead of the wall clock. It catches up once that has been steady for `wait`.
-    pub(super) fn advance(&mut self, now: Reading, wait: Duration) -> u64 {
+    pub(crate) fn advance(&mut self, now: Reading, wait: Duration) -> u64 {
         let elapsed = micros(now.monotonic - self.last.monotonic);
         if now.wall.abs_diff(self.last.wall.saturating_add(elapsed)) > JUMP {
             self.steady_since = now.monotonic;
@@ -41,7 +41,7 @@ impl SteadyClock {
     }
 }
 
-pub(super) fn micros(duration: Duration) -> u64 {
+pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
