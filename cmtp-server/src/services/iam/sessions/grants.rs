@@ -5,11 +5,13 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
 use cmtp_spec::limits;
 
+use crate::clock::steady::{Reading, SteadyClock};
 use crate::services::iam::sessions::commitments::Commitments;
 use crate::services::iam::sessions::{Kept, SessionFault};
 use crate::share::holders::Holders;
@@ -31,6 +33,8 @@ pub(crate) struct Grants {
     /// By the time from which nothing can be valid any more that was ended then, microseconds since 1970.
     hangups: BTreeSet<(u64, PublicKey)>,
     pub(crate) commitments: Commitments,
+    /// The clock by which entries are forgotten. One wrong reading must not undo a revocation or end every session.
+    clock: Option<SteadyClock>,
 }
 
 /// What there is room for.
@@ -148,18 +152,27 @@ impl Grants {
         (persona, address): (&PublicKey, IpAddr),
         (offered, now): (u64, u64),
     ) -> Result<Option<Arc<Kept>>, SessionFault> {
-        self.drop_ended(now);
-        if let Some(begun) = self.grants.get(&name) {
-            return Ok(Some(Arc::clone(&begun.kept)));
+        let reading = Reading { wall: now, monotonic: Instant::now() };
+        let clock = self.clock.get_or_insert(SteadyClock::new(0, reading));
+        let passed = clock.advance(reading, CLOCK_WAIT);
+        self.drop_ended(passed);
+        if self.grants.contains_key(&name) {
+            return self.find(name, now).map(Some).ok_or(SessionFault::Grant);
         }
         // [SES-11] Or 401 where the grant has ended.
         if self.is_withdrawn(persona, offered) || self.ended.contains_key(&name) {
             return Err(SessionFault::Grant);
         }
-        // [SES-14] Nobody has more grants than are left free.
+        if !self.has_room(persona, address) {
+            self.drop_grants(now);
+        }
+        if self.has_room(persona, address) { Ok(None) } else { Err(SessionFault::Full) }
+    }
+
+    /// [SES-14] Nobody has more grants than are left free.
+    fn has_room(&self, persona: &PublicKey, address: IpAddr) -> bool {
         let free = self.most.grants.saturating_sub(self.grants.len() as u64);
-        let has_room = self.holders.allow((*persona, Some(address)), free);
-        if has_room { Ok(None) } else { Err(SessionFault::Full) }
+        self.holders.allow((*persona, Some(address)), free)
     }
 
     /// Whether a commitment of the persona would be found again.
@@ -259,8 +272,8 @@ impl Grants {
         Some(kept)
     }
 
-    /// Forgets what time ended, and what time would have.
-    fn drop_ended(&mut self, now: u64) {
+    /// Forgets the grants that have expired.
+    fn drop_grants(&mut self, now: u64) {
         let seconds = now / 1_000_000;
         while let Some(&(ends, name)) = self.ends.first()
             && ends <= seconds
@@ -269,13 +282,18 @@ impl Grants {
             let kept = self.remove(name);
             self.ended.extend(kept.map(|kept| (name, kept.sent_again_until())));
         }
+    }
+
+    /// Forgets what time ended, and what time would have.
+    fn drop_ended(&mut self, now: u64) {
+        self.drop_grants(now);
         while let Some(&(over, persona)) = self.hangups.first()
             && over < now
         {
             self.hangups.pop_first();
             self.forget_hangup(&persona, now);
         }
-        self.ended.retain(|_, ends| *ends > seconds);
+        self.ended.retain(|_, ends| *ends > now / 1_000_000);
         self.tokens.retain(|_, until| *until > now);
     }
 
@@ -338,6 +356,7 @@ impl Revoked {
     }
 }
 
+const CLOCK_WAIT: Duration = Duration::from_secs(60 * 60);
 const TIME_END: u64 = 1 << 62;
 
 #[cfg(test)]
@@ -396,12 +415,27 @@ mod tests {
         assert_eq!(grants.admits(A, (&persona(1), HOME), again(20)), Err(SessionFault::Grant));
         let old = 10 + limits::SESSION_COOKIE_LIFETIME;
         assert_eq!(grants.admits(A, (&persona(1), HOME), again(old - 1)), Err(SessionFault::Grant));
+        grants.drop_ended((old - 1) * SECOND);
         assert_eq!(grants.ended.len(), 2);
+        grants.drop_ended(old * SECOND);
         assert_eq!(grants.admits(A, (&persona(1), HOME), again(old)), Ok(None));
         assert!(grants.ended.is_empty());
         grants.revoke(&Revoked::Grant(B), 2);
         grants.begin(B, (kept(1, 10, 30), None), 1);
         assert!(grants.find(B, 15 * SECOND).is_none());
+    }
+
+    #[test]
+    fn a_login_while_the_clock_is_ahead_forgets_nothing() {
+        let mut grants = Grants::default();
+        grants.begin(A, (kept(1, 10, 20), None), 0);
+        grants.revoke(&Revoked::Token("id".to_owned(), 900 * SECOND), 1);
+        grants.revoke(&Revoked::Persona(persona(2), 12 * SECOND), 2);
+        let ahead = 1_000_000 * SECOND;
+        assert_eq!(grants.admits(B, (&persona(3), HOME), (ahead, ahead)), Ok(None));
+        assert!(grants.find(A, 15 * SECOND).is_some());
+        assert!(grants.is_revoked("id", &persona(1), 10));
+        assert!(grants.is_revoked("other", &persona(2), 10));
     }
 
     #[test]
@@ -498,12 +532,14 @@ mod tests {
             grants.admits(GrantName([3; 16]), (&persona(1), HOME), times)
         };
         assert_eq!(admits(&mut grants, 90, 90), Ok(None));
+        grants.drop_ended(90 * SECOND);
         assert_eq!((grants.personas.len(), grants.commitments.len()), (0, 1));
         // Who hangs up is known as long as something from before may come.
         grants.revoke(&Revoked::Persona(persona(1), 100 * SECOND), 3);
         let over = 100 + limits::TOKEN_LIFETIME_MAX;
         assert_eq!(admits(&mut grants, 100, over), Err(SessionFault::Grant));
         assert!(grants.is_revoked("op.x", &persona(1), 100));
+        grants.drop_ended((over + 1) * SECOND);
         assert_eq!(admits(&mut grants, over, over + 1), Ok(None));
         assert_eq!((grants.personas.len(), grants.commitments.len()), (0, 1));
     }
