@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use cmtp_client::Events;
+use cmtp_codec::Fqmn;
 use cmtp_spec::Opcode;
+use cmtp_tests::load::Caller;
 use cmtp_tests::until;
 
 use super::Scene;
@@ -69,4 +72,33 @@ async fn a_removed_group_stays_removed_when_its_removal_expires() {
     assert_rebuilds(&mut scene);
     assert_eq!(scene.says("group remove ~orders billing"), "404");
     scene.is_sound(&[]);
+}
+
+#[tokio::test]
+async fn a_delay_keeps_its_length_when_the_clock_was_ahead() {
+    // [GRP-13]
+    let mut scene = Scene::new("");
+    for order in ["long", "long", "short"] {
+        scene.says(&format!("pub ~orders {order}"));
+    }
+    let nack = |event, delay| {
+        format!("call ~0xEW:orders:billing -H verb:nack -H events:{event} -H delay:{delay}")
+    };
+    scene.at(24);
+    scene.says(&nack(1, 3000));
+    scene.says(&nack(3, 1));
+    // The node rejects writes for some minutes once it notices the correction, so one of these may fail.
+    for hours in [0, 1] {
+        scene.at(hours);
+        scene.says(&nack(2, 30_000));
+    }
+    scene.at(0);
+    for _ in 0..2 {
+        let caller = Caller::allowed(&scene.node, &["--scope", "0xE:**", "--write", "0xE:**"]);
+        let orders = Fqmn::parse("0xE:orders").unwrap();
+        let mut events = Events::shared(caller.channel(), orders, "billing", 3);
+        assert_eq!(events.next().await.unwrap().unwrap().sequence(), 3);
+        scene.node.kill();
+        scene.node.restart();
+    }
 }

@@ -2,6 +2,7 @@
 
 mod change;
 mod claims;
+mod delay;
 mod effect;
 mod expiry;
 mod list;

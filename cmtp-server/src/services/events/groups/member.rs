@@ -6,13 +6,12 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::events::channels::{Channels, Signal};
-use crate::services::events::groups::ReadAhead;
 use crate::services::events::groups::claims::{Claims, Lost, Seat};
 use crate::services::events::groups::progress::{GroupId, Waiting};
 use crate::services::events::groups::registry::SharedQueue;
+use crate::services::events::groups::{ReadAhead, delay};
 use crate::services::events::lines::{Event, SEGMENT};
 use crate::services::order::View;
 use crate::share::pot::Account;
@@ -79,14 +78,16 @@ impl Member {
         let (channel, index) = (&self.group.channel, self.channels.rows().index());
         let last = self.channels.last(&View::durable(index), channel)?;
         let expired = self.channels.expired(&View::durable(index), channel)?;
-        let unfinished =
-            |from: u64, max| self.group.unfinished(index, from.max(expired + 1)..=last, max);
+        let unfinished = |from: u64, max| {
+            let mut events = self.group.unfinished(index, from.max(expired + 1)..=last, max)?;
+            delay::convert(&self.channels, &self.group, &mut events).map(|()| events)
+        };
         let changes = self.claims(Claims::take_changes);
         queue.update(changes, expired, &|from| Ok(unfinished(from, 1)?.pop()))?;
 
         let (mut ahead, mut unread) = (ReadAhead::new(free), Vec::new().into_iter());
         let (mut offered, mut bytes, mut read, mut blocked_by) = (0, 0, 0, None);
-        let now = clock::now();
+        let now = delay::now();
         while taken.events.len() < free && bytes < SEGMENT {
             if let Some(waiting) = queue.next_ready(offered, now) {
                 offered = waiting.sequence;

@@ -28,7 +28,7 @@ pub(crate) struct Waiting {
     pub(crate) sequence: u64,
     /// How often it was handed back.
     pub(crate) tries: u32,
-    /// Microseconds since 1970.
+    /// Microseconds since 1970; in a queue, by [`delay::now`](super::delay::now).
     pub(crate) not_before: u64,
 }
 

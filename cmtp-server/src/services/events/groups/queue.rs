@@ -108,7 +108,7 @@ impl Queue {
         Some(self.heads.get(self.ready.range(after + 1..).next()?)?.event)
     }
 
-    /// When the next delayed event is due, in microseconds since 1970.
+    /// When the next delayed event is due, by [`delay::now`](super::delay::now).
     pub(super) fn next_due(&self) -> Option<u64> {
         self.delayed.first().map(|(due, _)| *due)
     }

@@ -1,0 +1,73 @@
+//! Retry delays on the monotonic clock, so that they keep their length when the wall clock is set back.
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use cmtp_spec::Opcode;
+
+use crate::clock;
+use crate::refusal::Refusal;
+use crate::services::events::beginning::time_of;
+use crate::services::events::channels::Channels;
+use crate::services::events::groups::change::DELAY;
+use crate::services::events::groups::progress::{GroupId, WAITING, Waiting};
+use crate::services::fields::number;
+use crate::services::order::{done, unreadable};
+
+/// The time of the queues, in microseconds of the monotonic clock.
+pub(super) fn now() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    micros(START.elapsed())
+}
+
+/// Converts the due times of events from the wall clock to that of [`now`].
+pub(super) fn convert(
+    channels: &Channels,
+    group: &GroupId,
+    events: &mut [Waiting],
+) -> Result<(), Refusal> {
+    let (wall, now) = (clock::now(), now());
+    // The events of one write are usually neighbours.
+    let mut last = None;
+    for event in events {
+        let mut left = event.not_before.saturating_sub(wall);
+        if left > 0
+            && let Some(row) = (channels.rows().index())
+                .get(&group.row(WAITING, event.sequence))
+                .map_err(|error| unreadable(&error))?
+        {
+            let limit = match last {
+                Some((entry, limit)) if entry == row.entry => limit,
+                _ => longest_wait(channels, row.entry, event.not_before, wall)?,
+            };
+            last = Some((row.entry, limit));
+            left = left.min(limit);
+        }
+        event.not_before = if left > 0 { now.saturating_add(left) } else { 0 };
+    }
+    Ok(())
+}
+
+/// [GRP-13] What can be left of the delay that the write `entry` set.
+fn longest_wait(
+    channels: &Channels,
+    entry: u64,
+    not_before: u64,
+    wall: u64,
+) -> Result<u64, Refusal> {
+    let recorded = time_of(channels.journal(), entry)?;
+    if recorded <= wall {
+        return Ok(u64::MAX);
+    }
+    // Entry times never decrease, so after a setback they are later than their writes. They serve only if the request is erased.
+    let requested = || {
+        let (origin, _) = done(&channels.journal().piece(entry).ok()?, Opcode::EW)?;
+        Some(micros(Duration::from_secs(number(&origin, DELAY).ok()??)))
+    };
+    let delay = requested().unwrap_or_else(|| not_before.saturating_sub(recorded));
+    Ok(delay.saturating_sub(micros(channels.rows().setbacks().age(entry))))
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
