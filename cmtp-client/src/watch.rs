@@ -11,6 +11,7 @@ use cmtp_spec::Status;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::Value;
+use tokio::time::{Instant, sleep_until};
 
 use crate::clock;
 use crate::events::{Event, Events, EventsError};
@@ -49,6 +50,8 @@ pub struct Watch {
     live: LiveKeys,
     /// Whether an erasure notice has arrived since the keys were last listed.
     must_list: bool,
+    /// When the next keys may be checked.
+    checks_resume: Instant,
 }
 
 /// What a watch tells. Closed: a key has a value or none.
@@ -112,6 +115,7 @@ impl Watch {
             listed,
             live,
             must_list: false,
+            checks_resume: Instant::now(),
         }
     }
 
@@ -149,9 +153,14 @@ impl Watch {
                 continue;
             }
             let check_at = self.live.next_check().filter(|_| is_idle);
+            let checks_resume = self.checks_resume;
+            let is_due = async move {
+                sleep_until(checks_resume).await;
+                wait_until(check_at).await;
+            };
             tokio::select! {
                 biased;
-                () = wait_until(check_at) => self.check_due().await?,
+                () = is_due => self.check_due().await?,
                 event = self.changes.next() => match event? {
                     Some(event) => self.apply(&event)?,
                     None => return Ok(None),
@@ -225,6 +234,10 @@ impl Watch {
             let watched = Watched::Delete { key, version: live.version };
             self.ready.push_back(Update { cause, ..Update::new(watched) });
         }
+        // These keys stay due until the feed brings their renewal, so the checks must leave time to read it.
+        if self.ready.is_empty() {
+            self.checks_resume = Instant::now() + FEED_TURN;
+        }
         Ok(())
     }
 
@@ -272,5 +285,7 @@ fn key_of(target: &str) -> String {
 
 /// Keys that are checked concurrently.
 const CHECKS: usize = 16;
+/// The pause after checks that found no key gone.
+const FEED_TURN: Duration = Duration::from_millis(50);
 /// The pause before a key is checked again.
 const RECHECK: Duration = Duration::from_secs(1);

@@ -159,3 +159,37 @@ async fn the_first_values_take_no_request_each() {
     assert_eq!(watch.next_update().await.unwrap().unwrap().value.unwrap(), values[4]);
     assert_eq!(watch.next().await.unwrap(), Some(Watched::CaughtUp));
 }
+
+#[test]
+fn checks_of_many_renewed_keys_do_not_hold_up_changes() {
+    let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
+    let node = clock.start(data.path(), "").unwrap();
+    let token = node.grant(&home.did, &ALL);
+    let start = |line: &str| {
+        let mut command = Command::new("env");
+        command.args(clock.variables()).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
+        Program::start(
+            command.args(line.replace('~', &node.url("")).split(' ')).args(["--token", &token]),
+        )
+    };
+    let put_all = |options: &str| {
+        for batch in 0..5 {
+            let lines = (0..1_000).map(|key| format!("put {batch}-{key} x {options}\n"));
+            let file = home.file("batch");
+            std::fs::write(&file, lines.collect::<Vec<_>>().concat()).unwrap();
+            let arguments =
+                ["batch", &node.url("0x001"), file.to_str().unwrap(), "--token", &token];
+            assert!(clock.cmtp(&home, &arguments).status.success());
+        }
+    };
+    put_all("--ttl 300");
+    // The watch blocks on its full pipe, and reads the renewals only after the first ttl has ended.
+    let mut watch = start("watch ~0x001 --keys-only");
+    watch.line();
+    put_all("");
+    clock.set("+10m");
+    while watch.line() != "caught-up" {}
+    for _ in 0..5_000 {
+        assert!(watch.line().ends_with("version 2"));
+    }
+}
