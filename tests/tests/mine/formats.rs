@@ -189,3 +189,17 @@ async fn expired_events_of_a_mined_channel_are_reported() {
     signal(miner.0.id(), "TERM");
     assert_eq!(miner.0.wait().unwrap().code(), Some(143));
 }
+
+#[test]
+fn an_empty_last_cell_is_an_empty_body_with_any_separator() {
+    let scene = Scene::new("");
+    for separator in [";", ",", "\t"] {
+        for header in ["", "id;target;body\r\n"] {
+            let file = format!("{header}1;0xSW:0x001:a;x\r\n2;0xSW:0x001:a;\r\n3;0xS:0x001:a;\r\n");
+            fs::write(&scene.queue, file.replace(';', separator)).unwrap();
+            let (_, said) = scene.run(&["--from", "1"]);
+            assert!(said.contains("3 requests answered"), "{said}");
+            assert_eq!(scene.cmtp("get", "0x001:a", &[]), "");
+        }
+    }
+}

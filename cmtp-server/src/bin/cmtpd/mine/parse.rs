@@ -88,9 +88,9 @@ impl Layout {
         match self {
             Self::Table(columns) => columns.parse(line),
             _ if is_json => parse_json(line),
-            Self::Plain => parse_positional(line.trim(), false),
+            Self::Plain => parse_positional(line.trim_start(), false),
             Self::Headed { has_unknown_column } => {
-                let mut command = parse_positional(line.trim(), true)?;
+                let mut command = parse_positional(line.trim_start(), true)?;
                 if *has_unknown_column && command.body.is_some() {
                     command.doubt = Some(UNKNOWN_COLUMN);
                 }
@@ -179,6 +179,9 @@ fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
     let separator = char::from(line.as_bytes()[index]);
     let (id, (target, body)) = (line[..index].trim(), split_target(&line[index + 1..], separator));
     let (target, body) = (target.trim(), body.map(str::trim));
+    // A tab at the end of a line is only white space, except where a missing body would delete a key.
+    let is_put = target.trim_start_matches('"').starts_with("0xSW:") && !target.contains('[');
+    let body = body.filter(|body| is_put || separator != '\t' || !body.is_empty());
     let doubt = match body {
         Some(body) if body.starts_with('"') && quoted_length(body).is_none() => {
             if is_csv {
@@ -301,6 +304,7 @@ mod tests {
             "7;0xS:hello:[\"Ada\"]",
             "  7 ; 0xS:hello:[\"Ada\"]  ",
             "7\t0xS:hello:[\"Ada\"]",
+            "7\t0xS:hello:[\"Ada\"]\t",
             "7,0xS:hello:[\"Ada\"]",
             "7;\"0xS:hello:[\"\"Ada\"\"]\"",
             r#"{"id": 7, "target": "0xS:hello:[\"Ada\"]"}"#,
