@@ -178,3 +178,26 @@ async fn after_sigterm_unsent_writes_are_sent_however_late() {
     assert!(outcomes.iter().all(|outcome| outcome["status"].as_u64() < Some(300)));
     assert!(outcomes.iter().all(|outcome| outcome.get("outcome_unknown").is_none()));
 }
+
+#[test]
+fn a_clock_that_was_ahead_hides_no_rotated_file() {
+    for runs_between in [true, false] {
+        let scene = Scene::new(&lines(1..=1));
+        scene.drain();
+        // As if that run had been a day ahead.
+        let mut saved: Value = serde_json::from_slice(&fs::read(scene.place()).unwrap()).unwrap();
+        let horizon = &mut saved[0]["files"]["history"]["horizon"];
+        *horizon = (horizon.as_u64().unwrap() + 86_400_000_000_000).into();
+        fs::write(scene.place(), saved.to_string()).unwrap();
+        if runs_between {
+            scene.drain();
+        }
+        fs::rename(&scene.queue, scene.rotated(".2")).unwrap();
+        fs::write(scene.rotated(".1"), lines(2..=2)).unwrap();
+        fs::write(&scene.queue, lines(3..=3)).unwrap();
+        let said = scene.drain();
+        assert_eq!(said.contains("the clock was set back"), !runs_between, "{said}");
+        assert_eq!(scene.mined(), if runs_between { "1 2 3" } else { "1 3" });
+        assert_eq!(scene.run(&["--strict"]).0, Some(0));
+    }
+}

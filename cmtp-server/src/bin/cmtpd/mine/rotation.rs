@@ -150,6 +150,11 @@ impl History {
         Ok(history)
     }
 
+    /// Whether the clock was set back, so that new files look older than those that are done.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.horizon > nanos(SystemTime::now())
+    }
+
     /// Records that no unread file is older than this one.
     pub(super) fn advance(&mut self, stamp: Stamp) {
         self.horizon = self.horizon.max(stamp.modified.min(nanos(SystemTime::now())));

@@ -185,6 +185,7 @@ impl<'a> Tail<'a> {
                 return Ok(Look::Moved);
             }
             self.state.live = Some(stamp.id);
+            self.follow_clock()?;
             self.state.history.advance(stamp);
         }
         if !batch.records.is_empty() {

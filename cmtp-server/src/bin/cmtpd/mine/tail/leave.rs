@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::mine::cursor::{self, Fingerprint, Samples, tail_hash};
 use crate::mine::records::End;
-use crate::mine::rotation::{Rotated, Stamp, has_writer};
+use crate::mine::rotation::{History, Rotated, Stamp, has_writer};
 use crate::mine::source::{Input, Position, deliver};
 use crate::mine::tail::locate::Role;
 use crate::mine::tail::{ABANDONED, Look, Tail, age};
@@ -126,6 +126,23 @@ impl Tail<'_> {
             self.save()?;
         }
         Ok(None)
+    }
+
+    /// Starts the history again if the clock was set back. Call it only while the live file is the current one.
+    pub(super) fn follow_clock(&mut self) -> io::Result<()> {
+        if !self.state.history.is_ahead() {
+            return Ok(());
+        }
+        let rotated = Rotated::list(self.path)?;
+        let history = History::after(&rotated)?;
+        // Inside the live file, no rotation can have come since the last look.
+        if self.position.at == 0 && !rotated.is_empty() {
+            let message = "the clock was set back, so files that were rotated since then may have been skipped; \
+                           check that their lines have outcomes";
+            deliver(self.inputs, Input::Gap(message.to_owned()))?;
+        }
+        self.state.history = history;
+        self.save()
     }
 
     /// Reports finished files that have grown.
