@@ -87,8 +87,11 @@ impl Ledger {
 
     /// Seconds to wait with a write whose id may be one that was executed in what was lost, or forgotten while the clock was ahead.
     pub(crate) fn writes_after(&self, message_id: &[u8; 16], now: u64) -> Option<u64> {
-        let until = self.no_writes_until.unwrap_or(0).max(self.writes.forgotten());
-        writes::wait(until, writes::id_time(message_id), now)
+        let wait = |until| writes::wait(until, writes::id_time(message_id), now);
+        // Dropped ids are about to be read again, so the client should retry and not give up.
+        let for_dropped = wait(self.writes.forgotten())
+            .map(|seconds| if self.writes.is_recall_due(now) { 1 } else { seconds });
+        wait(self.no_writes_until.unwrap_or(0)).max(for_dropped)
     }
 
     /// That no writes are taken yet, for who runs the node.

@@ -37,6 +37,19 @@ fn writes_and_reads_go_by_the_corrected_clock() {
     assert_eq!(audit["verdict"], "sound", "{audit}");
 }
 
+#[test]
+fn the_first_write_after_a_correction_succeeds() {
+    // [IDM-3]
+    let mut scene = Scene::new("");
+    for version in 1..=3 {
+        assert_eq!(scene.says("put ~0x001:color red"), format!("version {version}"));
+        scene.at(24);
+        // The node drops old write ids once a second.
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        scene.at(0);
+    }
+}
+
 #[tokio::test]
 async fn a_lock_taken_while_the_clock_was_ahead_ends_after_its_ttl() {
     // [STT-4] [AUD-14]

@@ -87,7 +87,6 @@ async fn a_delay_keeps_its_length_when_the_clock_was_ahead() {
     scene.at(24);
     scene.says(&nack(1, 3000));
     scene.says(&nack(3, 1));
-    // The node rejects writes for some minutes once it notices the correction, so one of these may fail.
     for hours in [0, 1] {
         scene.at(hours);
         scene.says(&nack(2, 30_000));

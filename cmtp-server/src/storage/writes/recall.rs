@@ -23,6 +23,13 @@ pub(super) struct Attempt {
 }
 
 impl Writes {
+    /// Whether [`Writes::recall`] is running, or will run at its next call.
+    pub(crate) fn is_recall_due(&self, now: u64) -> bool {
+        let attempt = Attempt { forgotten: self.forgotten(), period: now / KEPT };
+        attempt.forgotten >= now.saturating_sub(WINDOW)
+            && self.recalled.try_lock().ok().is_none_or(|last| *last != Some(attempt))
+    }
+
     /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal again. Blocks on the disk.
     pub(crate) fn recall(&self, journal: &Journal, now: u64) -> io::Result<()> {
         let (mut dropped, mut last) = (lock(&self.dropped), lock(&self.recalled));
