@@ -76,7 +76,11 @@ fn check_modules(folder: &std::path::Path, parent: &std::path::Path) -> usize {
         } else if path.extension().is_some_and(|it| it == "rs") && !PROGRAMS.contains(&name) {
             let line = format!("mod {name};");
             let source = std::fs::read_to_string(parent).unwrap_or_default();
-            assert!(source.lines().any(|it| it == line), "add `{line}` to {}", parent.display());
+            assert!(
+                source.lines().any(|it| it.trim_start_matches("pub(crate) ") == line),
+                "add `{line}` to {}",
+                parent.display()
+            );
             count += 1;
         }
     }

@@ -145,8 +145,10 @@ async fn every_field_of_the_registry_is_refused_or_harmless_whoever_sends_it() {
                 assert!(last.text(FieldIndex::DETAIL).unwrap().contains(known.name));
                 refused += 1;
             } else {
-                // State refuses arguments, and conditions that do not hold or that it does not know.
-                let is_wanted = status < Status::BAD_REQUEST || last.step == Step::SERVE;
+                // State refuses arguments, and conditions that do not hold or that it does not know, and a content coding.
+                let is_wanted = status < Status::BAD_REQUEST
+                    || last.step == Step::SERVE
+                    || status == Status::UNSUPPORTED_MEDIA_TYPE;
                 assert!(is_wanted, "{target} {known:?}: {last:?}");
             }
             let served = layers.iter().find(|layer| layer.step == Step::SERVE);
