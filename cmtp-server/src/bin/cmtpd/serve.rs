@@ -425,3 +425,15 @@ Configuration file: `cmtpd init` writes one that says every key, its default and
 0xS:echo, 0xS:time, 0xS:time:ticks, 0xS:whoami, 0xE:audit and State (0xS:ADDRESS:KEY, 0xSW:ADDRESS:KEY) are always there.
 Policies decide what of a token's scope is allowed: see cmtpd policy --help. A change of them needs no signal.
 SIGHUP reads the file and the node's keys again; listen, threads, data, http, audit, policy, limits and segment-bytes need a new start.";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unspecified_address_is_not_offered_as_a_url() {
+        let hint = how_to_call(([0, 0, 0, 0], 4433).into(), "DID");
+        assert!(hint.contains("UDP port 4433") && !hint.contains("0.0.0.0"), "{hint}");
+        assert!(how_to_call(([127, 0, 0, 1], 4433).into(), "DID").contains("//127.0.0.1:4433/"));
+    }
+}
