@@ -3,6 +3,7 @@
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
 use cmtp_tests::NatsServer;
+use futures::StreamExt;
 
 use super::scene::listen;
 use super::site::{Site, outcome, plain};
@@ -21,10 +22,15 @@ async fn a_stream_does_not_answer_in_a_services_place() {
     for config in [recording("known", false), recording("quiet", true)] {
         context.create_stream(config).await.unwrap();
     }
+    let mut lookups = client.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
+    client.flush().await.unwrap();
     let routes = ["known", "quiet", "later"].map(plain).concat();
     let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 10000\nto =")).await;
     // The node looked when it connected, and finds out about one that came later by its first word.
     site.healthy("KNOWN records known").await;
+    // Each route looks by itself, and that of `later` must have looked before its stream exists.
+    while !String::from_utf8_lossy(&lookups.next().await.unwrap().payload).contains("later") {}
+    context.stream_by_subject("later").await.unwrap_err();
     context.create_stream(recording("later", false)).await.unwrap();
     let answer = site.call("0xSW:later", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::BAD_SERVICE_ANSWER, "unknown"));
