@@ -4,7 +4,7 @@ pub(crate) mod steady;
 
 use std::pin::pin;
 use std::task::Poll;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::poll;
 use jiff::Timestamp;
@@ -13,8 +13,12 @@ use tokio::time::{Instant, timeout_at};
 
 /// Microseconds since 1970-01-01 00:00 UTC, as `cmtp-spec/spec/01-conventions.md` counts time.
 pub(crate) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+    micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+/// A duration in microseconds, saturating.
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// A time on the calendar; `None` where that ends before.

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::clock::micros;
+
 /// Wall time that advances no faster than the monotonic clock, until the wall clock has run steadily for a while.
 #[derive(Debug)]
 pub(crate) struct SteadyClock {
@@ -39,10 +41,6 @@ impl SteadyClock {
         };
         self.time
     }
-}
-
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Microseconds. A smaller difference may be a pause between reading one clock and the other.

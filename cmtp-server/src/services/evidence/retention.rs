@@ -15,7 +15,8 @@ use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
-use crate::clock::steady::{Reading, SteadyClock, micros};
+use crate::clock::micros;
+use crate::clock::steady::{Reading, SteadyClock};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::evidence::destroy::{blocking, destroy_keys};

@@ -25,17 +25,23 @@ pub(super) struct Attempt {
 impl Writes {
     /// Whether [`Writes::recall`] is running, or will run at its next call.
     pub(crate) fn is_recall_due(&self, now: u64) -> bool {
-        let attempt = Attempt { forgotten: self.forgotten(), period: now / KEPT };
-        attempt.forgotten >= now.saturating_sub(WINDOW)
-            && self.recalled.try_lock().ok().is_none_or(|last| *last != Some(attempt))
+        self.needed_attempt(now).is_some_and(|attempt| {
+            self.recalled.try_lock().ok().is_none_or(|last| *last != Some(attempt))
+        })
+    }
+
+    /// The attempt to make now, if an id that may still be sent was dropped.
+    fn needed_attempt(&self, now: u64) -> Option<Attempt> {
+        let forgotten = self.forgotten();
+        (forgotten >= now.saturating_sub(WINDOW))
+            .then_some(Attempt { forgotten, period: now / KEPT })
     }
 
     /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal again. Blocks on the disk.
     pub(crate) fn recall(&self, journal: &Journal, now: u64) -> io::Result<()> {
         let (mut dropped, mut last) = (lock(&self.dropped), lock(&self.recalled));
-        let attempt = Attempt { forgotten: self.forgotten(), period: now / KEPT };
-        if attempt.forgotten < now.saturating_sub(WINDOW) || last.replace(attempt) == Some(attempt)
-        {
+        let Some(attempt) = self.needed_attempt(now) else { return Ok(()) };
+        if last.replace(attempt) == Some(attempt) {
             return Ok(());
         }
         let from = now.saturating_sub(KEPT);

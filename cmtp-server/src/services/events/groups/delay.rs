@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cmtp_spec::Opcode;
 
-use crate::clock;
+use crate::clock::{self, micros};
 use crate::refusal::Refusal;
 use crate::services::events::beginning::time_of;
 use crate::services::events::channels::Channels;
@@ -66,8 +66,4 @@ fn longest_wait(
     };
     let delay = requested().unwrap_or_else(|| not_before.saturating_sub(recorded));
     Ok(delay.saturating_sub(micros(channels.rows().setbacks().age(entry))))
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

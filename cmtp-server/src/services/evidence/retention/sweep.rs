@@ -10,7 +10,7 @@ use cmtp_codec::journal::{Expiry, Hidden, Record};
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryType, Opcode, Status};
 
-use crate::clock::steady::micros;
+use crate::clock::micros;
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::assembly;
