@@ -105,18 +105,23 @@ async fn an_erased_key_is_reported_as_deleted() {
     }
 }
 
+/// Returns a function that starts `cmtp` on `clock`, with a token. In its line, `~` is the node's URL.
+fn cmtp_on(clock: &Clock, node: &Node, home: &Home, token: &str) -> impl Fn(&str) -> Program {
+    move |line| {
+        let mut command = Command::new("env");
+        command.args(clock.variables()).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
+        Program::start(
+            command.args(line.replace('~', &node.url("")).split(' ')).args(["--token", token]),
+        )
+    }
+}
+
 #[test]
 fn the_end_of_a_ttl_is_reported_unless_the_key_was_renewed() {
     let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
     let node = clock.start(data.path(), "").unwrap();
     let token = node.grant(&home.did, &ALL);
-    let start = |line: &str| {
-        let mut command = Command::new("env");
-        command.args(clock.variables()).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
-        Program::start(
-            command.args(line.replace('~', &node.url("")).split(' ')).args(["--token", &token]),
-        )
-    };
+    let start = cmtp_on(&clock, &node, &home, &token);
     let run = |line| assert_eq!(start(line).wait().0, Some(0), "{line}");
     run("put ~0x001:leader ann --ttl 300");
     run("put ~0x001:leader:listed x --ttl 300");
@@ -165,13 +170,7 @@ fn checks_of_many_renewed_keys_do_not_hold_up_changes() {
     let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
     let node = clock.start(data.path(), "").unwrap();
     let token = node.grant(&home.did, &ALL);
-    let start = |line: &str| {
-        let mut command = Command::new("env");
-        command.args(clock.variables()).arg(binary("cmtp")).env("CMTP_HOME", home.file(""));
-        Program::start(
-            command.args(line.replace('~', &node.url("")).split(' ')).args(["--token", &token]),
-        )
-    };
+    let start = cmtp_on(&clock, &node, &home, &token);
     let put_all = |options: &str| {
         for batch in 0..5 {
             let lines = (0..1_000).map(|key| format!("put {batch}-{key} x {options}\n"));
