@@ -1,6 +1,9 @@
 //! A caller's rights after admission, evaluated with the tokens and policies in force now.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use cmtp_client::policy::Decider;
@@ -196,11 +199,19 @@ impl StreamRights {
     }
 }
 
-/// Timers use the monotonic clock, so this looks at the wall clock every few seconds: it may jump.
+/// Waits until the wall clock reaches `time`, even if it jumps there.
+///
+/// Timers use the monotonic clock, so this reads the wall clock every few seconds, and on every
+/// poll: a stream that wakes up to send an event must not get ahead of the timer.
 async fn sleep_until_wall_time(time: u64) {
-    while let Some(left) = time.checked_sub(clock::now()).filter(|left| *left > 0) {
-        tokio::time::sleep(Duration::from_micros(left).min(Duration::from_secs(5))).await;
-    }
+    let left = || time.checked_sub(clock::now()).filter(|left| *left > 0);
+    let timer = async {
+        while let Some(left) = left() {
+            tokio::time::sleep(Duration::from_micros(left).min(Duration::from_secs(5))).await;
+        }
+    };
+    let mut timer = pin!(timer);
+    poll_fn(|cx| if left().is_some() { timer.as_mut().poll(cx) } else { Poll::Ready(()) }).await;
 }
 
 #[cfg(all(test, feature = "cedar"))]
