@@ -12,6 +12,7 @@ mod kill_point;
 pub mod load;
 pub mod log;
 pub mod modules;
+mod nats;
 pub mod notes;
 mod port;
 pub mod session;
@@ -32,6 +33,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 pub use crate::kill_point::KillPoint;
+pub use crate::nats::round_trip;
 pub use crate::port::reserve_port;
 pub use crate::verdict::Verdict;
 pub use crate::volume::{Ballast, Frozen, Volume};

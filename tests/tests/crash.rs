@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cmtp_tests::load::{Caller, Load, check};
-use cmtp_tests::{NatsServer, Node};
+use cmtp_tests::{NatsServer, Node, round_trip};
 use futures::StreamExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,7 +82,7 @@ fn independent_reader_agrees(node: &Node) {
 async fn serve_orders(nats: &NatsServer, load: Arc<Load>) {
     let client = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = client.subscribe("orders").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     tokio::spawn(async move {
         while let Some(order) = orders.next().await {
             let body = String::from_utf8(order.payload.to_vec()).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Status};
 use cmtp_tests::http::get;
 use cmtp_tests::load::{Caller, Load, Receipt, check};
-use cmtp_tests::{NatsServer, Node, Volume, reserve_port, until};
+use cmtp_tests::{NatsServer, Node, Volume, reserve_port, round_trip, until};
 use futures::StreamExt;
 use futures::future::join_all;
 
@@ -157,7 +157,7 @@ async fn an_outcome_that_had_no_room_is_recorded_as_unknown_once_there_is_some()
     let mut node = Node::start_in(volume.path(), &config, &[]);
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut requests = service.subscribe("large").await.unwrap();
-    service.flush().await.unwrap();
+    round_trip(&service).await;
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
             // Its outcome takes more of a log than its intent.

@@ -14,7 +14,7 @@ use cmtp_codec::{Field, Fqmn, Layer, PublicKey, SigningKey};
 use cmtp_spec::{FieldIndex, JournalMode, Status};
 use cmtp_tests::load::{Caller, entries};
 use cmtp_tests::wire::{Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, python, root};
+use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip};
 use futures::StreamExt;
 use serde_json::Value;
 
@@ -375,7 +375,7 @@ async fn what_is_not_one_message_that_has_ended_is_refused() {
     // A write that the service has and did not answer.
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = service.subscribe("orders").await.unwrap();
-    service.flush().await.unwrap();
+    round_trip(&service).await;
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
     let order = request(&connection, "0xSW:orders:new");

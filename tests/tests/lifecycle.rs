@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use cmtp_codec::SigningKey;
 use cmtp_spec::{CloseCode, Status};
 use cmtp_tests::wire::{Ending, Forge, Wire, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node, binary, root};
+use cmtp_tests::{Home, NatsServer, Node, binary, root, round_trip};
 use futures::StreamExt;
 
 fn key() -> SigningKey {
@@ -82,7 +82,7 @@ async fn what_was_begun_is_answered_and_the_rest_is_told_so() {
     ));
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut requests = service.subscribe("slow").await.unwrap();
-    service.flush().await.unwrap();
+    round_trip(&service).await;
     let mut wire = Wire::connect(&node).await;
     let token = Forge::new(&node, key().public()).token();
     let origin = signed(wire.origin(&key(), "0xS:slow"), &key());

@@ -7,7 +7,7 @@ use cmtp_spec::{EntryType, FieldIndex, JournalMode, Status};
 use cmtp_tests::clock::Clock;
 use cmtp_tests::load::{Caller, Receipt, entries};
 use cmtp_tests::wire::{Answer, Forge, Wire, salt, signed};
-use cmtp_tests::{NatsServer, Node};
+use cmtp_tests::{NatsServer, Node, round_trip};
 use futures::StreamExt;
 use serde_json::{Value, json};
 
@@ -247,7 +247,7 @@ async fn a_write_that_was_dispatched_when_the_node_died_is_of_unknown_outcome() 
     ));
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = service.subscribe("orders").await.unwrap();
-    service.flush().await.unwrap();
+    round_trip(&service).await;
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
     let request = caller.write(&connection, "0xSW:orders:new", "an order");
@@ -290,7 +290,7 @@ async fn a_write_without_effect_frees_its_id() {
     // Now somebody answers: the same bytes are executed, once.
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = service.subscribe("orders").await.unwrap();
-    service.flush().await.unwrap();
+    round_trip(&service).await;
     tokio::spawn(async move {
         while let Some(order) = orders.next().await {
             service.publish(order.reply.unwrap(), "taken".into()).await.unwrap();

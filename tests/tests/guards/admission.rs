@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use cmtp_codec::SigningKey;
 use cmtp_spec::{Status, Step, binding};
 use cmtp_tests::wire::{Forge, Wire, now, salt, signed};
-use cmtp_tests::{NatsServer, Node};
+use cmtp_tests::{NatsServer, Node, round_trip};
 use futures::StreamExt;
 use serde_json::json;
 
@@ -42,7 +42,7 @@ async fn what_needs_no_scope_leads_to_the_node_itself_and_nowhere_else() {
     ));
     let client = async_nats::connect(&server.url).await.unwrap();
     let mut requests = client.subscribe("operator").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
             client.publish(request.reply.unwrap(), "for the operator".into()).await.unwrap();

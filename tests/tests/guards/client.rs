@@ -10,7 +10,7 @@ use async_nats::{Client, HeaderMap};
 use cmtp_spec::{EntryType, limits};
 use cmtp_tests::load::entries;
 use cmtp_tests::notes::{notes, refusals};
-use cmtp_tests::{Home, NatsServer, Node, binary};
+use cmtp_tests::{Home, NatsServer, Node, binary, round_trip};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::Value;
@@ -108,7 +108,7 @@ fn a_bus_is_named_without_the_command_line() {
 /// A plain service that refuses all that comes, and how often it was asked.
 async fn refusing(client: &Client, subject: &'static str, code: &'static str) -> Arc<AtomicUsize> {
     let mut requests = client.subscribe(subject).await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(client).await;
     let (asked, client) = (Arc::new(AtomicUsize::new(0)), client.clone());
     let count = Arc::clone(&asked);
     tokio::spawn(async move {
@@ -269,7 +269,7 @@ async fn who_answers_for_jetstream_writes_no_line_of_the_log() {
     let server = NatsServer::start();
     let client = async_nats::connect(&server.url).await.unwrap();
     let mut asked = client.subscribe("$JS.API.>").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     tokio::spawn(async move {
         while let Some(request) = asked.next().await {
             let forged = "broken\\n2026-01-01T00:00:00Z ERROR cmtpd: all is lost";

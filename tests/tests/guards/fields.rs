@@ -8,7 +8,7 @@ use cmtp_client::service::{Call, Refusal, Reply, Running, Service};
 use cmtp_codec::{Field, Layer, SigningKey};
 use cmtp_spec::{FIELDS, FieldClass, FieldIndex, FieldKind, Status, Step};
 use cmtp_tests::wire::{Forge, Wire, now, salt, signed};
-use cmtp_tests::{Home, NatsServer, Node};
+use cmtp_tests::{Home, NatsServer, Node, round_trip};
 use futures::StreamExt;
 
 /// A node with a layered and a plain service, each for reads and for writes.
@@ -46,7 +46,7 @@ impl Scene {
             .unwrap();
         let client = async_nats::connect(&server.url).await.unwrap();
         let mut requests = client.subscribe("plain").await.unwrap();
-        client.flush().await.unwrap();
+        round_trip(&client).await;
         tokio::spawn(async move {
             while let Some(request) = requests.next().await {
                 // What it says of a write's effect, and of names, is not a service's to say.

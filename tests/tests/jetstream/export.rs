@@ -9,7 +9,7 @@ use cmtp_client::{Beginning, Events};
 use cmtp_codec::Fqmn;
 use cmtp_tests::clock::Clock;
 use cmtp_tests::jetstream::{Bridge, Shop};
-use cmtp_tests::{Home, Node, binary, stdout_of, until};
+use cmtp_tests::{Home, Node, binary, round_trip, stdout_of, until};
 
 use super::{
     connect, expect_messages, forget_checkpoints, next_event, publish, restore, scene, snapshot,
@@ -48,7 +48,7 @@ async fn a_purge_after_a_restart_does_not_lose_the_position() {
     running.terminate().await;
     let client = async_nats::connect(&shop.server.url).await.unwrap();
     let mut replies = client.subscribe("_INBOX.>").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     let _running = export(&shop, &node, &["--from", "1"]);
     // Until the export has read the subject's last message.
     while !futures::StreamExt::next(&mut replies)

@@ -1,9 +1,10 @@
 //! The server goes away, and comes back.
 
 use cmtp_spec::{EntryFlags, FieldIndex, Status};
+use cmtp_tests::round_trip;
 use futures::StreamExt;
 
-use super::scene::{Scene, has, listen, route, settled};
+use super::scene::{Scene, has, listen, route};
 use super::traffic::{Process, Told, Traffic};
 
 const ROUTES: &str = "
@@ -31,7 +32,7 @@ async fn a_server_that_dies_takes_no_request_with_it() {
     })
     .await;
     let mut held = client.subscribe("held").await.unwrap();
-    settled(&client).await;
+    round_trip(&client).await;
     // A read and a write are with the service when the server dies.
     let read = scene.caller.write(&scene.connection, "0xS:held", "read");
     let write = scene.caller.write(&scene.connection, "0xSW:held", "write");

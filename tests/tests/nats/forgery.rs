@@ -14,11 +14,12 @@ use cmtp_codec::{
     BusRequest, Chain, Digest, Envelope, Field, KeyId, Layer, MacKey, PublicKey, SigningKey,
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Status, Step};
+use cmtp_tests::round_trip;
 use cmtp_tests::wire::{now, salt};
 use futures::{StreamExt, stream};
 use tokio::sync::Notify;
 
-use super::scene::{Scene, actor, has, listen, route, settled};
+use super::scene::{Scene, actor, has, listen, route};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_forged_request_reaches_a_handler() {
@@ -88,7 +89,7 @@ async fn no_forged_answer_reaches_a_caller() {
     // A true answer, which the forger reads on its way, to replay it.
     let truth = {
         let mut all = forger.client.subscribe(">").await.unwrap();
-        settled(&forger.client).await;
+        round_trip(&forger.client).await;
         gate.open(b"0");
         assert_eq!(scene.call("0xS:demo", "0").await.body().unwrap(), "0");
         let is_answer = |message: &Message| message.payload.starts_with(&[0, BusKind::ANSWER.0]);
@@ -258,7 +259,7 @@ impl Forger {
     /// What is sent on `subject` while `call` runs.
     async fn tap(&self, subject: &'static str, call: impl AsyncFnOnce()) -> Bytes {
         let mut requests = self.client.subscribe(subject).await.unwrap();
-        settled(&self.client).await;
+        round_trip(&self.client).await;
         call().await;
         requests.next().await.unwrap().payload
     }

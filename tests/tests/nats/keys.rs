@@ -5,11 +5,11 @@ use bytes::Bytes;
 use cmtp_client::bus::{OpenedKeys, SealingKey};
 use cmtp_client::service::{Reply, Service};
 use cmtp_codec::{Ask, Envelope, KeyId, PublicKey, SealedKeys, SigningKey};
-use cmtp_tests::until;
 use cmtp_tests::wire::now;
+use cmtp_tests::{round_trip, until};
 use futures::StreamExt;
 
-use super::scene::{Scene, actor, route, settled};
+use super::scene::{Scene, actor, route};
 
 /// Somebody on the bus who asks.
 struct Asker {
@@ -28,7 +28,7 @@ impl Asker {
     /// The key id of the requests on `subject`.
     async fn key_id(&self, scene: &Scene, target: &str, subject: &'static str) -> KeyId {
         let mut requests = self.client.subscribe(subject).await.unwrap();
-        settled(&self.client).await;
+        round_trip(&self.client).await;
         let request = scene.caller.write(&scene.connection, target, "x");
         tokio::select! {
             answer = scene.connection.send(&request) => panic!("{answer:?}"),

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use async_nats::{Client, HeaderMap, Message};
-use cmtp_tests::{Home, NatsServer, Node};
+use cmtp_tests::{Home, NatsServer, Node, round_trip};
 use futures::StreamExt;
 
 const CONFIG: &str = r#"
@@ -56,7 +56,7 @@ async fn serve(
     answer: impl Fn(&Message) -> (HeaderMap, Vec<u8>) + Send + 'static,
 ) {
     let mut requests = client.subscribe(subject).await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(client).await;
     let client = client.clone();
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
@@ -121,7 +121,7 @@ async fn a_failing_service_is_named() {
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("unavailable"), "{}", text(&output.stderr));
     let mut silent = client.subscribe("slow").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     let output = scene.call("0xS:slow", &[]).await;
     assert!(text(&output.stderr).contains("deadline-exceeded"), "{}", text(&output.stderr));
     assert!(silent.next().await.is_some(), "the service was asked");

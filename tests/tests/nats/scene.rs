@@ -9,7 +9,7 @@ use cmtp_client::{Answer, Connection, Identity, Request};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::FieldIndex;
 use cmtp_tests::load::Caller;
-use cmtp_tests::{NatsServer, Node, reserve_port};
+use cmtp_tests::{NatsServer, Node, reserve_port, round_trip};
 use futures::StreamExt;
 use tempfile::TempDir;
 
@@ -93,21 +93,13 @@ pub(crate) async fn listen<F: Future<Output = ()> + Send>(
     mut answer: impl FnMut(Client, Message) -> F + Send + 'static,
 ) {
     let mut requests = client.subscribe(subject.to_owned()).await.unwrap();
-    settled(client).await;
+    round_trip(client).await;
     let client = client.clone();
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
             answer(client.clone(), request).await;
         }
     });
-}
-
-/// Waits until the server knows what this client subscribed to: it takes what a client sends in order.
-pub(crate) async fn settled(client: &Client) {
-    let inbox = client.new_inbox();
-    let mut echo = client.subscribe(inbox.clone()).await.unwrap();
-    client.publish(inbox, "".into()).await.unwrap();
-    echo.next().await.unwrap();
 }
 
 pub(crate) fn has(answer: &Answer, field: FieldIndex) -> bool {

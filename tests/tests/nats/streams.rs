@@ -2,7 +2,7 @@
 
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
-use cmtp_tests::NatsServer;
+use cmtp_tests::{NatsServer, round_trip};
 use futures::StreamExt;
 
 use super::scene::listen;
@@ -23,7 +23,7 @@ async fn a_stream_does_not_answer_in_a_services_place() {
         context.create_stream(config).await.unwrap();
     }
     let mut lookups = client.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
-    client.flush().await.unwrap();
+    round_trip(&client).await;
     let routes = ["known", "quiet", "later"].map(plain).concat();
     let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 10000\nto =")).await;
     // The node looked when it connected, and finds out about one that came later by its first word.

@@ -11,6 +11,7 @@ use cmtp_codec::{
     PublicKey, Salt, SigningKey,
 };
 use cmtp_spec::{BusAuth, BusKind, FieldIndex, Step};
+use cmtp_tests::round_trip;
 use futures::StreamExt;
 
 pub(crate) const ROUTE: KeyId = KeyId([0xaa; 16]);
@@ -63,7 +64,7 @@ impl Node {
         };
         let subject = format!("cmtp.bus.{}.keys", node.root.public().multibase());
         let mut incoming = client.subscribe(subject).await.unwrap();
-        client.flush().await.unwrap();
+        round_trip(&client).await;
         tokio::spawn(async move {
             let root = key(1);
             while let Some(message) = incoming.next().await {

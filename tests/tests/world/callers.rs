@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use async_nats::{HeaderMap, Message, Subscriber};
 use cmtp_spec::limits;
 use cmtp_tests::wire::now;
-use cmtp_tests::{Home, NatsServer, Node, python, root};
+use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -136,7 +136,7 @@ impl Scene {
         let token = node.grant(&home.did, &all);
         let client = async_nats::connect(&server.url).await.unwrap();
         let requests = client.subscribe("orders").await.unwrap();
-        client.flush().await.unwrap();
+        round_trip(&client).await;
         Self { _server: server, node, home, token, requests, client }
     }
 

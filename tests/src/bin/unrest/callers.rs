@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cmtp_client::{Answer, Connection, PreparedRequest};
 use cmtp_spec::Status;
-use cmtp_tests::Node;
 use cmtp_tests::load::{Caller, Receipt};
+use cmtp_tests::{Node, round_trip};
 use futures::StreamExt;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -71,7 +71,7 @@ impl Callers {
         for subject in ["ask", "order"] {
             let (client, shared) = (client.clone(), Arc::clone(&shared));
             let mut requests = client.subscribe(subject).await.expect("a subscription");
-            client.flush().await.expect("the bus is there");
+            round_trip(&client).await;
             tokio::spawn(async move {
                 while let Some(request) = requests.next().await {
                     let body = String::from_utf8_lossy(&request.payload).into_owned();
