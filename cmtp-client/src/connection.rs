@@ -10,11 +10,12 @@ use crate::call::CallError;
 use crate::control::Settings;
 use crate::identity::Identity;
 use crate::known_logs::LogSeen;
+use crate::known_nodes::{KnownNodes, KnownNodesError};
 use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
 use crate::streaming::Streaming;
 use crate::token::Token;
-use crate::trust::TrustedBy;
+use crate::trust::{KnownNode, TrustedBy};
 use crate::wire::Wire;
 
 /// A connection to a node that is trusted. Calls on it run side by side; it is closed when its last clone is dropped and no
@@ -194,6 +195,28 @@ impl Connection {
     /// Ends the connection. Calls that still run end with an error.
     pub fn close(&self) {
         self.wire().close();
+    }
+}
+
+impl KnownNodes {
+    /// Remembers the node that a connection led to. One that authorities vouch for is asked for again, and not kept.
+    ///
+    /// # Errors
+    /// [`KnownNodesError::Io`].
+    pub fn remember(
+        &mut self,
+        host: &str,
+        port: u16,
+        connection: &Connection,
+    ) -> Result<(), KnownNodesError> {
+        let node = KnownNode { root: connection.node(), number: connection.keys().number };
+        match self.lookup(host, port) {
+            _ if connection.trusted_by() == TrustedBy::Authorities => Ok(()),
+            Some(before) if before == node => Ok(()),
+            // It would have been refused, had nobody named it.
+            Some(before) if before.root != node.root => self.replace(host, port, node),
+            _ => self.pin(host, port, node),
+        }
     }
 }
 

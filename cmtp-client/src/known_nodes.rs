@@ -6,10 +6,9 @@ use std::path::PathBuf;
 
 use cmtp_codec::PublicKey;
 
-use crate::connection::Connection;
 use crate::home::{Existing, Home, write_whole};
 use crate::text::{self, TextError};
-use crate::trust::TrustedBy;
+use crate::trust::KnownNode;
 use crate::url;
 
 /// The nodes that were pinned, by `host:port`.
@@ -22,15 +21,6 @@ pub struct KnownNodes {
     nodes: BTreeMap<String, KnownNode>,
     /// What a person wrote beside them: lines that begin with `#`.
     comments: Vec<String>,
-}
-
-/// A node that was pinned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KnownNode {
-    /// Its root key.
-    pub root: PublicKey,
-    /// The number of the last key list that it showed.
-    pub number: u64,
 }
 
 impl KnownNodes {
@@ -93,26 +83,6 @@ impl KnownNodes {
         node: KnownNode,
     ) -> Result<(), KnownNodesError> {
         self.change(host, port, node, Existing::Replace)
-    }
-
-    /// Remembers the node that a connection led to. One that authorities vouch for is asked for again, and not kept.
-    ///
-    /// # Errors
-    /// [`KnownNodesError::Io`].
-    pub fn remember(
-        &mut self,
-        host: &str,
-        port: u16,
-        connection: &Connection,
-    ) -> Result<(), KnownNodesError> {
-        let node = KnownNode { root: connection.node(), number: connection.keys().number };
-        match self.lookup(host, port) {
-            _ if connection.trusted_by() == TrustedBy::Authorities => Ok(()),
-            Some(before) if before == node => Ok(()),
-            // It would have been refused, had nobody named it.
-            Some(before) if before.root != node.root => self.replace(host, port, node),
-            _ => self.pin(host, port, node),
-        }
     }
 
     fn change(

@@ -123,7 +123,7 @@ pub use crate::keyring::{
 };
 pub use crate::known_keys::KnownKeys;
 pub use crate::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
-pub use crate::known_nodes::{KnownNode, KnownNodes, KnownNodesError};
+pub use crate::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::lines::Lines;
 pub use crate::outside::outside_nonce;
 pub use crate::page::{SavedFile, page};
@@ -138,7 +138,7 @@ pub use crate::streaming::Streaming;
 pub use crate::system_tls::system_tls;
 pub use crate::tls::TlsError;
 pub use crate::token::{Token, TokenError};
-pub use crate::trust::{Trust, TrustedBy, Untrusted};
+pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError, without_password};
 pub use crate::value::{PrintableJson, printable};
 pub use crate::walk::walk;

@@ -6,8 +6,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use cmtp_codec::{KeyList, PublicKey, SignatureError, Verified};
 use cmtp_spec::KeyUse;
 
-use crate::known_nodes::KnownNode;
-
 /// Whom to trust on a new connection.
 ///
 /// Except where certificate authorities decide, the certificate's key must stand in the node's own key list.
@@ -43,6 +41,15 @@ impl Trust {
             (None, None) => Self::FirstUse,
         }
     }
+}
+
+/// A node that was pinned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KnownNode {
+    /// Its root key.
+    pub root: PublicKey,
+    /// The number of the last key list that it showed.
+    pub number: u64,
 }
 
 /// What made a node trusted.
