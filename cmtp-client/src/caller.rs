@@ -5,6 +5,7 @@ use std::env;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
 
 use crate::answer::Answer;
@@ -18,7 +19,6 @@ use crate::known_logs::KnownLogs;
 use crate::known_nodes::{KnownNodes, KnownNodesError};
 use crate::request::Request;
 use crate::session::Sessions;
-use crate::text::TextError;
 use crate::token::{Token, TokenError};
 use crate::trust::{Trust, TrustedBy};
 use crate::url::{NodeUrl, UrlError};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use cmtp_base::{StreamTypeError, read_stream_type};
 use cmtp_codec::log::{Growth, SignedCheckpoint};
 use cmtp_codec::{DecodeError, DecodeErrorKind, Frame, FrameReader, KeyList, Verified};
 use cmtp_spec::{CloseCode, JournalMode, SettingId, StreamType, limits};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 
 use crate::close;
 use crate::known_logs::{KnownLogs, KnownLogsError, LogSeen};
-use crate::stream_type::{StreamTypeError, read_stream_type};
 use crate::trust::{Numbers, Untrusted};
 
 /// What the node said of itself; what it did not say is as in `cmtp-spec/spec/15-limits.md`.

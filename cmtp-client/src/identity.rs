@@ -5,12 +5,11 @@ use std::fmt;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::{hmac, rand};
+use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::log::VerifierKeyError;
 use cmtp_codec::{PublicKey, RecoveryCommitment, SignatureError, SigningKey};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use zeroize::Zeroizing;
-
-use crate::entropy::NoEntropy;
 
 /// Who calls: one persona. Origins are signed with its key, and tokens are for its DID. A `Keyring` has all of a person.
 ///

@@ -11,19 +11,18 @@ mod sealed;
 use std::io;
 use std::path::Path;
 
+use cmtp_base::entropy::NoEntropy;
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::{Digest, PublicKey, RecoveryCommitment, Revocation, Root, SigningKey};
-use zeroize::Zeroizing;
-
-use crate::entropy::NoEntropy;
-use crate::home::{Existing, Home, write_whole};
-use crate::identity::Identity;
-
-use form::{Form, Imported, Source};
-
 pub use error::KeyringError;
+use form::{Form, Imported, Source};
 pub use name::{PersonaName, PersonaNameError};
 pub use passphrase::Passphrase;
 pub use persona_keys::PersonaKeys;
+use zeroize::Zeroizing;
+
+use crate::home::Home;
+use crate::identity::Identity;
 
 /// All personas of a person, as the file `identity` of a home directory keeps them, under a passphrase or not.
 ///

@@ -5,10 +5,11 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-use crate::home::{Existing, Home, write_whole};
+use crate::home::Home;
 
 /// The key lists that nodes showed last.
 ///

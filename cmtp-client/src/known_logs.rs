@@ -6,13 +6,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, GrowthError, SignedCheckpoint, parse_log_origin,
 };
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::limits;
 
-use crate::home::{Existing, Home, write_whole};
+use crate::home::Home;
 use crate::identity::Identity;
 
 /// The last checkpoint of each node that one persona saw: in the folder `logs` of a home directory, or in memory only.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::text::{self, TextError};
 use cmtp_codec::PublicKey;
 
-use crate::home::{Existing, Home, write_whole};
-use crate::text::{self, TextError};
+use crate::home::Home;
 use crate::trust::KnownNode;
 use crate::url;
 

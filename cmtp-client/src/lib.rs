@@ -43,12 +43,10 @@ mod connect_error;
 mod connection;
 mod control;
 mod ending;
-pub mod entropy;
 mod events;
 mod exchange;
 mod fit;
 mod group;
-mod hold;
 mod home;
 mod identity;
 mod json;
@@ -61,16 +59,11 @@ mod known_nodes;
 mod lines;
 #[cfg(feature = "load")]
 pub mod load;
-#[cfg(feature = "manual")]
-pub mod manual;
 mod outgoing;
-mod outside;
 mod page;
 mod pause;
 mod pending;
 pub mod policy;
-#[cfg(feature = "program")]
-pub mod program;
 mod reading;
 mod render;
 mod request;
@@ -79,13 +72,9 @@ mod salvage;
 pub mod service;
 pub mod session;
 mod state;
-mod stream_type;
 mod streaming;
-#[cfg(feature = "audit")]
-mod system_tls;
 #[cfg(test)]
 mod testing;
-pub mod text;
 mod tls;
 mod tls_sessions;
 mod token;
@@ -96,6 +85,16 @@ mod walk;
 mod watch;
 mod wire;
 
+pub use cmtp_base::files::{Existing, write_whole};
+#[cfg(feature = "manual")]
+pub use cmtp_base::manual;
+#[cfg(feature = "program")]
+pub use cmtp_base::program;
+#[cfg(feature = "audit")]
+pub use cmtp_base::system_tls;
+pub use cmtp_base::{
+    StreamTypeError, entropy, hold_records, outside_nonce, read_stream_type, text, without_password,
+};
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
 pub use cmtp_spec::Status;
 
@@ -112,8 +111,7 @@ pub use crate::ending::Ending;
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::fit::fit;
 pub use crate::group::{Delivery, Group, Member};
-pub use crate::hold::hold_records;
-pub use crate::home::{Existing, Home, HomeError, write_whole};
+pub use crate::home::{Home, HomeError};
 pub use crate::identity::{Identity, IdentityError};
 pub use crate::json::json;
 pub use crate::judge::{Chunk, ChunkVerdict};
@@ -125,21 +123,17 @@ pub use crate::known_keys::KnownKeys;
 pub use crate::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::lines::Lines;
-pub use crate::outside::outside_nonce;
 pub use crate::page::{SavedFile, page};
 pub use crate::pending::{Pending, PendingError, RestoreError};
 pub use crate::render::{Paint, Style, tree, untrusted_tree};
 pub use crate::request::{PrepareError, PreparedRequest, Request};
 pub use crate::salvage::salvage;
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
-pub use crate::stream_type::{StreamTypeError, read_stream_type};
 pub use crate::streaming::Streaming;
-#[cfg(feature = "audit")]
-pub use crate::system_tls::system_tls;
 pub use crate::tls::TlsError;
 pub use crate::token::{Token, TokenError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
-pub use crate::url::{NodeUrl, UrlError, without_password};
+pub use crate::url::{NodeUrl, UrlError};
 pub use crate::value::{PrintableJson, printable};
 pub use crate::walk::walk;
 pub use crate::watch::{RemovalCause, Update, Watch, Watched};

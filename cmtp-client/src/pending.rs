@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use cmtp_base::files::{Existing, directory_of, sync_directory, write_whole};
 use cmtp_codec::{
     Assembler, Chain, DecodeError, DecodeErrorKind, FrameReader, Layer, Link, LinkError, Part,
     PublicKey, Source,
@@ -13,7 +14,6 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, limits};
 
 use crate::answer::Answer;
-use crate::home::{Existing, directory_of, sync_directory, write_whole};
 use crate::identity::Identity;
 use crate::request::PreparedRequest;
 

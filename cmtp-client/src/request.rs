@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, Salt};
 use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Step, limits};
 use uuid::{Builder, Uuid};
 
 use crate::clock;
-use crate::entropy::{self, NoEntropy};
 use crate::identity::{Identity, REPEATED};
 
 /// What is asked of a node.

@@ -4,12 +4,12 @@ use std::fmt;
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
+use cmtp_base::text::{self, TextError};
 use cmtp_codec::{Auth, Digest, Frame, PublicKey};
 use cmtp_spec::{limits, uses};
 use data_encoding::BASE64URL_NOPAD;
 
 use crate::identity::Identity;
-use crate::text::{self, TextError};
 
 /// A token. Only the node that made it can verify it; to its bearer it is a text to show.
 ///

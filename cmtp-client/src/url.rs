@@ -4,10 +4,9 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
+use cmtp_base::text::{self, BadDid};
 use cmtp_codec::{DidError, PublicKey};
 use cmtp_spec::binding;
-
-use crate::text::{self, BadDid};
 
 /// Where a node is and what is wanted of it: `cmtp://[did@]host[:port]/fqmn-or-name`.
 ///
@@ -73,19 +72,6 @@ impl NodeUrl {
         }
         Ok(Self { did, host: check_host(host)?, port, path: path.to_owned() })
     }
-}
-
-/// A text that holds a URL which is no node's, for logs and people: `…` stands for all between scheme and `@`, which may be a
-/// password.
-///
-/// ```
-/// assert_eq!(cmtp_client::without_password("https://ann:secret@host/log"), "https://…@host/log");
-/// ```
-pub fn without_password(text: &str) -> String {
-    let Some((before, server)) = text.rsplit_once('@') else { return text.to_owned() };
-    let scheme = before.split_once("://").map_or("", |(scheme, _)| scheme);
-    let is_scheme = !scheme.is_empty() && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if is_scheme { format!("{scheme}://…@{server}") } else { format!("…@{server}") }
 }
 
 /// `host:port`, with brackets around an IPv6 address.

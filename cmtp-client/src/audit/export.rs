@@ -177,7 +177,7 @@ impl Out {
     fn finish(mut self) -> Result<(), AuditError> {
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
         synced.map_err(io_at(&self.path))?;
-        sync(crate::home::directory_of(&self.path))
+        sync(cmtp_base::files::directory_of(&self.path))
     }
 }
 
@@ -195,7 +195,7 @@ fn make_new(folder: &Path) -> Result<(), AuditError> {
 }
 
 fn sync(folder: &Path) -> Result<(), AuditError> {
-    crate::home::sync_directory(folder).map_err(io_at(folder))
+    cmtp_base::files::sync_directory(folder).map_err(io_at(folder))
 }
 
 fn io_at(path: &Path) -> impl FnOnce(io::Error) -> AuditError {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cmtp_base::hold_records;
 use cmtp_codec::audit::What;
 use cmtp_codec::journal::{
     ALIGN, Commit, EncryptionKeys, HEADER, PREFIX, body_length, framed, header, is_unwritten, scan,
@@ -14,7 +15,6 @@ use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::binding;
 
 use crate::audit::error::AuditError;
-use crate::hold::hold_records;
 
 /// The files of a journal, and how far they were read.
 #[derive(Debug)]

@@ -4,11 +4,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 
 use crate::audit::error::AuditError;
-use crate::home::{Existing, Home, write_whole};
+use crate::home::Home;
 use crate::known_logs::{KnownLogs, set_aside};
 
 /// The checkpoints that were kept of a node's log: those of audits, and those of each persona's last call.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use cmtp_base::{system_tls, without_password};
 use ureq::Agent;
 
 use crate::audit::error::AuditError;
-use crate::{system_tls, without_password};
 
 /// Where a log is served; connections are kept open between files.
 #[derive(Clone, Debug)]

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use cmtp_base::entropy::NoEntropy;
+use cmtp_base::text::BadVariable;
 use cmtp_codec::{RevocationError, SignatureError, WordsError};
 
-use crate::entropy::NoEntropy;
 use crate::identity::IdentityError;
 use crate::keyring::name::PersonaName;
-use crate::text::BadVariable;
 
 /// Why identities can't be read, kept or had.
 #[derive(Debug, thiserror::Error)]

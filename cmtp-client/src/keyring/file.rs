@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use cmtp_base::text;
 use zeroize::Zeroizing;
 
 use crate::keyring::error::KeyringError;
 use crate::keyring::passphrase::Passphrase;
 use crate::keyring::sealed::{self, Sealed};
-use crate::text;
 
 /// A file as it stands on the disk; `None` where there is none.
 pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringError> {

@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::Path;
 
 use age::secrecy::{ExposeSecret, SecretString};
+use cmtp_base::text::{self, BadVariable};
 
 use crate::keyring::error::KeyringError;
-use crate::text::{self, BadVariable};
 
 /// A passphrase, wiped from memory once it is not needed any more.
 ///

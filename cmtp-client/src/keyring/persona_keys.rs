@@ -5,11 +5,11 @@ use std::fmt;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hmac;
+use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::{Digest, RecoveryCommitment, SigningKey};
 use data_encoding::HEXLOWER;
 use zeroize::Zeroizing;
 
-use crate::entropy::NoEntropy;
 use crate::home::Home;
 use crate::identity::Identity;
 use crate::keyring::error::KeyringError;

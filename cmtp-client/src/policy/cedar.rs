@@ -9,6 +9,7 @@ use cedar_policy::{
     EntityUid, Policy, PolicyId, PolicySet, Request, Response, RestrictedExpression, Schema,
     ValidationMode, Validator,
 };
+use cmtp_base::text::decode;
 use cmtp_codec::{Digest, PolicyFiles, PolicyName};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
@@ -17,7 +18,6 @@ use crate::policy::error::{Misspelling, PolicyError};
 use crate::policy::question::{Action, Decision, Question};
 use crate::policy::spelling;
 use crate::policy::subject::Subject;
-use crate::text::decode;
 
 /// A set that passed, and the names that every question needs.
 #[derive(Clone, Debug)]

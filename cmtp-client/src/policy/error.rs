@@ -3,10 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use cmtp_base::text::NotText;
 use cmtp_codec::{Digest, PolicyFilesError};
 use cmtp_spec::limits;
-
-use crate::text::NotText;
 
 /// Why a set of policies is refused.
 #[derive(Debug, thiserror::Error)]

@@ -1,11 +1,11 @@
 //! What policies name and no question ever has: a `forbid` that is spelled so forbids nothing.
 
+use cmtp_base::text;
 use cmtp_codec::{Fqmn, PolicyName, PublicKey};
 use cmtp_spec::{Opcode, limits};
 use serde_json::Value;
 
 use crate::policy::question::GrantedBy;
-use crate::text;
 
 /// What is to be written in place of `KIND::"id"`; `None` where the id may be one.
 pub(crate) fn cure_of_entity(kind: &str, id: &str) -> Option<String> {

@@ -1,11 +1,11 @@
 //! Why no session was opened.
 
+use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::session::MessageError;
 use cmtp_spec::Status;
 
 use crate::call::CallError;
 use crate::connect_error::ConnectError;
-use crate::entropy::NoEntropy;
 use crate::value::printable;
 
 /// Why no session was opened or renewed.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cmtp_base::entropy;
 use cmtp_codec::session::{
     self as messages, Call, Confirm, Consent, GrantName, Hello, Issued, Message, Parties, Random,
     Renew, ScopeTexts, Transcript,
@@ -19,7 +20,6 @@ use crate::authentication::Authentication;
 use crate::call::CallError;
 use crate::clock;
 use crate::connect_error::ConnectError;
-use crate::entropy;
 use crate::identity::Identity;
 use crate::reading::Reading;
 use crate::request::{PrepareError, PreparedRequest, Request};

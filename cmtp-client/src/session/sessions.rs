@@ -7,13 +7,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::{GrantName, ScopeTexts};
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::home::{Existing, Home, write_whole};
+use crate::home::Home;
 use crate::identity::Identity;
 use crate::token::Token;
 

@@ -8,7 +8,7 @@ use data_encoding::BASE64URL_NOPAD;
 ///
 /// ```
 /// let persona = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK".parse()?;
-/// assert_eq!(cmtp_client::outside_nonce(&persona).len(), 43);
+/// assert_eq!(cmtp_base::outside_nonce(&persona).len(), 43);
 /// # Ok::<(), cmtp_codec::DidError>(())
 /// ```
 pub fn outside_nonce(persona: &PublicKey) -> String {

@@ -14,8 +14,8 @@ use crate::text::value;
 /// A number without a unit is seconds. A day has 24 hours.
 ///
 /// ```
-/// assert_eq!(cmtp_client::text::duration("1h30m")?.as_secs(), 5400);
-/// # Ok::<(), cmtp_client::text::BadDuration>(())
+/// assert_eq!(cmtp_base::text::duration("1h30m")?.as_secs(), 5400);
+/// # Ok::<(), cmtp_base::text::BadDuration>(())
 /// ```
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use comfy_table::{Table, presets};
 ///
 /// ```
 /// let rows = [["NAME", "CITY"], ["王伟", "Xi'an"], ["Joanna", "Graz"]];
-/// assert_eq!(cmtp_client::program::table(rows), "NAME    CITY\n王伟    Xi'an\nJoanna  Graz\n");
+/// assert_eq!(cmtp_base::program::table(rows), "NAME    CITY\n王伟    Xi'an\nJoanna  Graz\n");
 /// ```
 pub fn table<R: IntoIterator<Item: ToString>>(rows: impl IntoIterator<Item = R>) -> String {
     let mut table = Table::new();

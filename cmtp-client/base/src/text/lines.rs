@@ -10,7 +10,7 @@ use crate::text::{DOCUMENTS, MARK, NotText};
 /// 64 KiB have no LF; in other input a lone CR is part of its line. Only the line ending and a byte-order mark are removed.
 ///
 /// ```
-/// use cmtp_client::text::LineReader;
+/// use cmtp_base::text::LineReader;
 ///
 /// let mut lines = LineReader::new(&b"\xff\xfeh\0i\0\r\0\n\0"[..], 1024);
 /// assert_eq!(lines.read_line()?.ok_or("no line")?.text()?, "hi");

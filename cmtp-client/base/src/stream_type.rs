@@ -25,8 +25,9 @@ pub async fn read_stream_type(stream: &mut RecvStream) -> Result<StreamType, Str
 }
 
 /// Why a unidirectional stream has no type.
+///
+/// Exhaustive, because the client maps each variant to an error of its own.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StreamTypeError {
     /// It begins with bytes that are no varint.
     #[error("the type of a stream: {0}")]

@@ -47,7 +47,7 @@ fn bytes(path: &Path, max: u64) -> Result<Vec<u8>, TextFault> {
 /// The text that bytes are: UTF-8, without byte-order marks, each line ended by a line feed alone.
 ///
 /// ```
-/// use cmtp_client::text::{NotText, decode};
+/// use cmtp_base::text::{NotText, decode};
 ///
 /// assert_eq!(decode(b"\xef\xbb\xbfone\r\ntwo")?, "one\ntwo");
 /// assert_eq!(decode(b"\xff\xfeo\0n\0e\0"), Err(NotText::Utf16));
@@ -77,7 +77,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 /// A value without what people copy along with it: white space, quotes or angle brackets around it.
 ///
 /// ```
-/// assert_eq!(cmtp_client::text::value(" “did:key:z6Mk” \n"), "did:key:z6Mk");
+/// assert_eq!(cmtp_base::text::value(" “did:key:z6Mk” \n"), "did:key:z6Mk");
 /// ```
 pub fn value(text: &str) -> &str {
     let text = trim(text);
@@ -93,7 +93,7 @@ fn trim(text: &str) -> &str {
 /// A token without what people copy along with it: quotes, `Bearer`, `NAME=` before it, the breaks of long lines.
 ///
 /// ```
-/// assert_eq!(cmtp_client::text::token("export CMTP_TOKEN=\"e30.e3\n0.c2ln\"\n"), "e30.e30.c2ln");
+/// assert_eq!(cmtp_base::text::token("export CMTP_TOKEN=\"e30.e3\n0.c2ln\"\n"), "e30.e30.c2ln");
 /// ```
 pub fn token(text: &str) -> String {
     let mut text = value(text);
@@ -124,7 +124,7 @@ pub fn token(text: &str) -> String {
 /// from files have a line end behind them. Releases of before took the text as it came.
 ///
 /// ```
-/// let spellings = cmtp_client::text::spellings("cafe\u{301}\n");
+/// let spellings = cmtp_base::text::spellings("cafe\u{301}\n");
 /// assert_eq!(*spellings[0], "caf\u{e9}");
 /// ```
 pub fn spellings(passphrase: &str) -> Vec<Zeroizing<String>> {
@@ -316,8 +316,9 @@ pub enum PathFault {
 }
 
 /// A text that is no DID.
+///
+/// Exhaustive, because the client maps each variant to an error of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BadDid {
     /// Dots stand for a part of it.
     #[error("it was shortened; a DID is taken whole, as `cmtp id show` and `cmtpd did` print it")]
@@ -429,7 +430,7 @@ mod tests {
 
     #[test]
     fn a_did_and_a_number_are_taken_whole_or_not_at_all() {
-        let key = crate::testing::signing_key(1).public();
+        let key = cmtp_codec::SigningKey::from_seed(&[1; 32]).unwrap().public();
         assert_eq!(did(&format!(" <{key}>\n")), Ok(key));
         let long = key.to_string();
         for short in [format!("{}…", &long[..20]), format!("{}...{}", &long[..14], &long[50..])] {

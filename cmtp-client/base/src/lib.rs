@@ -1,0 +1,26 @@
+//! Text input, files and other basics that the CMTP node and client share.
+//!
+//! This crate never calls a node. Applications use it through `cmtp-client`.
+
+pub mod entropy;
+pub mod files;
+mod issuer_nonce;
+mod journal_lock;
+#[cfg(feature = "manual")]
+pub mod manual;
+#[cfg(feature = "program")]
+pub mod program;
+#[cfg(feature = "quic")]
+mod stream_type;
+#[cfg(feature = "http")]
+mod system_tls;
+pub mod text;
+mod urls;
+
+pub use crate::issuer_nonce::outside_nonce;
+pub use crate::journal_lock::hold_records;
+#[cfg(feature = "quic")]
+pub use crate::stream_type::{StreamTypeError, read_stream_type};
+#[cfg(feature = "http")]
+pub use crate::system_tls::system_tls;
+pub use crate::urls::without_password;
