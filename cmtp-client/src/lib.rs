@@ -63,7 +63,6 @@ mod outgoing;
 mod page;
 mod pause;
 mod pending;
-pub mod policy;
 mod reading;
 mod render;
 mod request;
@@ -96,6 +95,8 @@ pub use cmtp_base::{
     StreamTypeError, entropy, hold_records, outside_nonce, read_stream_type, text, without_password,
 };
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
+#[doc(inline)]
+pub use cmtp_policy as policy;
 pub use cmtp_spec::Status;
 
 pub use crate::answer::{Answer, BadAnswer};

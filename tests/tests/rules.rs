@@ -49,9 +49,14 @@ fn rules() -> BTreeMap<String, bool> {
 /// What code cites, and what tests cite.
 fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut code, mut tests) = (BTreeSet::new(), BTreeSet::new());
-    for name in
-        ["cmtp-codec", "cmtp-client", "cmtp-client/base", "cmtp-client/contract", "cmtp-server"]
-    {
+    for name in [
+        "cmtp-codec",
+        "cmtp-client",
+        "cmtp-client/base",
+        "cmtp-client/policy",
+        "cmtp-client/contract",
+        "cmtp-server",
+    ] {
         let sources = root().join(name).join("src");
         for file in files(&sources, &["rs"]) {
             let text = fs::read_to_string(&file).expect("a source is text");

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use cmtp_codec::audit::{Auditor, Finding, What};
 use cmtp_codec::journal::{Commit, Record, read_links};
 use cmtp_codec::{Digest, Fqmn, Layer, Link};
+use cmtp_policy::{Decider, Decision, Policies, Question, is_judged, is_policy_file};
 use cmtp_spec::{EntryType, FieldIndex, Status, Step, binding};
 
 use crate::audit::error::AuditError;
 use crate::audit::reached::Reached;
 use crate::audit::subjects::Subjects;
-use crate::policy::{Decider, Decision, Policies, Question, is_judged, is_policy_file};
 
 /// The policies that an audit judges by: those that it was given, and those that the journal notes.
 #[derive(Clone, Debug, Default)]

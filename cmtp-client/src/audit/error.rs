@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::What;
 use cmtp_codec::log::CheckpointError;
+use cmtp_policy::PolicyError;
 
 use crate::known_logs::KnownLogsError;
-use crate::policy::PolicyError;
 
 /// Why a journal, an archive or a log can't be audited.
 #[derive(Debug, thiserror::Error)]

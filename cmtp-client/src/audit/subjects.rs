@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use cmtp_codec::session::{GrantName, Issued, Message, SessionTarget, granted_of};
 use cmtp_codec::{Digest, Layer, Link};
+use cmtp_policy::{GrantedBy, Subject};
 use cmtp_spec::{FieldIndex, Step};
-
-use crate::policy::{GrantedBy, Subject};
 
 /// The subjects of tokens.
 ///

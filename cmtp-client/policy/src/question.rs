@@ -6,7 +6,7 @@ use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Fqmn, PolicyName, PublicKey};
 use cmtp_spec::{binding, limits};
 
-use crate::policy::subject::Subject;
+use crate::subject::Subject;
 
 /// May this persona do this?
 #[derive(Clone, Copy, Debug)]

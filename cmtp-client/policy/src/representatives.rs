@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use cmtp_codec::{Fqmn, Pattern};
 
-use crate::policy::Policies;
+use crate::Policies;
 
 impl Policies {
     /// Returns a few targets under `pattern`. These policies allow all of the pattern if they allow each of them.

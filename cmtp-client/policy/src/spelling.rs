@@ -5,7 +5,7 @@ use cmtp_codec::{Fqmn, PolicyName, PublicKey};
 use cmtp_spec::{Opcode, limits};
 use serde_json::Value;
 
-use crate::policy::question::GrantedBy;
+use crate::question::GrantedBy;
 
 /// What is to be written in place of `KIND::"id"`; `None` where the id may be one.
 pub(crate) fn cure_of_entity(kind: &str, id: &str) -> Option<String> {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_persona_is_named_by_its_whole_did() {
-        let did = crate::testing::signing_key(1).public().to_string();
+        let did = cmtp_codec::SigningKey::from_seed(&[1; 32]).unwrap().public().to_string();
         assert_eq!(cure_of_entity("Persona", &did), None);
         for bad in [did.replacen("did:key:", "", 1), format!("{did} "), format!("<{did}>")] {
             assert_eq!(cure_of_entity("Persona", &bad), Some(format!("write Persona::\"{did}\"")));

@@ -7,8 +7,8 @@ use cmtp_spec::limits;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::policy::question::is_judged;
-use crate::policy::{Decision, Policies, Question};
+use crate::question::is_judged;
+use crate::{Decision, Policies, Question};
 
 /// Judges by one set of policies, and keeps what it said.
 ///

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Groups and attributes of a persona: what policies know of it beside its DID.
 ///
 /// ```
-/// use cmtp_client::policy::Subject;
+/// use cmtp_policy::Subject;
 ///
 /// let mut subject = Subject::default();
 /// subject.groups.insert("editors".to_owned());

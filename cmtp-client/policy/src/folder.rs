@@ -7,7 +7,7 @@ use std::path::Path;
 use cmtp_codec::{PolicyFiles, PolicyFilesError};
 use cmtp_spec::limits;
 
-use crate::policy::error::PolicyError;
+use crate::error::PolicyError;
 
 /// Reads the policy files of a folder: those whose names end in `.cedar` and do not begin with `.`.
 ///

@@ -8,7 +8,7 @@
 #[cfg(feature = "cedar")]
 mod cedar;
 #[cfg(not(feature = "cedar"))]
-#[path = "policy/scope_alone.rs"]
+#[path = "scope_alone.rs"]
 mod cedar;
 mod decider;
 mod error;
@@ -26,19 +26,19 @@ use std::path::Path;
 
 use cmtp_codec::{Digest, PolicyFiles};
 
-use crate::policy::cedar::Judge;
-pub use crate::policy::decider::Decider;
-pub use crate::policy::error::{Misspelling, PolicyError};
-pub use crate::policy::folder::{is_policy_file, passed_over, read_policy_folder};
-pub use crate::policy::question::{
+use crate::cedar::Judge;
+pub use crate::decider::Decider;
+pub use crate::error::{Misspelling, PolicyError};
+pub use crate::folder::{is_policy_file, passed_over, read_policy_folder};
+pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };
-pub use crate::policy::subject::{Subject, SubjectTooLarge};
+pub use crate::subject::{Subject, SubjectTooLarge};
 
 /// A set of policies that was read and found to be good, or none: then the scope of tokens alone decides.
 ///
 /// ```
-/// use cmtp_client::policy::{GrantedBy, Policies, Question, Subject};
+/// use cmtp_policy::{GrantedBy, Policies, Question, Subject};
 /// use cmtp_codec::{Fqmn, PolicyFiles, SigningKey};
 ///
 /// let mut files = PolicyFiles::default();
@@ -159,4 +159,4 @@ impl Policies {
 /// Whether this program can judge by policies.
 pub const IS_BUILT_IN: bool = cfg!(feature = "cedar");
 /// What a node writes into its policy folder at its first start.
-pub const DEFAULT_POLICIES: &str = include_str!("policy/default.cedar");
+pub const DEFAULT_POLICIES: &str = include_str!("default.cedar");

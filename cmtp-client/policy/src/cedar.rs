@@ -14,10 +14,10 @@ use cmtp_codec::{Digest, PolicyFiles, PolicyName};
 use cmtp_spec::{Opcode, limits};
 use miette::Diagnostic;
 
-use crate::policy::error::{Misspelling, PolicyError};
-use crate::policy::question::{Action, Decision, Question};
-use crate::policy::spelling;
-use crate::policy::subject::Subject;
+use crate::error::{Misspelling, PolicyError};
+use crate::question::{Action, Decision, Question};
+use crate::spelling;
+use crate::subject::Subject;
 
 /// A set that passed, and the names that every question needs.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use cmtp_codec::PolicyFiles;
 
-use crate::policy::error::{Misspelling, PolicyError};
-use crate::policy::question::{Decision, Question};
+use crate::error::{Misspelling, PolicyError};
+use crate::question::{Decision, Question};
 
 /// A judge that there is none of.
 #[derive(Clone, Debug)]
