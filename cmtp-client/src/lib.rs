@@ -30,8 +30,6 @@ mod answer;
 #[cfg(feature = "audit")]
 pub mod audit;
 mod authentication;
-#[cfg(feature = "bus")]
-pub mod bus;
 mod call;
 #[cfg(feature = "keyring")]
 mod caller;
@@ -94,6 +92,9 @@ pub use cmtp_base::system_tls;
 pub use cmtp_base::{
     StreamTypeError, entropy, hold_records, outside_nonce, read_stream_type, text, without_password,
 };
+#[cfg(feature = "bus")]
+#[doc(inline)]
+pub use cmtp_bus as bus;
 pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
 #[doc(inline)]
 pub use cmtp_policy as policy;

@@ -20,20 +20,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::service::ServiceExt;
+pub use call::{Call, Refusal, Reply};
 use cmtp_codec::{PublicKey, SubjectError, check_subject};
 use cmtp_spec::{BusAuth, binding, limits};
+pub use counters::Counts;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use instance::Instance;
+pub use rejection::Rejection;
 use tokio_util::sync::DropGuard;
 use tokio_util::task::TaskTracker;
 
-pub use call::{Call, Refusal, Reply};
-pub use counters::Counts;
-pub use rejection::Rejection;
-
-use crate::bus;
 use crate::identity::Identity;
-use instance::Instance;
 
 /// A layered service that does not run yet.
 ///
@@ -163,9 +161,11 @@ impl Service {
     /// # Errors
     /// [`StartError`].
     pub async fn start(self, url: &str) -> Result<Running, StartError> {
-        let connected = bus::connect(url, &self.name).await;
-        let client = connected
-            .map_err(|source| StartError::Connect { url: bus::without_credentials(url), source })?;
+        let connected = cmtp_bus::connect(url, &self.name).await;
+        let client = connected.map_err(|source| StartError::Connect {
+            url: cmtp_bus::without_credentials(url),
+            source,
+        })?;
         self.start_on(client).await
     }
 

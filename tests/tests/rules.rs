@@ -54,6 +54,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
         "cmtp-client",
         "cmtp-client/base",
         "cmtp-client/policy",
+        "cmtp-client/bus",
         "cmtp-client/contract",
         "cmtp-server",
     ] {

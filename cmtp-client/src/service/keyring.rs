@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_nats::service::{NATS_SERVICE_ERROR, NATS_SERVICE_ERROR_CODE};
 use async_nats::{Client, Request};
+use cmtp_bus::{SealError, SealingKey};
 use cmtp_codec::{
     Ask, Envelope, KeyId, KeyList, KeysError, MacKey, PublicKey, SealedKeys, Verified,
 };
@@ -13,7 +14,6 @@ use cmtp_spec::{binding, limits};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::bus::{SealError, SealingKey};
 use crate::clock;
 use crate::identity::Identity;
 

@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 /// However it is shown, its credentials and options are not; [`BusUrl::reveal`] alone gives them away.
 ///
 /// ```
-/// use cmtp_client::bus::BusUrl;
+/// use cmtp_bus::BusUrl;
 ///
 /// let url = BusUrl::from("ann:secret@bus.example:4222");
 /// assert_eq!(format!("{url} {url:?}"), "bus.example:4222 BusUrl(bus.example:4222)");
