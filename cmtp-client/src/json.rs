@@ -6,11 +6,11 @@ use cmtp_codec::{
     Seal, Verdict,
 };
 use cmtp_spec::{FieldIndex, LayerFlags, binding};
+use cmtp_view::value;
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
 use crate::answer::{answer_body, deciding_layer};
-use crate::value;
 
 /// A message as JSON.
 ///

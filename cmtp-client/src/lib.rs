@@ -43,7 +43,6 @@ mod control;
 mod ending;
 mod events;
 mod exchange;
-mod fit;
 mod group;
 mod home;
 mod identity;
@@ -58,11 +57,9 @@ mod lines;
 #[cfg(feature = "load")]
 pub mod load;
 mod outgoing;
-mod page;
 mod pause;
 mod pending;
 mod reading;
-mod render;
 mod request;
 mod salvage;
 #[cfg(feature = "bus")]
@@ -77,8 +74,6 @@ mod tls_sessions;
 mod token;
 mod trust;
 mod url;
-mod value;
-mod walk;
 mod watch;
 mod wire;
 
@@ -99,6 +94,9 @@ pub use cmtp_codec::{Fqmn, ProcessVerdict, PublicKey, Unverified, Verdict};
 #[doc(inline)]
 pub use cmtp_policy as policy;
 pub use cmtp_spec::Status;
+pub use cmtp_view::{
+    Paint, PrintableJson, SavedFile, Style, fit, page, printable, tree, untrusted_tree, walk,
+};
 
 pub use crate::answer::{Answer, BadAnswer};
 pub use crate::call::CallError;
@@ -111,7 +109,6 @@ pub use crate::connection::Connection;
 pub use crate::control::{ControlError, Settings};
 pub use crate::ending::Ending;
 pub use crate::events::{Beginning, Event, Events, EventsError};
-pub use crate::fit::fit;
 pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
 pub use crate::identity::{Identity, IdentityError};
@@ -125,9 +122,7 @@ pub use crate::known_keys::KnownKeys;
 pub use crate::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::lines::Lines;
-pub use crate::page::{SavedFile, page};
 pub use crate::pending::{Pending, PendingError, RestoreError};
-pub use crate::render::{Paint, Style, tree, untrusted_tree};
 pub use crate::request::{PrepareError, PreparedRequest, Request};
 pub use crate::salvage::salvage;
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
@@ -136,8 +131,6 @@ pub use crate::tls::TlsError;
 pub use crate::token::{Token, TokenError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError};
-pub use crate::value::{PrintableJson, printable};
-pub use crate::walk::walk;
 pub use crate::watch::{RemovalCause, Update, Watch, Watched};
 
 /// What [`page`] was called before, without the file.

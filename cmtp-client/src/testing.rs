@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod streamed;
+mod view;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -20,12 +21,11 @@ use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Endpoint, RecvStream, SendStream, ServerConfig};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+pub(crate) use streamed::Streamed;
 
 use crate::close;
 use crate::identity::Identity;
 use crate::request::{PreparedRequest, Request};
-
-pub(crate) use streamed::Streamed;
 
 pub(crate) fn signing_key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()

@@ -55,6 +55,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
         "cmtp-client/base",
         "cmtp-client/policy",
         "cmtp-client/bus",
+        "cmtp-client/view",
         "cmtp-client/contract",
         "cmtp-server",
     ] {

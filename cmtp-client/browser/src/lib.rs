@@ -1,29 +1,14 @@
 //! Verifies saved exchanges in a browser: the page of `cmtp door --open` shows nothing of them that it did not compute.
 //!
 //! JavaScript asks [`input`] for room, writes a node's DID and the file there, calls [`verify`], and reads JSON at
-//! [`output`]. The words are those of `cmtp-client`, whose other parts need sockets: what shows messages is taken in file by
-//! file.
-
-// Tests of what is taken in stand beside it, and use more of that crate.
-#![cfg(not(test))]
-#![expect(dead_code, reason = "a terminal shows more of a message than this")]
+//! [`output`]. The text comes from `cmtp-view`, as in the terminal.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
 use cmtp_spec::FieldIndex;
+use cmtp_view::{SavedFile, article, asked_for, value};
 use serde_json::{Value, json};
-
-use crate::page::SavedFile;
-
-#[path = "../../src/page.rs"]
-mod page;
-#[path = "../../src/render.rs"]
-mod render;
-#[path = "../../src/value.rs"]
-mod value;
-#[path = "../../src/walk.rs"]
-mod walk;
 
 /// Where to write so many bytes: the DID of the node that is believed, then the file.
 #[expect(unsafe_code, reason = "JavaScript finds it by its name")]
@@ -75,13 +60,13 @@ fn judge(did: &[u8], file: &[u8]) -> Result<Value, String> {
             Verdict::Authentic => "authentic",
             Verdict::Consistent => "consistent",
         },
-        "target": page::asked_for(&replay),
+        "target": asked_for(&replay),
         "status": status.0,
         "status_name": status.to_string(),
         "time": replay.message.links.first().map(Link::time),
         "id": id,
         "body": answer.and_then(Layer::data).and_then(|body| str::from_utf8(body).ok()),
-        "html": page::article(&replay, Some(&saved)),
+        "html": article(&replay, Some(&saved)),
     }))
 }
 

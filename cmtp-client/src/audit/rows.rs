@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::{Body, Entry, Layer, Link, PublicKey};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Step};
+use cmtp_view::value;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
-use crate::value;
 
 /// Which entries are looked for; what is not set does not matter.
 #[derive(Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::session::MessageError;
 use cmtp_spec::Status;
+use cmtp_view::printable;
 
 use crate::call::CallError;
 use crate::connect_error::ConnectError;
-use crate::value::printable;
 
 /// Why no session was opened or renewed.
 #[derive(Debug, thiserror::Error)]

@@ -2,12 +2,12 @@
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::UncheckedReason;
+use cmtp_view::value;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::audit::order::table::Table;
 use crate::audit::order::{Compared, REFUSED, SECOND, Write, key};
-use crate::value;
 
 /// The registration of each name. `None` is a free name.
 #[derive(Clone, Debug, Default)]

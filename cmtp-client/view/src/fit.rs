@@ -47,34 +47,3 @@ fn last_colour(text: &str) -> Option<&str> {
 }
 
 const TITLE_COLUMN: usize = 5;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::render::{Style, tree};
-    use crate::testing::Sample;
-
-    #[test]
-    fn a_tree_fits_a_terminal_and_loses_nothing() {
-        let replay = Sample::answer().replay();
-        for style in [Style::Plain, Style::Coloured] {
-            let whole = tree(&replay, style);
-            for columns in [44, 80, 100] {
-                let fitted = fit(&whole, columns);
-                assert!(
-                    fitted.lines().all(|line| textwrap::core::display_width(line) <= columns),
-                    "{columns}\n{fitted}"
-                );
-                let marks = |text: &str| -> String {
-                    let plain = text.replace(PLAIN, "").replace("\x1b[", "");
-                    plain.chars().filter(|it| !"│├└─ \n".contains(*it)).collect()
-                };
-                if style == Style::Plain {
-                    assert_eq!(marks(&fitted), marks(&whole), "{columns}");
-                }
-            }
-            assert_eq!(fit(&whole, 1000), whole);
-            assert_eq!(fit(&whole, 10), whole);
-        }
-    }
-}

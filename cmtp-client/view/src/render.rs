@@ -63,8 +63,8 @@ impl Paint {
 /// Whatever the message holds is escaped, so that it can be shown on a terminal.
 ///
 /// ```no_run
-/// # fn example(answer: &cmtp_client::Answer) {
-/// eprint!("{}", cmtp_client::tree(answer.replay(), cmtp_client::Style::Plain));
+/// # fn example(replay: &cmtp_codec::Replay) {
+/// eprint!("{}", cmtp_view::tree(replay, cmtp_view::Style::Plain));
 /// # }
 /// ```
 pub fn tree(replay: &Replay, style: Style) -> String {
@@ -294,90 +294,3 @@ pub(crate) const NAME_WIDTH: usize = 16;
 pub(crate) const VALUE_COLUMN: usize = 6 + NAME_WIDTH;
 /// Ends a colour.
 pub(crate) const PLAIN: &str = "\x1b[0m";
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-mod tests {
-    use cmtp_codec::{Field, Unverified, Withheld};
-
-    use super::*;
-    use crate::testing::{NODE, Sample, signing_key};
-
-    #[test]
-    fn a_tree_shows_every_layer_and_who_stands_for_it() {
-        let tree = tree(&Sample::answer().replay(), Style::Plain);
-        for part in [
-            "message 0xS:echo\n",
-            "├─ 0 origin  z6Mk",
-            "  signed by caller\n",
-            "│    args (private)   [\"Dexter\"]\n",
-            "├─ 1 admit  z6Mk",
-            "├─ 2 serve  200 ok  z6Mk",
-            "  vouched by node\n",
-            "│    body             5 bytes  \"hello\"\n",
-            "└─ seal  z6Mk",
-            "R0               exchange 0xS, mode none, no entry named of log test/log, 2026-",
-            "verdict  authentic: did:key:z6Mk",
-            "process  follows its opcode\n",
-        ] {
-            assert!(tree.contains(part), "{part}\n{tree}");
-        }
-        assert!(!tree.contains('\x1b'));
-    }
-
-    #[test]
-    fn without_a_trusted_root_nothing_is_called_authentic() {
-        // [RCP-7]
-        let message = Sample::answer().message();
-        let replay = Unverified::new(message).verify(None).unwrap();
-        let tree = tree(&replay, Style::Plain);
-        assert!(tree.contains("verdict  consistent, not authentic"), "{tree}");
-        assert!(tree.contains("  unproved\n"), "{tree}");
-        assert!(!tree.contains("vouched"), "{tree}");
-    }
-
-    #[test]
-    fn colours_tell_a_signature_from_the_nodes_word_and_from_nothing() {
-        let sample = Sample::answer();
-        let shown = tree(&sample.replay(), Style::Coloured);
-        let unproved = Unverified::new(sample.message()).verify(None).unwrap();
-        let unproved = tree(&unproved, Style::Coloured);
-        for (tree, part) in [
-            (&shown, "\x1b[32msigned by caller\x1b[0m"),
-            (&shown, "\x1b[36mvouched by node\x1b[0m"),
-            (&shown, "\x1b[32m200 ok\x1b[0m"),
-            (&shown, "verdict  \x1b[32mauthentic"),
-            (&unproved, "\x1b[33munproved\x1b[0m"),
-            (&unproved, "verdict  \x1b[33mconsistent, not authentic"),
-        ] {
-            assert!(tree.contains(part), "{part:?}\n{tree}");
-        }
-    }
-
-    #[test]
-    fn what_is_withheld_is_said_to_be() {
-        let withheld = Sample::answer().replay().withhold(&[
-            Withheld::Field { layer: 0, field: 0 },
-            Withheld::Body(0),
-            Withheld::Body(2),
-            Withheld::Layer(1),
-        ]);
-        let root = signing_key(NODE).public();
-        let shown = tree(&withheld.verify(Some(&root)).unwrap(), Style::Plain);
-        assert!(shown.contains("│    (private)        withheld, leaf "), "{shown}");
-        assert!(shown.contains("│    body             withheld, hash "), "{shown}");
-        assert!(shown.contains("│    layer            withheld, but for its core"), "{shown}");
-        assert!(!shown.contains("Dexter") && !shown.contains("hello"), "{shown}");
-    }
-
-    #[test]
-    fn a_message_that_does_not_hold_has_no_grades() {
-        let mut message = Sample::answer().message();
-        if let Some(Link::Layer(origin)) = message.links.first_mut() {
-            origin.public.push(Field::new("accept", "x").unwrap());
-        }
-        let shown = untrusted_tree(&message.links, Some(&message.seal), Style::Coloured);
-        assert!(shown.contains("\x1b[1m0 origin\x1b[0m"), "{shown}");
-        assert!(!shown.contains("hash") && !shown.contains("verdict"), "{shown}");
-    }
-}

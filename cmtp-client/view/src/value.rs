@@ -17,7 +17,7 @@ pub(crate) fn text(field: &Field) -> String {
 }
 
 /// A field's value as JSON: digests in hexadecimal, keys as DIDs, times in RFC 3339.
-pub(crate) fn json(field: &Field) -> Value {
+pub fn json(field: &Field) -> Value {
     let value = field.value.as_ref();
     let own = field.name.index().and_then(cmtp_spec::FieldIndex::field);
     let kind = own.map_or(FieldKind::Bytes, |own| own.kind);
@@ -40,7 +40,7 @@ pub(crate) fn json(field: &Field) -> Value {
 }
 
 /// Microseconds since 1970 in RFC 3339, UTC; a number where the calendar ends before.
-pub(crate) fn time(at: u64) -> String {
+pub fn time(at: u64) -> String {
     calendar(at, |at| format!("{at:.6}"))
 }
 
@@ -49,13 +49,14 @@ pub(crate) fn day(at: u64) -> String {
     calendar(at, |at| at.strftime("%-d %B %Y at %H:%M:%S UTC").to_string())
 }
 
-pub(crate) fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
+/// Formats microseconds since 1970 with `text`, or as a number if they are out of its range.
+pub fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
     let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_microsecond(at).ok());
     time.map_or_else(|| format!("{at} µs"), text)
 }
 
 /// A message id as UUIDs are written.
-pub(crate) fn message_id(id: [u8; 16]) -> String {
+pub fn message_id(id: [u8; 16]) -> String {
     Uuid::from_bytes(id).to_string()
 }
 

@@ -27,7 +27,7 @@ pub fn page(replay: &Replay, file: Option<&SavedFile>) -> String {
 }
 
 /// What stands on that page, for one that has a frame of its own.
-pub(crate) fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
+pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
     [
         header(replay),
         facts(replay),
@@ -254,7 +254,7 @@ fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
 }
 
 /// The target in words.
-pub(crate) fn asked_for(replay: &Replay) -> String {
+pub fn asked_for(replay: &Replay) -> String {
     target(replay).map_or("(target withheld)".to_owned(), value::printable)
 }
 
@@ -325,52 +325,3 @@ details::details-content { content-visibility: visible; display: block; height: 
 }
 </style>
 ";
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-mod tests {
-    use super::*;
-    use crate::testing::Sample;
-
-    #[test]
-    fn the_first_lines_say_what_happened_and_what_it_proves() {
-        let replay = Sample::answer().replay();
-        let file = SavedFile { name: "a<b.cmtp".to_owned(), digest: Digest([7; 32]) };
-        let page = page(&replay, Some(&file));
-        let places = [
-            "Authentic",
-            "somebody asked for",
-            "Asked by",
-            "What this proves",
-            "Check it yourself",
-            "Step by step",
-            "0707",
-            "a&lt;b.cmtp",
-        ];
-        let found: Vec<_> = places.iter().map(|place| page.find(place)).collect();
-        assert!(found.iter().all(Option::is_some) && found[..6].is_sorted(), "{found:?}\n{page}");
-    }
-
-    #[test]
-    fn a_page_holds_no_markup_of_a_peer() {
-        let body = b"<script>alert('x')</script>".to_vec();
-        let page = page(&Sample { body, ..Sample::answer() }.replay(), None);
-        assert!(!page.contains("<script") && page.contains("&lt;script&gt;"), "{page}");
-        assert!(!page.contains("src=") && !page.contains("http://"), "{page}");
-        assert_eq!(page.matches("<section>").count(), 5);
-        tidy(&page).unwrap();
-    }
-
-    /// Whether each element that is opened is closed.
-    fn tidy(page: &str) -> Result<(), String> {
-        let names = "html head body header section details summary small h1 h2 ul li dl dt dd p pre code style title";
-        for name in names.split(' ') {
-            let opened = page.matches(&format!("<{name}>")).count()
-                + page.matches(&format!("<{name} ")).count();
-            if opened != page.matches(&format!("</{name}>")).count() {
-                return Err(name.to_owned());
-            }
-        }
-        Ok(())
-    }
-}

@@ -72,21 +72,3 @@ fn text(branch: &Branch) -> String {
     }
     text
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::Sample;
-
-    #[test]
-    fn each_step_shows_what_is_hashed_and_who_stands_for_it() {
-        let replay = Sample::answer().replay();
-        let steps = walk(&replay, Style::Plain);
-        assert_eq!(steps.len(), 5, "{steps:#?}");
-        assert!(steps[0].starts_with("0 origin") && steps[0].contains("it holds"), "{}", steps[0]);
-        let head = replay.heads[0].to_string();
-        assert!(steps[1].contains(&format!("hashed: prev     {head}")), "{}", steps[1]);
-        assert!(steps[3].starts_with("seal") && steps[3].contains("R0 path"), "{}", steps[3]);
-        assert!(steps[4].starts_with("verdict  authentic"), "{}", steps[4]);
-    }
-}

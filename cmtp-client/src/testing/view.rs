@@ -1,0 +1,162 @@
+//! Tests of `cmtp-view`. They need a signed message, which takes this crate to make.
+
+use cmtp_codec::{Digest, Field, Link, Unverified, Withheld};
+use cmtp_view::{SavedFile, Style, fit, page, tree, untrusted_tree, walk};
+
+use crate::testing::{NODE, Sample, signing_key};
+
+#[test]
+fn the_first_lines_say_what_happened_and_what_it_proves() {
+    let replay = Sample::answer().replay();
+    let file = SavedFile { name: "a<b.cmtp".to_owned(), digest: Digest([7; 32]) };
+    let page = page(&replay, Some(&file));
+    let places = [
+        "Authentic",
+        "somebody asked for",
+        "Asked by",
+        "What this proves",
+        "Check it yourself",
+        "Step by step",
+        "0707",
+        "a&lt;b.cmtp",
+    ];
+    let found: Vec<_> = places.iter().map(|place| page.find(place)).collect();
+    assert!(found.iter().all(Option::is_some) && found[..6].is_sorted(), "{found:?}\n{page}");
+}
+
+#[test]
+fn a_page_holds_no_markup_of_a_peer() {
+    let body = b"<script>alert('x')</script>".to_vec();
+    let page = page(&Sample { body, ..Sample::answer() }.replay(), None);
+    assert!(!page.contains("<script") && page.contains("&lt;script&gt;"), "{page}");
+    assert!(!page.contains("src=") && !page.contains("http://"), "{page}");
+    assert_eq!(page.matches("<section>").count(), 5);
+    tidy(&page).unwrap();
+}
+
+/// Whether each element that is opened is closed.
+fn tidy(page: &str) -> Result<(), String> {
+    let names = "html head body header section details summary small h1 h2 ul li dl dt dd p pre code style title";
+    for name in names.split(' ') {
+        let opened =
+            page.matches(&format!("<{name}>")).count() + page.matches(&format!("<{name} ")).count();
+        if opened != page.matches(&format!("</{name}>")).count() {
+            return Err(name.to_owned());
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_tree_shows_every_layer_and_who_stands_for_it() {
+    let tree = tree(&Sample::answer().replay(), Style::Plain);
+    for part in [
+        "message 0xS:echo\n",
+        "├─ 0 origin  z6Mk",
+        "  signed by caller\n",
+        "│    args (private)   [\"Dexter\"]\n",
+        "├─ 1 admit  z6Mk",
+        "├─ 2 serve  200 ok  z6Mk",
+        "  vouched by node\n",
+        "│    body             5 bytes  \"hello\"\n",
+        "└─ seal  z6Mk",
+        "R0               exchange 0xS, mode none, no entry named of log test/log, 2026-",
+        "verdict  authentic: did:key:z6Mk",
+        "process  follows its opcode\n",
+    ] {
+        assert!(tree.contains(part), "{part}\n{tree}");
+    }
+    assert!(!tree.contains('\x1b'));
+}
+
+#[test]
+fn without_a_trusted_root_nothing_is_called_authentic() {
+    // [RCP-7]
+    let message = Sample::answer().message();
+    let replay = Unverified::new(message).verify(None).unwrap();
+    let tree = tree(&replay, Style::Plain);
+    assert!(tree.contains("verdict  consistent, not authentic"), "{tree}");
+    assert!(tree.contains("  unproved\n"), "{tree}");
+    assert!(!tree.contains("vouched"), "{tree}");
+}
+
+#[test]
+fn colours_tell_a_signature_from_the_nodes_word_and_from_nothing() {
+    let sample = Sample::answer();
+    let shown = tree(&sample.replay(), Style::Coloured);
+    let unproved = Unverified::new(sample.message()).verify(None).unwrap();
+    let unproved = tree(&unproved, Style::Coloured);
+    for (tree, part) in [
+        (&shown, "\x1b[32msigned by caller\x1b[0m"),
+        (&shown, "\x1b[36mvouched by node\x1b[0m"),
+        (&shown, "\x1b[32m200 ok\x1b[0m"),
+        (&shown, "verdict  \x1b[32mauthentic"),
+        (&unproved, "\x1b[33munproved\x1b[0m"),
+        (&unproved, "verdict  \x1b[33mconsistent, not authentic"),
+    ] {
+        assert!(tree.contains(part), "{part:?}\n{tree}");
+    }
+}
+
+#[test]
+fn what_is_withheld_is_said_to_be() {
+    let withheld = Sample::answer().replay().withhold(&[
+        Withheld::Field { layer: 0, field: 0 },
+        Withheld::Body(0),
+        Withheld::Body(2),
+        Withheld::Layer(1),
+    ]);
+    let root = signing_key(NODE).public();
+    let shown = tree(&withheld.verify(Some(&root)).unwrap(), Style::Plain);
+    assert!(shown.contains("│    (private)        withheld, leaf "), "{shown}");
+    assert!(shown.contains("│    body             withheld, hash "), "{shown}");
+    assert!(shown.contains("│    layer            withheld, but for its core"), "{shown}");
+    assert!(!shown.contains("Dexter") && !shown.contains("hello"), "{shown}");
+}
+
+#[test]
+fn a_message_that_does_not_hold_has_no_grades() {
+    let mut message = Sample::answer().message();
+    if let Some(Link::Layer(origin)) = message.links.first_mut() {
+        origin.public.push(Field::new("accept", "x").unwrap());
+    }
+    let shown = untrusted_tree(&message.links, Some(&message.seal), Style::Coloured);
+    assert!(shown.contains("\x1b[1m0 origin\x1b[0m"), "{shown}");
+    assert!(!shown.contains("hash") && !shown.contains("verdict"), "{shown}");
+}
+
+#[test]
+fn each_step_shows_what_is_hashed_and_who_stands_for_it() {
+    let replay = Sample::answer().replay();
+    let steps = walk(&replay, Style::Plain);
+    assert_eq!(steps.len(), 5, "{steps:#?}");
+    assert!(steps[0].starts_with("0 origin") && steps[0].contains("it holds"), "{}", steps[0]);
+    let head = replay.heads[0].to_string();
+    assert!(steps[1].contains(&format!("hashed: prev     {head}")), "{}", steps[1]);
+    assert!(steps[3].starts_with("seal") && steps[3].contains("R0 path"), "{}", steps[3]);
+    assert!(steps[4].starts_with("verdict  authentic"), "{}", steps[4]);
+}
+
+#[test]
+fn a_tree_fits_a_terminal_and_loses_nothing() {
+    let replay = Sample::answer().replay();
+    for style in [Style::Plain, Style::Coloured] {
+        let whole = tree(&replay, style);
+        for columns in [44, 80, 100] {
+            let fitted = fit(&whole, columns);
+            assert!(
+                fitted.lines().all(|line| textwrap::core::display_width(line) <= columns),
+                "{columns}\n{fitted}"
+            );
+            let marks = |text: &str| -> String {
+                let plain = text.replace("\x1b[0m", "").replace("\x1b[", "");
+                plain.chars().filter(|it| !"│├└─ \n".contains(*it)).collect()
+            };
+            if style == Style::Plain {
+                assert_eq!(marks(&fitted), marks(&whole), "{columns}");
+            }
+        }
+        assert_eq!(fit(&whole, 1000), whole);
+        assert_eq!(fit(&whole, 10), whole);
+    }
+}
