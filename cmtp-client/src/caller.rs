@@ -13,13 +13,13 @@ use crate::channel::{Channel, ChannelError};
 use crate::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
 use crate::identity::Identity;
-use crate::keyring::KeyringError;
+use crate::identity::keyring::KeyringError;
+use crate::identity::token::{Token, TokenError};
 use crate::known_keys::KnownKeys;
 use crate::known_logs::KnownLogs;
 use crate::known_nodes::{KnownNodes, KnownNodesError};
 use crate::request::Request;
 use crate::session::Sessions;
-use crate::token::{Token, TokenError};
 use crate::trust::{Trust, TrustedBy};
 use crate::url::{NodeUrl, UrlError};
 

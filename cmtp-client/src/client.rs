@@ -17,10 +17,10 @@ use crate::connection::Connection;
 use crate::control::Control;
 use crate::exchange::AnswerLimits;
 use crate::identity::Identity;
+use crate::identity::token::{Token, TokenError};
 use crate::known_logs::KnownLogs;
 use crate::session::{Authenticator, Login, Sessions};
 use crate::tls_sessions::{Judges, TlsSessions, Way};
-use crate::token::{Token, TokenError};
 use crate::trust::{Numbers, Trust, Untrusted};
 use crate::wire::{Established, Wire};
 

@@ -1,5 +1,9 @@
 //! Who calls: one Ed25519 key, of a persona that is kept or made for one process.
 
+#[cfg(feature = "keyring")]
+pub(crate) mod keyring;
+pub(crate) mod token;
+
 use std::fmt;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};

@@ -48,8 +48,6 @@ mod home;
 mod identity;
 mod json;
 mod judge;
-#[cfg(feature = "keyring")]
-mod keyring;
 mod known_keys;
 mod known_logs;
 mod known_nodes;
@@ -71,7 +69,6 @@ mod streaming;
 mod testing;
 mod tls;
 mod tls_sessions;
-mod token;
 mod trust;
 mod url;
 mod watch;
@@ -111,13 +108,14 @@ pub use crate::ending::Ending;
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
+#[cfg(feature = "keyring")]
+pub use crate::identity::keyring::{
+    Keyring, KeyringError, Passphrase, Persona, PersonaKeys, PersonaName, PersonaNameError,
+};
+pub use crate::identity::token::{Token, TokenError};
 pub use crate::identity::{Identity, IdentityError};
 pub use crate::json::json;
 pub use crate::judge::{Chunk, ChunkVerdict};
-#[cfg(feature = "keyring")]
-pub use crate::keyring::{
-    Keyring, KeyringError, Passphrase, Persona, PersonaKeys, PersonaName, PersonaNameError,
-};
 pub use crate::known_keys::KnownKeys;
 pub use crate::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::known_nodes::{KnownNodes, KnownNodesError};
@@ -128,7 +126,6 @@ pub use crate::salvage::salvage;
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::streaming::Streaming;
 pub use crate::tls::TlsError;
-pub use crate::token::{Token, TokenError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError};
 pub use crate::watch::{RemovalCause, Update, Watch, Watched};

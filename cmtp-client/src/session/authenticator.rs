@@ -13,10 +13,10 @@ use crate::clock;
 use crate::connect_error::ConnectError;
 use crate::ending::Ending;
 use crate::identity::Identity;
+use crate::identity::token::Token;
 use crate::judge::Expected;
 use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::session::{Again, Handshake, Login, LoginError, Session, Sessions, SessionsError};
-use crate::token::Token;
 use crate::wire::Wire;
 
 /// Says how the requests of one connection authenticate: by a token from outside, or by that of a session, which it renews in

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::home::Home;
 use crate::identity::Identity;
-use crate::token::Token;
+use crate::identity::token::Token;
 
 /// A grant that a persona has at a node, and its newest token.
 #[derive(Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use cmtp_base::text::BadVariable;
 use cmtp_codec::{RevocationError, SignatureError, WordsError};
 
 use crate::identity::IdentityError;
-use crate::keyring::name::PersonaName;
+use crate::identity::keyring::name::PersonaName;
 
 /// Why identities can't be read, kept or had.
 #[derive(Debug, thiserror::Error)]

@@ -7,9 +7,9 @@ use std::path::Path;
 use cmtp_base::text;
 use zeroize::Zeroizing;
 
-use crate::keyring::error::KeyringError;
-use crate::keyring::passphrase::Passphrase;
-use crate::keyring::sealed::{self, Sealed};
+use crate::identity::keyring::error::KeyringError;
+use crate::identity::keyring::passphrase::Passphrase;
+use crate::identity::keyring::sealed::{self, Sealed};
 
 /// A file as it stands on the disk; `None` where there is none.
 pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringError> {

@@ -12,9 +12,9 @@ use zeroize::Zeroizing;
 
 use crate::home::Home;
 use crate::identity::Identity;
-use crate::keyring::error::KeyringError;
-use crate::keyring::form::{self, Imported, Source};
-use crate::keyring::{FILE, Persona, file, place};
+use crate::identity::keyring::error::KeyringError;
+use crate::identity::keyring::form::{self, Imported, Source};
+use crate::identity::keyring::{FILE, Persona, file, place};
 
 /// The personas of a [`Keyring`](crate::Keyring) as they call. It can't bring back the root, revoke a persona or be saved.
 ///

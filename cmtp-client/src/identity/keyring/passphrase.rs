@@ -6,7 +6,7 @@ use std::path::Path;
 use age::secrecy::{ExposeSecret, SecretString};
 use cmtp_base::text::{self, BadVariable};
 
-use crate::keyring::error::KeyringError;
+use crate::identity::keyring::error::KeyringError;
 
 /// A passphrase, wiped from memory once it is not needed any more.
 ///

@@ -8,7 +8,7 @@ use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, Encryptor, scrypt};
 use zeroize::Zeroizing;
 
-use crate::keyring::passphrase::Passphrase;
+use crate::identity::keyring::passphrase::Passphrase;
 
 /// Why a file does not open.
 pub(crate) enum Sealed {

@@ -24,7 +24,7 @@ use cmtp_codec::{RecoveryCommitment, Root};
 use data_encoding::HEXLOWER;
 use zeroize::Zeroizing;
 
-use crate::keyring::name::PersonaName;
+use crate::identity::keyring::name::PersonaName;
 
 /// All that a file holds.
 #[derive(Debug)]
