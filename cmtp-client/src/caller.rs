@@ -15,11 +15,11 @@ use crate::home::{Home, HomeError};
 use crate::identity::Identity;
 use crate::identity::keyring::KeyringError;
 use crate::identity::token::{Token, TokenError};
-use crate::known_keys::KnownKeys;
-use crate::known_logs::KnownLogs;
-use crate::known_nodes::{KnownNodes, KnownNodesError};
 use crate::request::Request;
 use crate::session::Sessions;
+use crate::trust::known_keys::KnownKeys;
+use crate::trust::known_logs::KnownLogs;
+use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{Trust, TrustedBy};
 use crate::url::{NodeUrl, UrlError};
 

@@ -15,10 +15,10 @@ use crate::client::Client;
 use crate::clock;
 use crate::connect_error::ConnectError;
 use crate::connection::Connection;
-use crate::known_logs::LogSeen;
 use crate::pause::Pause;
 use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::streaming::Streaming;
+use crate::trust::known_logs::LogSeen;
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
 /// A virtual connection to one node: one [`Connection`] that all calls share, and a new one when it was lost or the node

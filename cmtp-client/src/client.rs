@@ -18,9 +18,9 @@ use crate::control::Control;
 use crate::exchange::AnswerLimits;
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
-use crate::known_logs::KnownLogs;
 use crate::session::{Authenticator, Login, Sessions};
 use crate::tls_sessions::{Judges, TlsSessions, Way};
+use crate::trust::known_logs::KnownLogs;
 use crate::trust::{Numbers, Trust, Untrusted};
 use crate::wire::{Established, Wire};
 

@@ -10,11 +10,11 @@ use crate::call::CallError;
 use crate::control::Settings;
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::known_logs::LogSeen;
-use crate::known_nodes::{KnownNodes, KnownNodesError};
 use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
 use crate::streaming::Streaming;
+use crate::trust::known_logs::LogSeen;
+use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{KnownNode, TrustedBy};
 use crate::wire::Wire;
 

@@ -13,7 +13,7 @@ use quinn::{ConnectionError, ReadError, RecvStream, SendStream, WriteError};
 use tokio::sync::watch;
 
 use crate::close;
-use crate::known_logs::{KnownLogs, KnownLogsError, LogSeen};
+use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogSeen};
 use crate::trust::{Numbers, Untrusted};
 
 /// What the node said of itself; what it did not say is as in `cmtp-spec/spec/15-limits.md`.

@@ -1,5 +1,9 @@
 //! Which node a client takes for the one it means: `cmtp-spec/spec/09-quic.md`, `cmtp-spec/spec/13-receipts.md`.
 
+pub(crate) mod known_keys;
+pub(crate) mod known_logs;
+pub(crate) mod known_nodes;
+
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

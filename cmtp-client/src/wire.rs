@@ -14,8 +14,8 @@ use crate::close;
 use crate::connect_error::ConnectError;
 use crate::control::{Control, LogKeeper, Settings, UpdateSender, Updates};
 use crate::exchange::{AnswerLimits, Exchange};
-use crate::known_logs::{KnownLogs, LogSeen};
 use crate::request::PreparedRequest;
+use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{Numbers, TrustedBy};
 
 /// A QUIC connection to a node that is trusted: opens request streams, and has what the node says on its control stream.

@@ -8,7 +8,7 @@ use cmtp_codec::audit::What;
 use cmtp_codec::log::CheckpointError;
 use cmtp_policy::PolicyError;
 
-use crate::known_logs::KnownLogsError;
+use crate::trust::known_logs::KnownLogsError;
 
 /// Why a journal, an archive or a log can't be audited.
 #[derive(Debug, thiserror::Error)]

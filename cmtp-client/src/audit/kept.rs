@@ -10,7 +10,7 @@ use cmtp_codec::log::{Checkpoint, SignedCheckpoint, parse_log_origin};
 
 use crate::audit::error::AuditError;
 use crate::home::Home;
-use crate::known_logs::{KnownLogs, set_aside};
+use crate::trust::known_logs::{KnownLogs, set_aside};
 
 /// The checkpoints that were kept of a node's log: those of audits, and those of each persona's last call.
 pub(crate) fn load(home: &Home, node: &PublicKey) -> Result<Vec<SignedCheckpoint>, AuditError> {
