@@ -8,7 +8,7 @@ use cmtp_codec::Digest;
 
 use crate::identity::Identity;
 use crate::identity::token::{Credentials, Token};
-use crate::judge::Expected;
+use crate::message::verifier::Expected;
 
 /// How requests authenticate, and what their answers must then agree with.
 #[derive(Debug)]

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
 
-use crate::answer::Answer;
 use crate::channel::{Channel, ChannelError};
 use crate::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
 use crate::identity::Identity;
 use crate::identity::keyring::KeyringError;
 use crate::identity::token::{Token, TokenError};
-use crate::request::Request;
+use crate::message::answer::Answer;
+use crate::message::request::Request;
 use crate::session::Sessions;
 use crate::trust::known_keys::KnownKeys;
 use crate::trust::known_logs::KnownLogs;

@@ -9,14 +9,14 @@ use std::time::Duration;
 use cmtp_codec::PublicKey;
 use tokio::sync::Mutex;
 
-use crate::answer::Answer;
-use crate::call::CallError;
 use crate::client::Client;
 use crate::clock;
 use crate::connect_error::ConnectError;
 use crate::connection::Connection;
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
+use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::pause::Pause;
-use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::{Trust, TrustedBy, Untrusted};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 
-use crate::answer::Answer;
-use crate::call::CallError;
 use crate::control::Settings;
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::request::{PrepareError, PreparedRequest, Request};
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
+use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
 use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
@@ -228,10 +228,10 @@ mod tests {
     use cmtp_spec::{CloseCode, FieldIndex, KeyUse, LayerFlags, Status, binding, remedies};
 
     use super::*;
-    use crate::answer::BadAnswer;
     use crate::client::{Client, ClientConfig};
     use crate::close;
     use crate::connect_error::ConnectError;
+    use crate::message::answer::BadAnswer;
     use crate::testing::{
         FakeConnection, FakeNode, NODE, Sample, keys, send, settings, signing_key,
     };

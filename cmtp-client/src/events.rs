@@ -12,13 +12,13 @@ use data_encoding::BASE64;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::call::CallError;
 use crate::channel::{Channel, ChannelError};
-use crate::ending::Ending;
 pub(crate) use crate::events::outage::Outage;
 use crate::events::position::{PREVIOUS, Position};
 use crate::lines::Lines;
-use crate::request::Request;
+use crate::message::ending::Ending;
+use crate::message::error::CallError;
+use crate::message::request::Request;
 use crate::state::StateError;
 
 /// The events of a channel, or the changes of what a node keeps.

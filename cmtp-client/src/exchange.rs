@@ -6,8 +6,8 @@ use cmtp_spec::CloseCode;
 use futures::FutureExt;
 use quinn::{ReadError, RecvStream, SendStream};
 
-use crate::call::CallError;
 use crate::close;
+use crate::message::error::CallError;
 use crate::outgoing::Outgoing;
 
 /// What may be taken into memory.

@@ -9,11 +9,11 @@ use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
 use serde_json::Value;
 
-use crate::answer::Answer;
 use crate::channel::{Channel, ChannelError};
 use crate::events::Beginning;
 pub use crate::group::member::{Delivery, Member};
-use crate::request::Request;
+use crate::message::answer::Answer;
+use crate::message::request::Request;
 
 /// A group that shares the events of a channel, for who says what became of them: [`Events::shared`](crate::Events::shared) has
 /// them. Each answer may be a refusal.

@@ -26,11 +26,9 @@
 //!
 //! What is kept can be judged later and offline: [`tree`] and [`json`] show a message, whoever stands for which part of it.
 
-mod answer;
 #[cfg(feature = "audit")]
 pub mod audit;
 mod authentication;
-mod call;
 #[cfg(feature = "keyring")]
 mod caller;
 mod channel;
@@ -40,23 +38,18 @@ mod close;
 mod connect_error;
 mod connection;
 mod control;
-mod ending;
 mod events;
 mod exchange;
 mod group;
 mod home;
 mod identity;
-mod json;
-mod judge;
 mod lines;
 #[cfg(feature = "load")]
 pub mod load;
+mod message;
 mod outgoing;
 mod pause;
-mod pending;
 mod reading;
-mod request;
-mod salvage;
 #[cfg(feature = "bus")]
 pub mod service;
 pub mod session;
@@ -92,8 +85,6 @@ pub use cmtp_view::{
     Paint, PrintableJson, SavedFile, Style, fit, page, printable, tree, untrusted_tree, walk,
 };
 
-pub use crate::answer::{Answer, BadAnswer};
-pub use crate::call::CallError;
 #[cfg(feature = "keyring")]
 pub use crate::caller::{CallUrlError, Caller, FromHomeError};
 pub use crate::channel::{Channel, ChannelError};
@@ -101,7 +92,6 @@ pub use crate::client::{Client, ClientConfig};
 pub use crate::connect_error::ConnectError;
 pub use crate::connection::Connection;
 pub use crate::control::{ControlError, Settings};
-pub use crate::ending::Ending;
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
@@ -111,12 +101,15 @@ pub use crate::identity::keyring::{
 };
 pub use crate::identity::token::{Token, TokenError};
 pub use crate::identity::{Identity, IdentityError};
-pub use crate::json::json;
-pub use crate::judge::{Chunk, ChunkVerdict};
 pub use crate::lines::Lines;
-pub use crate::pending::{Pending, PendingError, RestoreError};
-pub use crate::request::{PrepareError, PreparedRequest, Request};
-pub use crate::salvage::salvage;
+pub use crate::message::answer::{Answer, BadAnswer};
+pub use crate::message::ending::Ending;
+pub use crate::message::error::CallError;
+pub use crate::message::json::json;
+pub use crate::message::pending::{Pending, PendingError, RestoreError};
+pub use crate::message::request::{PrepareError, PreparedRequest, Request};
+pub use crate::message::salvage::salvage;
+pub use crate::message::verifier::{Chunk, ChunkVerdict};
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::streaming::Streaming;
 pub use crate::tls::TlsError;
@@ -140,4 +133,4 @@ pub type Piece = Chunk;
 // No type alias: variants can't be imported through one.
 /// What [`ChunkVerdict`] was called before.
 #[deprecated(note = "it is called `ChunkVerdict`")]
-pub use crate::judge::ChunkVerdict as Standing;
+pub use crate::message::verifier::ChunkVerdict as Standing;

@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::call::CallError;
-use crate::ending::Ending;
+use crate::message::ending::Ending;
+use crate::message::error::CallError;
 use crate::streaming::Streaming;
 
 /// The lines of a streamed answer, each once the node has signed for it.

@@ -15,11 +15,10 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::task::JoinSet;
 
-use crate::answer::Answer;
 use crate::channel::Channel;
-use crate::request::Request;
-
 pub use crate::load::report::Report;
+use crate::message::answer::Answer;
+use crate::message::request::Request;
 
 /// Calls to make for some time: so many slots, each with one call after the other.
 ///

@@ -7,8 +7,8 @@ use cmtp_codec::{Body, End, Frame, Layer};
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, WriteError};
 
-use crate::call::CallError;
 use crate::close;
+use crate::message::error::CallError;
 
 /// A request on its way, encoded piece by piece.
 #[derive(Debug)]

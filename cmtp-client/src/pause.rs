@@ -5,8 +5,8 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use cmtp_spec::Retry;
 
-use crate::answer::Answer;
-use crate::call::CallError;
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
 
 /// How long to wait before the next attempt.
 #[derive(Debug)]

@@ -8,14 +8,14 @@ use cmtp_codec::{Layer, Link, Part, PublicKey};
 use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
 
-use crate::answer::Answer;
 use crate::authentication::Authentication;
-use crate::call::CallError;
 use crate::clock;
-use crate::ending::Ending;
 use crate::exchange::Exchange;
-use crate::judge::{Chunk, Judge};
-use crate::request::PreparedRequest;
+use crate::message::answer::Answer;
+use crate::message::ending::Ending;
+use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
+use crate::message::verifier::{Chunk, Judge};
 use crate::wire::Wire;
 
 /// One answer while it is read and judged. It sends nothing again, and takes a refusal for an answer as any other.

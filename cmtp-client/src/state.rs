@@ -13,9 +13,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::answer::Answer;
 use crate::channel::{Channel, ChannelError};
-use crate::request::{PrepareError, Request};
+use crate::message::answer::Answer;
+use crate::message::request::{PrepareError, Request};
 pub(crate) use crate::state::watching::Presence;
 
 /// The State of a node. A key is an address and what stands behind it.

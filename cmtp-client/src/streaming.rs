@@ -11,13 +11,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::answer::Answer;
 use crate::authentication::Authentication;
-use crate::call::CallError;
-use crate::ending::Ending;
-use crate::judge::Chunk;
+use crate::message::answer::Answer;
+use crate::message::ending::Ending;
+use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
+use crate::message::verifier::Chunk;
 use crate::reading::{Reading, in_time, patience};
-use crate::request::PreparedRequest;
 use crate::session::{self, Authenticator};
 
 /// An answer while it comes, such as a subscription's. Dropping it cancels the request.
@@ -329,13 +329,13 @@ mod tests {
     use quinn::SendStream;
 
     use super::*;
-    use crate::answer::BadAnswer;
     use crate::client::{Client, ClientConfig};
     use crate::close;
     use crate::connection::Connection;
     use crate::identity::Identity;
-    use crate::judge::ChunkVerdict::{self, Provisional, Sealed};
-    use crate::request::Request;
+    use crate::message::answer::BadAnswer;
+    use crate::message::request::Request;
+    use crate::message::verifier::ChunkVerdict::{self, Provisional, Sealed};
     use crate::session::Login;
     use crate::testing::{FakeConnection, FakeNode, NODE, Sample, Streamed, signing_key};
     use crate::trust::Trust;

@@ -25,7 +25,7 @@ pub(crate) use streamed::Streamed;
 
 use crate::close;
 use crate::identity::Identity;
-use crate::request::{PreparedRequest, Request};
+use crate::message::request::{PreparedRequest, Request};
 
 pub(crate) fn signing_key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()

@@ -9,12 +9,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::authentication::Authentication;
-use crate::call::CallError;
 use crate::close;
 use crate::connect_error::ConnectError;
 use crate::control::{Control, LogKeeper, Settings, UpdateSender, Updates};
 use crate::exchange::{AnswerLimits, Exchange};
-use crate::request::PreparedRequest;
+use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{Numbers, TrustedBy};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cmtp_spec::{Status, Step};
 use tokio::time::Instant;
 
-use crate::ending::Ending;
+use crate::message::ending::Ending;
 
 /// A series of 503 rejections, as from a node that has just restarted.
 #[derive(Debug)]

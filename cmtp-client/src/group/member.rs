@@ -6,12 +6,12 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::time::{Instant, sleep_until};
 
-use crate::call::CallError;
 use crate::channel::{Channel, ChannelError};
 use crate::connection::Connection;
 use crate::events::{Event, EventsError, Outage};
 use crate::lines::Lines;
-use crate::request::Request;
+use crate::message::error::CallError;
+use crate::message::request::Request;
 
 /// A member of a group, from [`Group::join`](crate::Group::join).
 ///

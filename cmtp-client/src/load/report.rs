@@ -7,9 +7,9 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::answer::Answer;
-use crate::call::CallError;
 use crate::channel::ChannelError;
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
 
 /// Counts and times of a [`Load`](crate::load::Load). Its text form is a table.
 #[derive(Clone, Debug)]

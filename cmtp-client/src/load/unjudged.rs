@@ -6,12 +6,12 @@ use bytes::Bytes;
 use cmtp_codec::{Layer, Part};
 use cmtp_spec::Status;
 
-use crate::answer::{Answer, is_success};
-use crate::call::CallError;
 use crate::channel::{Channel, ChannelError};
 use crate::connection::Connection;
+use crate::message::answer::{Answer, is_success};
+use crate::message::error::CallError;
+use crate::message::request::{PreparedRequest, Request};
 use crate::reading::in_time;
-use crate::request::{PreparedRequest, Request};
 
 /// What an answer says, whether or not it is true.
 #[derive(Clone, Copy, Debug)]

@@ -11,11 +11,11 @@ use tokio::sync::Mutex;
 use crate::authentication::Authentication;
 use crate::clock;
 use crate::connect_error::ConnectError;
-use crate::ending::Ending;
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::judge::Expected;
-use crate::request::{PrepareError, PreparedRequest, Request};
+use crate::message::ending::Ending;
+use crate::message::request::{PrepareError, PreparedRequest, Request};
+use crate::message::verifier::Expected;
 use crate::session::{Again, Handshake, Login, LoginError, Session, Sessions, SessionsError};
 use crate::wire::Wire;
 

@@ -5,8 +5,8 @@ use cmtp_codec::session::MessageError;
 use cmtp_spec::Status;
 use cmtp_view::printable;
 
-use crate::call::CallError;
 use crate::connect_error::ConnectError;
+use crate::message::error::CallError;
 
 /// Why no session was opened or renewed.
 #[derive(Debug, thiserror::Error)]

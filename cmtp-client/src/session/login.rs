@@ -17,12 +17,12 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, KeyUse, binding};
 
 use crate::authentication::Authentication;
-use crate::call::CallError;
 use crate::clock;
 use crate::connect_error::ConnectError;
 use crate::identity::Identity;
+use crate::message::error::CallError;
+use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::reading::Reading;
-use crate::request::{PrepareError, PreparedRequest, Request};
 use crate::session::sessions::difference;
 use crate::session::{LoginError, Session, Sessions};
 use crate::wire::Wire;

@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use futures::{Stream, TryStreamExt, stream};
 use serde::Deserialize;
 
-use crate::request::Request;
+use crate::message::request::Request;
 use crate::state::{KeptRow, State, StateError, read, target};
 
 #[derive(Deserialize)]

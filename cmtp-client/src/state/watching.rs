@@ -7,7 +7,7 @@ use cmtp_spec::{JournalMode, Opcode, Status};
 use futures::TryStreamExt;
 
 use crate::events::{Beginning, Events};
-use crate::request::Request;
+use crate::message::request::Request;
 use crate::state::{KeptRow, State, StateError, target};
 use crate::watch::{Listed, Watch};
 

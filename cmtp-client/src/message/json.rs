@@ -10,7 +10,7 @@ use cmtp_view::value;
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
-use crate::answer::{answer_body, deciding_layer};
+use crate::message::answer::{answer_body, deciding_layer};
 
 /// A message as JSON.
 ///

@@ -10,9 +10,9 @@ use cmtp_codec::{
 };
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, Step};
 
-use crate::answer::{BadAnswer, is_success};
-use crate::ending::Ending;
-use crate::request::PreparedRequest;
+use crate::message::answer::{BadAnswer, is_success};
+use crate::message::ending::Ending;
+use crate::message::request::PreparedRequest;
 
 /// What an answer must agree with.
 #[derive(Clone, Debug)]
@@ -302,8 +302,8 @@ mod tests {
     use cmtp_codec::{Fault, Invalid, Place, Unverified, Verdict};
 
     use super::*;
-    use crate::answer::Answer;
-    use crate::request::PreparedRequest;
+    use crate::message::answer::Answer;
+    use crate::message::request::PreparedRequest;
     use crate::testing::{EXPORTER, NODE, Received, Sample, TOKEN, signing_key};
 
     fn judge(sample: &Sample) -> Result<Answer, BadAnswer> {

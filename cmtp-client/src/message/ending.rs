@@ -3,7 +3,7 @@
 use cmtp_codec::{Field, Judgement, Layer, Receipt, Verdict, Verified};
 use cmtp_spec::{FieldIndex, Retry, Status, Step};
 
-use crate::answer::{Answer, StatusDetails, is_success};
+use crate::message::answer::{Answer, StatusDetails, is_success};
 
 /// The end of a streamed answer, verified as an [`Answer`] is. It holds the layer that decided the status and the seal;
 /// all layers only where they were kept.

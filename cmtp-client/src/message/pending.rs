@@ -13,9 +13,9 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, limits};
 
-use crate::answer::Answer;
 use crate::identity::Identity;
-use crate::request::PreparedRequest;
+use crate::message::answer::Answer;
+use crate::message::request::PreparedRequest;
 
 impl PreparedRequest {
     /// The request as bytes, to be sent again after this process has ended: [`PreparedRequest::from_bytes`] reads them.
@@ -236,7 +236,7 @@ mod tests {
     use crate::client::{Client, ClientConfig};
     use crate::clock;
     use crate::close;
-    use crate::request::Request;
+    use crate::message::request::Request;
     use crate::testing::{CALLER, FakeNode, NODE, Sample, signing_key};
     use crate::trust::Trust;
 

@@ -4,8 +4,8 @@ use cmtp_codec::{DecodeError, PublicKey};
 use cmtp_spec::CloseCode;
 use quinn::ConnectionError;
 
-use crate::answer::BadAnswer;
-use crate::request::PrepareError;
+use crate::message::answer::BadAnswer;
+use crate::message::request::PrepareError;
 
 /// Why a call has no verified answer. A refusal by the node is none of these: it is an [`crate::Answer`].
 #[derive(Debug, thiserror::Error)]
