@@ -11,12 +11,12 @@ use tokio::sync::Mutex;
 
 use crate::client::Client;
 use crate::clock;
-use crate::connect_error::ConnectError;
 use crate::connection::Connection;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::pause::Pause;
+use crate::quic::error::ConnectError;
 use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::{Trust, TrustedBy, Untrusted};
@@ -413,8 +413,8 @@ mod tests {
 
     use super::*;
     use crate::client::ClientConfig;
-    use crate::close;
     use crate::identity::Identity;
+    use crate::quic;
     use crate::testing::{FakeNode, FakeRequest, NODE, Sample, send, settings, signing_key};
 
     fn channel(node: &FakeNode) -> Channel {
@@ -433,7 +433,7 @@ mod tests {
 
     /// Ends the request's stream without an answer.
     fn lose(mut request: FakeRequest) -> Layer {
-        request.send.reset(close::varint(CloseCode::INTERNAL)).unwrap();
+        request.send.reset(quic::varint(CloseCode::INTERNAL)).unwrap();
         request.origin
     }
 
@@ -502,7 +502,7 @@ mod tests {
         let script = async {
             let (old, _control) = node.greet().await;
             let first = old.request().await.origin;
-            old.quic.close(close::varint(CloseCode::NO_ERROR), b"");
+            old.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
             let (new, control) = node.greet().await;
             let again = new.request().await;
             assert_eq!(again.origin, first);
@@ -623,7 +623,7 @@ mod tests {
         let mut channel = channel(&node);
         let (first, (peer, _control)) = tokio::join!(channel.connect(), node.greet());
         drop(first.unwrap());
-        peer.quic.close(close::varint(CloseCode::NO_ERROR), b"");
+        peer.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
         peer.quic.closed().await;
         // Another node has taken its place.
         let other = FakeNode::listen(9, binding::ALPN);

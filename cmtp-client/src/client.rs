@@ -11,18 +11,18 @@ use rustls::pki_types::CertificateDer;
 use tokio::task::JoinSet;
 
 use crate::clock;
-use crate::close;
-use crate::connect_error::ConnectError;
 use crate::connection::Connection;
-use crate::control::Control;
-use crate::exchange::AnswerLimits;
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
+use crate::quic;
+use crate::quic::control::Control;
+use crate::quic::error::ConnectError;
+use crate::quic::exchange::AnswerLimits;
+use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::tls_sessions::{Judges, TlsSessions, Way};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{Numbers, Trust, Untrusted};
-use crate::wire::{Established, Wire};
 
 /// How a [`Client`] calls.
 #[derive(Clone)]
@@ -224,7 +224,7 @@ impl Client {
     /// It does not wait for them to have heard it, nor for attempts to connect that came to nothing: a node that missed the
     /// word keeps the connection until it was idle for `idle-timeout`.
     pub async fn close(&self) {
-        let code = close::varint(CloseCode::NO_ERROR);
+        let code = quic::varint(CloseCode::NO_ERROR);
         let connections = std::mem::take(&mut *self.connections());
         let open = connections.into_iter().filter(|it| it.close_reason().is_none());
         let told: Vec<_> = open
@@ -327,7 +327,7 @@ impl Client {
                 Ok(Established { quic, control, settings, keys, trusted_by })
             }
             Err(error) => {
-                quic.close(close::varint(CloseCode::UNTRUSTED), b"");
+                quic.close(quic::varint(CloseCode::UNTRUSTED), b"");
                 Err(error.into())
             }
         }

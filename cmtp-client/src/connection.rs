@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 
-use crate::control::Settings;
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
+use crate::quic::control::Settings;
+use crate::quic::wire::Wire;
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
 use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{KnownNode, TrustedBy};
-use crate::wire::Wire;
 
 /// A connection to a node that is trusted. Calls on it run side by side; it is closed when its last clone is dropped and no
 /// [`Streaming`] of it is left.
@@ -229,9 +229,9 @@ mod tests {
 
     use super::*;
     use crate::client::{Client, ClientConfig};
-    use crate::close;
-    use crate::connect_error::ConnectError;
     use crate::message::answer::BadAnswer;
+    use crate::quic;
+    use crate::quic::error::ConnectError;
     use crate::testing::{
         FakeConnection, FakeNode, NODE, Sample, keys, send, settings, signing_key,
     };
@@ -363,7 +363,7 @@ mod tests {
         for _ in 0..32 {
             let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
             let (connection, (peer, _control)) = (connection.unwrap(), greeted);
-            peer.quic.close(close::varint(CloseCode::TIMEOUT), b"");
+            peer.quic.close(quic::varint(CloseCode::TIMEOUT), b"");
             // Until nobody reads the control stream any more.
             connection.going_away().await;
             let reason = connection.wire().quic.close_reason().unwrap();
@@ -452,7 +452,7 @@ mod tests {
         let prepared = connection.prepare(Request::new(target).body(vec![7; 8_000_000])).unwrap();
         let script = async {
             let (mut send, mut recv) = peer.streams().await;
-            recv.stop(close::varint(CloseCode::REFUSED)).unwrap();
+            recv.stop(quic::varint(CloseCode::REFUSED)).unwrap();
             let refusal = Sample {
                 refused: true,
                 status: Status::BODY_TOO_LARGE,
@@ -483,7 +483,7 @@ mod tests {
             called = connection.call(request()) => unreachable!("{called:?}"),
             send = arrived => send,
         };
-        assert_eq!(send.stopped().await.unwrap(), Some(close::varint(CloseCode::CANCELLED)));
+        assert_eq!(send.stopped().await.unwrap(), Some(quic::varint(CloseCode::CANCELLED)));
     }
 
     #[tokio::test]

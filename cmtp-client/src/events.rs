@@ -364,8 +364,12 @@ mod tests {
     use cmtp_spec::binding;
 
     use super::*;
+    use crate::Client;
+    use crate::ClientConfig;
+    use crate::Identity;
+    use crate::Trust;
+    use crate::quic::reading;
     use crate::testing::{FakeNode, NODE, Sample};
-    use crate::{Client, ClientConfig, Identity, Trust, reading};
 
     #[tokio::test]
     async fn a_follower_outwaits_an_older_node_that_sends_nothing_at_first() {

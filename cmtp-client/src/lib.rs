@@ -28,18 +28,13 @@
 
 #[cfg(feature = "audit")]
 pub mod audit;
-mod authentication;
 #[cfg(feature = "keyring")]
 mod caller;
 mod channel;
 mod client;
 mod clock;
-mod close;
-mod connect_error;
 mod connection;
-mod control;
 mod events;
-mod exchange;
 mod group;
 mod home;
 mod identity;
@@ -47,9 +42,8 @@ mod lines;
 #[cfg(feature = "load")]
 pub mod load;
 mod message;
-mod outgoing;
 mod pause;
-mod reading;
+mod quic;
 #[cfg(feature = "bus")]
 pub mod service;
 pub mod session;
@@ -57,12 +51,10 @@ mod state;
 mod streaming;
 #[cfg(test)]
 mod testing;
-mod tls;
 mod tls_sessions;
 mod trust;
 mod url;
 mod watch;
-mod wire;
 
 pub use cmtp_base::files::{Existing, write_whole};
 #[cfg(feature = "manual")]
@@ -89,9 +81,7 @@ pub use cmtp_view::{
 pub use crate::caller::{CallUrlError, Caller, FromHomeError};
 pub use crate::channel::{Channel, ChannelError};
 pub use crate::client::{Client, ClientConfig};
-pub use crate::connect_error::ConnectError;
 pub use crate::connection::Connection;
-pub use crate::control::{ControlError, Settings};
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
@@ -110,9 +100,11 @@ pub use crate::message::pending::{Pending, PendingError, RestoreError};
 pub use crate::message::request::{PrepareError, PreparedRequest, Request};
 pub use crate::message::salvage::salvage;
 pub use crate::message::verifier::{Chunk, ChunkVerdict};
+pub use crate::quic::control::{ControlError, Settings};
+pub use crate::quic::error::ConnectError;
+pub use crate::quic::tls::TlsError;
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::streaming::Streaming;
-pub use crate::tls::TlsError;
 pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};

@@ -11,13 +11,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::authentication::Authentication;
 use crate::message::answer::Answer;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::message::verifier::Chunk;
-use crate::reading::{Reading, in_time, patience};
+use crate::quic::authentication::Authentication;
+use crate::quic::reading::{Reading, in_time, patience};
 use crate::session::{self, Authenticator};
 
 /// An answer while it comes, such as a subscription's. Dropping it cancels the request.
@@ -330,12 +330,12 @@ mod tests {
 
     use super::*;
     use crate::client::{Client, ClientConfig};
-    use crate::close;
     use crate::connection::Connection;
     use crate::identity::Identity;
     use crate::message::answer::BadAnswer;
     use crate::message::request::Request;
     use crate::message::verifier::ChunkVerdict::{self, Provisional, Sealed};
+    use crate::quic;
     use crate::session::Login;
     use crate::testing::{FakeConnection, FakeNode, NODE, Sample, Streamed, signing_key};
     use crate::trust::Trust;
@@ -444,7 +444,7 @@ mod tests {
             }
             // The node is told, and nothing comes after.
             let stopped = streamed.send.stopped().await.unwrap();
-            assert_eq!(stopped, Some(close::varint(CloseCode::BAD_CHAIN)));
+            assert_eq!(stopped, Some(quic::varint(CloseCode::BAD_CHAIN)));
             streaming.next().await.unwrap_err();
         }
     }
@@ -510,7 +510,7 @@ mod tests {
         let (streaming, streamed) = opened(&connection, &peer).await;
         drop(streaming);
         let code = streamed.send.stopped().await.unwrap();
-        assert_eq!(code, Some(close::varint(CloseCode::CANCELLED)));
+        assert_eq!(code, Some(quic::varint(CloseCode::CANCELLED)));
     }
 
     #[tokio::test]

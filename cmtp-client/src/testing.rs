@@ -23,9 +23,9 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 pub(crate) use streamed::Streamed;
 
-use crate::close;
 use crate::identity::Identity;
 use crate::message::request::{PreparedRequest, Request};
+use crate::quic;
 
 pub(crate) fn signing_key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()
@@ -334,7 +334,7 @@ impl FakeConnection {
     /// The code with which the client ended the connection.
     pub(crate) async fn close_code(&self) -> CloseCode {
         match self.quic.closed().await {
-            quinn::ConnectionError::ApplicationClosed(close) => close::received(close.error_code),
+            quinn::ConnectionError::ApplicationClosed(close) => quic::received(close.error_code),
             other => unreachable!("{other}"),
         }
     }

@@ -15,7 +15,7 @@ use rustls::client::{
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::ServerName;
 
-use crate::tls::{self, NodeVerifier, TlsError};
+use crate::quic::tls::{self, NodeVerifier, TlsError};
 
 /// The TLS sessions and address tokens of one client, so of one persona.
 ///

@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::message::answer::{Answer, is_success};
 use crate::message::error::CallError;
 use crate::message::request::{PreparedRequest, Request};
-use crate::reading::in_time;
+use crate::quic::reading::in_time;
 
 /// What an answer says, whether or not it is true.
 #[derive(Clone, Copy, Debug)]

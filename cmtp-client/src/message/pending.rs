@@ -235,8 +235,8 @@ mod tests {
     use crate::channel::Channel;
     use crate::client::{Client, ClientConfig};
     use crate::clock;
-    use crate::close;
     use crate::message::request::Request;
+    use crate::quic;
     use crate::testing::{CALLER, FakeNode, NODE, Sample, signing_key};
     use crate::trust::Trust;
 
@@ -375,7 +375,7 @@ mod tests {
             let (answer, (peer, _control)) = tokio::join!(again.send(pending.request()), script);
             assert_eq!(pending.settle(&answer.unwrap()).unwrap(), settled);
             assert_eq!(path.exists(), !settled);
-            peer.quic.close(close::varint(CloseCode::NO_ERROR), b"");
+            peer.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
         }
     }
 }

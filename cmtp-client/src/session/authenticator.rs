@@ -8,16 +8,16 @@ use cmtp_codec::Digest;
 use cmtp_spec::{Status, binding};
 use tokio::sync::Mutex;
 
-use crate::authentication::Authentication;
 use crate::clock;
-use crate::connect_error::ConnectError;
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::message::ending::Ending;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::message::verifier::Expected;
+use crate::quic::authentication::Authentication;
+use crate::quic::error::ConnectError;
+use crate::quic::wire::Wire;
 use crate::session::{Again, Handshake, Login, LoginError, Session, Sessions, SessionsError};
-use crate::wire::Wire;
 
 /// Says how the requests of one connection authenticate: by a token from outside, or by that of a session, which it renews in
 /// time and opens where the user allowed it.

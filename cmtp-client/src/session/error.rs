@@ -5,8 +5,8 @@ use cmtp_codec::session::MessageError;
 use cmtp_spec::Status;
 use cmtp_view::printable;
 
-use crate::connect_error::ConnectError;
 use crate::message::error::CallError;
+use crate::quic::error::ConnectError;
 
 /// Why no session was opened or renewed.
 #[derive(Debug, thiserror::Error)]

@@ -16,16 +16,16 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, KeyUse, binding};
 
-use crate::authentication::Authentication;
 use crate::clock;
-use crate::connect_error::ConnectError;
 use crate::identity::Identity;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
-use crate::reading::Reading;
+use crate::quic::authentication::Authentication;
+use crate::quic::error::ConnectError;
+use crate::quic::reading::Reading;
+use crate::quic::wire::Wire;
 use crate::session::sessions::difference;
 use crate::session::{LoginError, Session, Sessions};
-use crate::wire::Wire;
 
 /// What a persona gives, and wants, when it opens a session.
 #[derive(Clone, Default)]

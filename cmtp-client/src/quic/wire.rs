@@ -8,13 +8,13 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::authentication::Authentication;
-use crate::close;
-use crate::connect_error::ConnectError;
-use crate::control::{Control, LogKeeper, Settings, UpdateSender, Updates};
-use crate::exchange::{AnswerLimits, Exchange};
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
+use crate::quic;
+use crate::quic::authentication::Authentication;
+use crate::quic::control::{Control, LogKeeper, Settings, UpdateSender, Updates};
+use crate::quic::error::ConnectError;
+use crate::quic::exchange::{AnswerLimits, Exchange};
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{Numbers, TrustedBy};
 
@@ -161,7 +161,7 @@ impl Wire {
     /// Ends the connection.
     pub(crate) fn close(&self) {
         self.watcher.abort();
-        self.quic.close(close::varint(CloseCode::NO_ERROR), b"");
+        self.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
     }
 }
 

@@ -12,7 +12,7 @@ use cmtp_spec::{CloseCode, JournalMode, SettingId, StreamType, limits};
 use quinn::{ConnectionError, ReadError, RecvStream, SendStream, WriteError};
 use tokio::sync::watch;
 
-use crate::close;
+use crate::quic;
 use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogSeen};
 use crate::trust::{Numbers, Untrusted};
 
@@ -212,7 +212,7 @@ impl Control {
                         log.send_replace(Some(seen));
                         if broken {
                             // [QUI-28] A client MUST NOT go on with a node whose log is smaller or forked.
-                            connection.close(close::varint(CloseCode::UNTRUSTED), b"");
+                            connection.close(quic::varint(CloseCode::UNTRUSTED), b"");
                         }
                         continue;
                     }
@@ -220,7 +220,7 @@ impl Control {
                     Ok(Frame::Keys(newer)) => {
                         if let Err(error) = sender.take_keys(newer) {
                             // [NKY-7] And MUST close the connection where it does not hold.
-                            let code = close::varint(CloseCode::UNTRUSTED);
+                            let code = quic::varint(CloseCode::UNTRUSTED);
                             connection.close(code, error.to_string().as_bytes());
                         }
                         continue;
@@ -308,7 +308,7 @@ impl ControlError {
             return;
         }
         // [QUI-8] An error on a control stream ends the connection with the code that names it.
-        connection.close(close::varint(self.code()), self.to_string().as_bytes());
+        connection.close(quic::varint(self.code()), self.to_string().as_bytes());
     }
 
     const fn code(&self) -> CloseCode {
@@ -332,7 +332,7 @@ async fn is_control(stream: &mut RecvStream) -> Result<bool, ControlError> {
         // [QUI-5] A receiver of an unknown type MUST NOT treat it as an error; it stops reading it (STOP_SENDING).
         Ok(_) | Err(StreamTypeError::Ended | StreamTypeError::Read(ReadError::Reset(_))) => {
             // Where the stream is over already there is nothing to stop.
-            let _over = stream.stop(close::varint(CloseCode::STREAM_CREATION));
+            let _over = stream.stop(quic::varint(CloseCode::STREAM_CREATION));
             Ok(false)
         }
         Err(StreamTypeError::Malformed(kind)) => Err(ControlError::StreamType(kind)),

@@ -6,9 +6,9 @@ use cmtp_spec::CloseCode;
 use futures::FutureExt;
 use quinn::{ReadError, RecvStream, SendStream};
 
-use crate::close;
 use crate::message::error::CallError;
-use crate::outgoing::Outgoing;
+use crate::quic;
+use crate::quic::outgoing::Outgoing;
 
 /// What may be taken into memory.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +87,7 @@ impl Exchange {
         // [QUI-8] An error on a request stream ends that stream, in both directions, with the code that names it.
         self.outgoing.reset(code);
         // What is over already needs no end.
-        let _over = self.incoming.stream.stop(close::varint(code));
+        let _over = self.incoming.stream.stop(quic::varint(code));
     }
 }
 
@@ -166,7 +166,7 @@ impl Incoming {
 async fn read(stream: &mut RecvStream) -> Result<Option<Bytes>, CallError> {
     match stream.read_chunk(READ_AT_ONCE, true).await {
         Ok(chunk) => Ok(chunk.map(|chunk| chunk.bytes)),
-        Err(ReadError::Reset(code)) => Err(CallError::Reset(close::received(code))),
+        Err(ReadError::Reset(code)) => Err(CallError::Reset(quic::received(code))),
         Err(ReadError::ConnectionLost(error)) => Err(CallError::Connection(error)),
         Err(_) => Err(CallError::Lost),
     }

@@ -1,4 +1,13 @@
-//! Close codes as QUIC wants them.
+//! The QUIC transport: handshake, control stream and request streams.
+
+pub(crate) mod authentication;
+pub(crate) mod control;
+pub(crate) mod error;
+pub(crate) mod exchange;
+pub(crate) mod outgoing;
+pub(crate) mod reading;
+pub(crate) mod tls;
+pub(crate) mod wire;
 
 use cmtp_spec::CloseCode;
 use quinn::VarInt;

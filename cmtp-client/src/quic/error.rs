@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use cmtp_spec::limits;
 
-use crate::control::ControlError;
-use crate::tls::TlsError;
+use crate::quic::control::ControlError;
+use crate::quic::tls::TlsError;
 use crate::trust::Untrusted;
 
 /// Why there is no connection.

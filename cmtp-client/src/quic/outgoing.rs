@@ -7,8 +7,8 @@ use cmtp_codec::{Body, End, Frame, Layer};
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, WriteError};
 
-use crate::close;
 use crate::message::error::CallError;
+use crate::quic;
 
 /// A request on its way, encoded piece by piece.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl Outgoing {
     pub(crate) fn reset(&mut self, code: CloseCode) {
         self.done = true;
         // What is over already needs no end.
-        let _over = self.stream.reset(close::varint(code));
+        let _over = self.stream.reset(quic::varint(code));
     }
 
     /// Makes the next bytes ready, after those in `out`.

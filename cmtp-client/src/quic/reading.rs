@@ -8,15 +8,15 @@ use cmtp_codec::{Layer, Link, Part, PublicKey};
 use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
 
-use crate::authentication::Authentication;
 use crate::clock;
-use crate::exchange::Exchange;
 use crate::message::answer::Answer;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::message::verifier::{Chunk, Judge};
-use crate::wire::Wire;
+use crate::quic::authentication::Authentication;
+use crate::quic::exchange::Exchange;
+use crate::quic::wire::Wire;
 
 /// One answer while it is read and judged. It sends nothing again, and takes a refusal for an answer as any other.
 #[derive(Debug)]
