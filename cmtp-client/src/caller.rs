@@ -8,8 +8,8 @@ use bytes::Bytes;
 use cmtp_base::text::TextError;
 use cmtp_codec::{Fqmn, FqmnError, PublicKey};
 
-use crate::channel::{Channel, ChannelError};
-use crate::client::{Client, ClientConfig};
+use crate::connection::channel::{Channel, ChannelError};
+use crate::connection::client::{Client, ClientConfig};
 use crate::home::{Home, HomeError};
 use crate::identity::Identity;
 use crate::identity::keyring::KeyringError;

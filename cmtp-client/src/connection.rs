@@ -1,10 +1,18 @@
 //! A connection to one node: `cmtp-spec/spec/09-quic.md`.
 
+pub(crate) mod channel;
+pub(crate) mod client;
+pub(crate) mod lines;
+pub(crate) mod retry;
+pub(crate) mod streaming;
+pub(crate) mod tls_sessions;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 
+use crate::connection::streaming::Streaming;
 use crate::identity::Identity;
 use crate::identity::token::Token;
 use crate::message::answer::Answer;
@@ -13,7 +21,6 @@ use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::quic::control::Settings;
 use crate::quic::wire::Wire;
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
-use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{KnownNode, TrustedBy};
@@ -228,7 +235,7 @@ mod tests {
     use cmtp_spec::{CloseCode, FieldIndex, KeyUse, LayerFlags, Status, binding, remedies};
 
     use super::*;
-    use crate::client::{Client, ClientConfig};
+    use crate::connection::client::{Client, ClientConfig};
     use crate::message::answer::BadAnswer;
     use crate::quic;
     use crate::quic::error::ConnectError;

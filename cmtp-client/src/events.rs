@@ -12,10 +12,10 @@ use data_encoding::BASE64;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::channel::{Channel, ChannelError};
+use crate::connection::channel::{Channel, ChannelError};
+use crate::connection::lines::Lines;
 pub(crate) use crate::events::outage::Outage;
 use crate::events::position::{PREVIOUS, Position};
-use crate::lines::Lines;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::Request;

@@ -9,7 +9,7 @@ use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
 use serde_json::Value;
 
-use crate::channel::{Channel, ChannelError};
+use crate::connection::channel::{Channel, ChannelError};
 use crate::events::Beginning;
 pub use crate::group::member::{Delivery, Member};
 use crate::message::answer::Answer;

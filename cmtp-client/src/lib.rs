@@ -30,28 +30,22 @@
 pub mod audit;
 #[cfg(feature = "keyring")]
 mod caller;
-mod channel;
-mod client;
 mod clock;
 mod connection;
 mod events;
 mod group;
 mod home;
 mod identity;
-mod lines;
 #[cfg(feature = "load")]
 pub mod load;
 mod message;
-mod pause;
 mod quic;
 #[cfg(feature = "bus")]
 pub mod service;
 pub mod session;
 mod state;
-mod streaming;
 #[cfg(test)]
 mod testing;
-mod tls_sessions;
 mod trust;
 mod url;
 mod watch;
@@ -79,9 +73,11 @@ pub use cmtp_view::{
 
 #[cfg(feature = "keyring")]
 pub use crate::caller::{CallUrlError, Caller, FromHomeError};
-pub use crate::channel::{Channel, ChannelError};
-pub use crate::client::{Client, ClientConfig};
 pub use crate::connection::Connection;
+pub use crate::connection::channel::{Channel, ChannelError};
+pub use crate::connection::client::{Client, ClientConfig};
+pub use crate::connection::lines::Lines;
+pub use crate::connection::streaming::Streaming;
 pub use crate::events::{Beginning, Event, Events, EventsError};
 pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
@@ -91,7 +87,6 @@ pub use crate::identity::keyring::{
 };
 pub use crate::identity::token::{Token, TokenError};
 pub use crate::identity::{Identity, IdentityError};
-pub use crate::lines::Lines;
 pub use crate::message::answer::{Answer, BadAnswer};
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
@@ -104,7 +99,6 @@ pub use crate::quic::control::{ControlError, Settings};
 pub use crate::quic::error::ConnectError;
 pub use crate::quic::tls::TlsError;
 pub use crate::state::{Change, Kept, KeptRow, State, StateError};
-pub use crate::streaming::Streaming;
 pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};

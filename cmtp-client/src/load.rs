@@ -15,7 +15,7 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::task::JoinSet;
 
-use crate::channel::Channel;
+use crate::connection::channel::Channel;
 pub use crate::load::report::Report;
 use crate::message::answer::Answer;
 use crate::message::request::Request;
@@ -284,7 +284,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::client::{Client, ClientConfig};
+    use crate::connection::client::{Client, ClientConfig};
     use crate::identity::Identity;
     use crate::testing::{FakeNode, NODE, Sample};
     use crate::trust::Trust;

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::channel::{Channel, ChannelError};
+use crate::connection::channel::{Channel, ChannelError};
 use crate::message::answer::Answer;
 use crate::message::request::{PrepareError, Request};
 pub(crate) use crate::state::watching::Presence;

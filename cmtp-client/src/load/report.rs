@@ -7,7 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::channel::ChannelError;
+use crate::connection::channel::ChannelError;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use cmtp_codec::{Layer, Part};
 use cmtp_spec::Status;
 
-use crate::channel::{Channel, ChannelError};
 use crate::connection::Connection;
+use crate::connection::channel::{Channel, ChannelError};
 use crate::message::answer::{Answer, is_success};
 use crate::message::error::CallError;
 use crate::message::request::{PreparedRequest, Request};

@@ -232,9 +232,9 @@ mod tests {
     use cmtp_spec::{CloseCode, Retry, Status, binding};
 
     use super::*;
-    use crate::channel::Channel;
-    use crate::client::{Client, ClientConfig};
     use crate::clock;
+    use crate::connection::channel::Channel;
+    use crate::connection::client::{Client, ClientConfig};
     use crate::message::request::Request;
     use crate::quic;
     use crate::testing::{CALLER, FakeNode, NODE, Sample, signing_key};

@@ -2,9 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::connection::streaming::Streaming;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
-use crate::streaming::Streaming;
 
 /// The lines of a streamed answer, each once the node has signed for it.
 #[derive(Debug)]

@@ -9,15 +9,15 @@ use std::time::Duration;
 use cmtp_codec::PublicKey;
 use tokio::sync::Mutex;
 
-use crate::client::Client;
 use crate::clock;
 use crate::connection::Connection;
+use crate::connection::client::Client;
+use crate::connection::retry::Pause;
+use crate::connection::streaming::Streaming;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
-use crate::pause::Pause;
 use crate::quic::error::ConnectError;
-use crate::streaming::Streaming;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
@@ -412,7 +412,7 @@ mod tests {
     use cmtp_spec::{CloseCode, Status, binding};
 
     use super::*;
-    use crate::client::ClientConfig;
+    use crate::connection::client::ClientConfig;
     use crate::identity::Identity;
     use crate::quic;
     use crate::testing::{FakeNode, FakeRequest, NODE, Sample, send, settings, signing_key};

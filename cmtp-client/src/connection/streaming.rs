@@ -329,8 +329,8 @@ mod tests {
     use quinn::SendStream;
 
     use super::*;
-    use crate::client::{Client, ClientConfig};
     use crate::connection::Connection;
+    use crate::connection::client::{Client, ClientConfig};
     use crate::identity::Identity;
     use crate::message::answer::BadAnswer;
     use crate::message::request::Request;

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::connection::Connection;
+use crate::connection::tls_sessions::{Judges, TlsSessions, Way};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
 use crate::quic;
@@ -20,7 +21,6 @@ use crate::quic::error::ConnectError;
 use crate::quic::exchange::AnswerLimits;
 use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
-use crate::tls_sessions::{Judges, TlsSessions, Way};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{Numbers, Trust, Untrusted};
 
