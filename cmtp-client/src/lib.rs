@@ -26,14 +26,11 @@
 //!
 //! What is kept can be judged later and offline: [`tree`] and [`json`] show a message, whoever stands for which part of it.
 
+mod api;
 #[cfg(feature = "audit")]
 pub mod audit;
-#[cfg(feature = "keyring")]
-mod caller;
 mod clock;
 mod connection;
-mod events;
-mod group;
 mod home;
 mod identity;
 #[cfg(feature = "load")]
@@ -43,12 +40,10 @@ mod quic;
 #[cfg(feature = "bus")]
 pub mod service;
 pub mod session;
-mod state;
 #[cfg(test)]
 mod testing;
 mod trust;
 mod url;
-mod watch;
 
 pub use cmtp_base::files::{Existing, write_whole};
 #[cfg(feature = "manual")]
@@ -72,14 +67,16 @@ pub use cmtp_view::{
 };
 
 #[cfg(feature = "keyring")]
-pub use crate::caller::{CallUrlError, Caller, FromHomeError};
+pub use crate::api::caller::{CallUrlError, Caller, FromHomeError};
+pub use crate::api::events::{Beginning, Event, Events, EventsError};
+pub use crate::api::group::{Delivery, Group, Member};
+pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
+pub use crate::api::watch::{RemovalCause, Update, Watch, Watched};
 pub use crate::connection::Connection;
 pub use crate::connection::channel::{Channel, ChannelError};
 pub use crate::connection::client::{Client, ClientConfig};
 pub use crate::connection::lines::Lines;
 pub use crate::connection::streaming::Streaming;
-pub use crate::events::{Beginning, Event, Events, EventsError};
-pub use crate::group::{Delivery, Group, Member};
 pub use crate::home::{Home, HomeError};
 #[cfg(feature = "keyring")]
 pub use crate::identity::keyring::{
@@ -98,13 +95,11 @@ pub use crate::message::verifier::{Chunk, ChunkVerdict};
 pub use crate::quic::control::{ControlError, Settings};
 pub use crate::quic::error::ConnectError;
 pub use crate::quic::tls::TlsError;
-pub use crate::state::{Change, Kept, KeptRow, State, StateError};
 pub use crate::trust::known_keys::KnownKeys;
 pub use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogBroken, LogSeen};
 pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError};
-pub use crate::watch::{RemovalCause, Update, Watch, Watched};
 
 /// What [`page`] was called before, without the file.
 #[deprecated(note = "it is called `page`")]

@@ -6,10 +6,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use cmtp_spec::{JournalMode, Opcode, Status};
 use futures::TryStreamExt;
 
-use crate::events::{Beginning, Events};
+use crate::api::events::{Beginning, Events};
+use crate::api::state::{KeptRow, State, StateError, target};
+use crate::api::watch::{Listed, Watch};
 use crate::message::request::Request;
-use crate::state::{KeptRow, State, StateError, target};
-use crate::watch::{Listed, Watch};
 
 /// What the node has under a key now.
 #[derive(Clone, Copy, Debug)]

@@ -12,14 +12,14 @@ use data_encoding::BASE64;
 use jiff::Timestamp;
 use serde_json::Value;
 
+pub(crate) use crate::api::events::outage::Outage;
+use crate::api::events::position::{PREVIOUS, Position};
+use crate::api::state::StateError;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
-pub(crate) use crate::events::outage::Outage;
-use crate::events::position::{PREVIOUS, Position};
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::Request;
-use crate::state::StateError;
 
 /// The events of a channel, or the changes of what a node keeps.
 ///

@@ -9,9 +9,9 @@ use cmtp_codec::{Fqmn, FqmnError};
 use cmtp_spec::Opcode;
 use serde_json::Value;
 
+use crate::api::events::Beginning;
+pub use crate::api::group::member::{Delivery, Member};
 use crate::connection::channel::{Channel, ChannelError};
-use crate::events::Beginning;
-pub use crate::group::member::{Delivery, Member};
 use crate::message::answer::Answer;
 use crate::message::request::Request;
 

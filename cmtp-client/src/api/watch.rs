@@ -13,10 +13,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
+use crate::api::events::{Event, Events, EventsError};
+use crate::api::state::{KeptRow, Presence, State, StateError};
+use crate::api::watch::live_keys::LiveKeys;
 use crate::clock;
-use crate::events::{Event, Events, EventsError};
-use crate::state::{KeptRow, Presence, State, StateError};
-use crate::watch::live_keys::LiveKeys;
 
 /// The keys that are there, a mark, and from then on each change, once and in its order: [`State::watch`](crate::State::watch).
 ///

@@ -6,10 +6,10 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use tokio::time::{Instant, sleep_until};
 
+use crate::api::events::{Event, EventsError, Outage};
 use crate::connection::Connection;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
-use crate::events::{Event, EventsError, Outage};
 use crate::message::error::CallError;
 use crate::message::request::Request;
 

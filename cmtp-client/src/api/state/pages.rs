@@ -6,8 +6,8 @@ use data_encoding::BASE64;
 use futures::{Stream, TryStreamExt, stream};
 use serde::Deserialize;
 
+use crate::api::state::{KeptRow, State, StateError, read, target};
 use crate::message::request::Request;
-use crate::state::{KeptRow, State, StateError, read, target};
 
 #[derive(Deserialize)]
 struct Page {

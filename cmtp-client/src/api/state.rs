@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(crate) use crate::api::state::watching::Presence;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::message::answer::Answer;
 use crate::message::request::{PrepareError, Request};
-pub(crate) use crate::state::watching::Presence;
 
 /// The State of a node. A key is an address and what stands behind it.
 ///

@@ -1,0 +1,8 @@
+//! Typed clients for the services of a node: State, events and consumer groups.
+
+#[cfg(feature = "keyring")]
+pub(crate) mod caller;
+pub(crate) mod events;
+pub(crate) mod group;
+pub(crate) mod state;
+pub(crate) mod watch;
