@@ -22,7 +22,7 @@ use cmtp_client::NodeUrl;
 use cmtp_codec::Pattern;
 
 use crate::caller::CallerArgs;
-use crate::door::gateway::Gateway;
+use crate::door::gateway::{Gateway, GatewayConfig};
 use crate::door::listener::{Socket, serve};
 use crate::door::page::Page;
 use crate::door::scope::Scope;
@@ -71,7 +71,10 @@ pub(crate) struct Door {
 impl Door {
     pub(crate) fn run(self) -> Outcome {
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
-        let scope = Scope { read: self.scope, write: self.write };
+        let mut config = GatewayConfig::default();
+        config.scope = Scope { read: self.scope, write: self.write };
+        config.keeps_recent = self.open;
+        config.warn = |warning| say!("cmtp: {warning}");
         let home = caller.home.as_ref();
         let socket = self.socket.or_else(|| Some(home?.file("door/socket")));
         let socket = socket.context("--socket: there is no CMTP_HOME to put it in; name a path");
@@ -79,7 +82,7 @@ impl Door {
         at_node(&caller, &self.url, self.caller.pin, async |channel| {
             let (_socket, listener) = Socket::bind(&socket)?;
             let mut shutdown = catch_signals()?;
-            let gateway = Gateway::new(channel.clone(), scope, self.open);
+            let gateway = Gateway::new(channel.clone(), config);
             let place = terminal::printable(&socket.display().to_string());
             terminal::write_line(&format!("door to {} listens on {place}", self.url.authority()))?;
             let _launcher = match self.open {

@@ -12,7 +12,7 @@ use futures::stream;
 
 use crate::door::location;
 use crate::door::problem::{Problem, http_status};
-use crate::door::question::Question;
+use crate::door::question::{EXCHANGE, Question, STATE_TAG};
 
 /// The answer's body, or the stored exchange where that is asked for.
 pub(super) fn whole(answer: &Answer, question: &Question) -> Response {
@@ -83,11 +83,6 @@ fn is_among(tag: &str, known: &str) -> bool {
     let strong = |tag: &str| tag.trim().trim_start_matches("W/").to_owned();
     known.trim() == "*" || known.split(',').any(|it| strong(it) == strong(tag))
 }
-
-/// The media type of a stored exchange.
-pub(super) const EXCHANGE: &str = "application/cmtp";
-/// How the tag of a version of State begins: a service may have numbers for tags, too.
-pub(super) const STATE_TAG: &str = "\"state-";
 
 const PASSED: [HeaderName; 9] = [
     header::CONTENT_TYPE,

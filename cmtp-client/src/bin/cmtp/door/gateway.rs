@@ -37,6 +37,25 @@ pub(crate) struct Gateway {
     broken: OnceLock<Arc<LogBroken>>,
 }
 
+/// Settings of a [`Gateway`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub(crate) struct GatewayConfig {
+    /// The targets that HTTP clients may call. Default: all reads and no writes.
+    pub(crate) scope: Scope,
+    /// Whether to store the last exchanges for [`Gateway::recent`]. Default: no.
+    pub(crate) keeps_recent: bool,
+    /// Receives warnings for the operator. Default: they are logged with `tracing`.
+    pub(crate) warn: fn(&str),
+}
+
+impl Default for GatewayConfig {
+    fn default() -> Self {
+        let warn = |warning: &str| tracing::warn!("{warning}");
+        Self { scope: Scope::default(), keeps_recent: false, warn }
+    }
+}
+
 /// An answer, or the beginning of one that goes on.
 enum Came {
     Whole(Box<Answer>),
@@ -57,10 +76,11 @@ impl Came {
 }
 
 impl Gateway {
-    /// With `is_shown` the last exchanges are kept for a page.
-    pub(crate) fn new(channel: Channel, scope: Scope, is_shown: bool) -> Arc<Self> {
-        let (recent, broken) = (Recent::new(is_shown), Default::default());
-        Arc::new(Self { channel, scope, recent, warnings: Warnings::default(), broken })
+    /// Creates a gateway that sends its requests on `channel`.
+    pub(crate) fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
+        let GatewayConfig { scope, keeps_recent, warn } = config;
+        let (recent, warnings) = (Recent::new(keeps_recent), Warnings::new(warn));
+        Arc::new(Self { channel, scope, recent, warnings, broken: OnceLock::new() })
     }
 
     /// The last exchanges that went through this door.

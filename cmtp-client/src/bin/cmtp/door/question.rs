@@ -12,7 +12,6 @@ use futures::StreamExt;
 use tokio::time::timeout;
 use uuid::{Uuid, Variant, Version};
 
-use crate::door::answer::{EXCHANGE, STATE_TAG};
 use crate::door::guard::single;
 use crate::door::problem::Problem;
 
@@ -211,3 +210,7 @@ const PREFERENCES: [HeaderName; 2] = [header::ACCEPT, header::ACCEPT_LANGUAGE];
 const REPEATABLE: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);
 /// As long as a node gives its clients.
 const BODY_TIMEOUT: Duration = Duration::from_secs(limits::BODY_TIMEOUT);
+/// The media type of a stored exchange.
+pub(super) const EXCHANGE: &str = "application/cmtp";
+/// How the tag of a version of State begins: a service may have numbers for tags, too.
+pub(super) const STATE_TAG: &str = "\"state-";

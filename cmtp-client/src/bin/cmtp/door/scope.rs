@@ -7,10 +7,11 @@ use cmtp_codec::{Fqmn, Pattern};
 use crate::door::problem::Problem;
 
 /// What programs may call. The node still applies the persona's own rights.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Scope {
-    /// Empty allows all reads.
+    /// Patterns of the allowed reads. Empty allows all reads.
     pub(crate) read: Vec<Pattern>,
+    /// Patterns of the allowed writes.
     pub(crate) write: Vec<Pattern>,
 }
 

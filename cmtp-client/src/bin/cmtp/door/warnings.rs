@@ -6,20 +6,25 @@ use std::sync::{Mutex, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use cmtp_client::Answer;
+use cmtp_client::printable;
 use cmtp_codec::Fqmn;
 use cmtp_spec::{FieldIndex, Status, Step};
 
-use crate::terminal::{printable, say};
 use crate::unrouted;
 
-/// Warns in each response, and once per prefix on standard error.
-#[derive(Debug, Default)]
+/// Warns in each response, and once per prefix in the log.
+#[derive(Debug)]
 pub(super) struct Warnings {
+    log: fn(&str),
     logged: Mutex<HashSet<String>>,
     is_token_rejected: AtomicBool,
 }
 
 impl Warnings {
+    pub(super) fn new(log: fn(&str)) -> Self {
+        Self { log, logged: Mutex::default(), is_token_rejected: AtomicBool::default() }
+    }
+
     /// Logs when the node starts to reject the door's token.
     pub(super) fn check_token(&self, answer: &Answer) {
         let is_rejected =
@@ -27,9 +32,9 @@ impl Warnings {
         let was_rejected = self.is_token_rejected.swap(is_rejected, Ordering::Relaxed);
         if is_rejected && !was_rejected {
             let cause = printable(answer.detail().unwrap_or_default());
-            say!(
-                "cmtp: the node rejects the door's token: {cause}. Restart the door with a new token, or with a session (cmtp login)"
-            );
+            (self.log)(&format!(
+                "the node rejects the door's token: {cause}. Restart the door with a new token, or with a session (cmtp login)"
+            ));
         }
     }
 
@@ -44,7 +49,7 @@ impl Warnings {
             && logged.insert(prefix.to_owned())
             && let Some(warning) = unrouted::warning(target)
         {
-            say!("cmtp: {}", printable(&warning));
+            (self.log)(&printable(&warning));
         }
     }
 }
