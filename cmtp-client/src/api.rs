@@ -5,4 +5,5 @@ pub(crate) mod caller;
 pub(crate) mod events;
 pub(crate) mod group;
 pub(crate) mod state;
+pub(crate) mod unrouted;
 pub(crate) mod watch;

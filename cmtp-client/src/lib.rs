@@ -31,6 +31,8 @@ mod api;
 pub mod audit;
 mod clock;
 mod connection;
+#[cfg(feature = "door")]
+pub mod door;
 mod home;
 mod identity;
 #[cfg(feature = "load")]
@@ -71,6 +73,7 @@ pub use crate::api::caller::{CallUrlError, Caller, FromHomeError};
 pub use crate::api::events::{Beginning, Event, Events, EventsError};
 pub use crate::api::group::{Delivery, Group, Member};
 pub use crate::api::state::{Change, Kept, KeptRow, State, StateError};
+pub use crate::api::unrouted::unrouted_warning;
 pub use crate::api::watch::{RemovalCause, Update, Watch, Watched};
 pub use crate::connection::Connection;
 pub use crate::connection::channel::{Channel, ChannelError};

@@ -1,17 +1,7 @@
 //! `cmtp door`.
 
-mod answer;
-mod gateway;
-mod guard;
 mod listener;
-mod location;
 mod page;
-mod problem;
-mod question;
-mod recent;
-mod scope;
-mod target;
-mod warnings;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,13 +9,12 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::Args;
 use cmtp_client::NodeUrl;
+use cmtp_client::door::{Gateway, GatewayConfig, Scope};
 use cmtp_codec::Pattern;
 
 use crate::caller::CallerArgs;
-use crate::door::gateway::{Gateway, GatewayConfig};
 use crate::door::listener::{Socket, serve};
 use crate::door::page::Page;
-use crate::door::scope::Scope;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::login::at_node;
 use crate::terminal::{self, say};

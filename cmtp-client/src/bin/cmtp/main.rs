@@ -41,7 +41,6 @@ mod standing;
 mod state;
 mod terminal;
 mod unlocked;
-mod unrouted;
 mod verify;
 mod work;
 

@@ -5,7 +5,6 @@ use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 
 use crate::refusal::Refusal;
 use crate::terminal::say;
-use crate::unrouted;
 
 /// What is asked of a target, which may be State's.
 pub(super) struct Asked<'a> {
@@ -83,7 +82,7 @@ impl Asked<'_> {
                 "kept at {target}: the slash at its end makes it another key than {without}"
             ));
         }
-        unrouted::warning(self.target)
+        cmtp_client::unrouted_warning(self.target)
     }
 }
 

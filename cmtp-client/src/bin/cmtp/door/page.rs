@@ -18,6 +18,7 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
+use cmtp_client::door::{Gateway, guard, http_status};
 use cmtp_client::{Answer, Channel, Request};
 use cmtp_codec::Fqmn;
 use cmtp_codec::session::SessionTarget;
@@ -28,12 +29,9 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::caller::Caller;
-use crate::door::gateway::Gateway;
-use crate::door::guard;
 use crate::door::listener::serve;
 use crate::door::page::access::Access;
 use crate::door::page::launcher::Launcher;
-use crate::door::problem::http_status;
 use crate::refusal::Refusal;
 use crate::terminal;
 
@@ -85,7 +83,7 @@ impl Page {
             .route("/answers/{target}", get(answer))
             .route("/log", get(checkpoint))
             .route("/events/{channel}/{from}", get(events::follow))
-            .layer(from_fn(guard::guard))
+            .layer(from_fn(guard))
             .with_state(self)
     }
 

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cmtp_client::Answer;
 use cmtp_codec::Field;
 use cmtp_spec::{FieldIndex, Status};
 use futures::stream;
@@ -13,6 +12,7 @@ use futures::stream;
 use crate::door::location;
 use crate::door::problem::{Problem, http_status};
 use crate::door::question::{EXCHANGE, Question, STATE_TAG};
+use crate::message::answer::Answer;
 
 /// The answer's body, or the stored exchange where that is asked for.
 pub(super) fn whole(answer: &Answer, question: &Question) -> Response {

@@ -4,12 +4,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use cmtp_client::{Answer, PreparedRequest};
 use uuid::Uuid;
+
+use crate::message::answer::Answer;
+use crate::message::request::PreparedRequest;
 
 /// The last exchanges; the oldest make room.
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub struct Recent {
     /// Whether anybody looks at them: to be kept, each is encoded as a file.
     is_shown: bool,
     kept: Mutex<VecDeque<Arc<Exchange>>>,
@@ -17,17 +19,19 @@ pub(crate) struct Recent {
 
 /// A request and its answer.
 #[derive(Debug)]
-pub(crate) struct Exchange {
+pub struct Exchange {
     /// The message id.
-    pub(crate) id: Uuid,
+    pub id: Uuid,
     /// When it was asked, by this machine's clock, in microseconds since 1970.
-    pub(crate) time: u64,
-    pub(crate) method: String,
+    pub time: u64,
+    /// The HTTP method.
+    pub method: String,
     /// Without arguments.
-    pub(crate) target: String,
-    pub(crate) status: u16,
+    pub target: String,
+    /// The HTTP status of the response.
+    pub status: u16,
     /// As `cmtp call --save` writes it; `None` of what was too long to be kept.
-    pub(crate) stored: Option<Bytes>,
+    pub stored: Option<Bytes>,
 }
 
 impl Exchange {
@@ -72,12 +76,12 @@ impl Recent {
     }
 
     /// All that are kept, the newest first.
-    pub(crate) fn list(&self) -> Vec<Arc<Exchange>> {
+    pub fn list(&self) -> Vec<Arc<Exchange>> {
         self.kept().iter().rev().cloned().collect()
     }
 
     /// The newest with this message id.
-    pub(crate) fn find(&self, id: Uuid) -> Option<Arc<Exchange>> {
+    pub fn find(&self, id: Uuid) -> Option<Arc<Exchange>> {
         self.kept().iter().rev().find(|it| it.id == id).cloned()
     }
 

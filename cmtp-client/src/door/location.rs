@@ -1,11 +1,11 @@
 //! Where an answer leads: a service that speaks HTTP names a path of its own, and who asks the door needs a target.
 
 use axum::http::{HeaderValue, header::LOCATION};
-use cmtp_client::Answer;
 use cmtp_codec::Link;
 use cmtp_spec::{FieldIndex, Step};
 
 use crate::door::target;
+use crate::message::answer::Answer;
 
 /// The field `location` of an answer as a path of the door; `None` where no target leads there.
 pub(super) fn at_door(answer: &Answer) -> Option<HeaderValue> {

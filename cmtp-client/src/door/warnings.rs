@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cmtp_client::Answer;
-use cmtp_client::printable;
 use cmtp_codec::Fqmn;
 use cmtp_spec::{FieldIndex, Status, Step};
+use cmtp_view::printable;
 
-use crate::unrouted;
+use crate::api::unrouted;
+use crate::message::answer::Answer;
 
 /// Warns in each response, and once per prefix in the log.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Warnings {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < LOGGED_MAX
             && logged.insert(prefix.to_owned())
-            && let Some(warning) = unrouted::warning(target)
+            && let Some(warning) = unrouted::unrouted_warning(target)
         {
             (self.log)(&printable(&warning));
         }

@@ -8,11 +8,11 @@ use crate::door::problem::Problem;
 
 /// What programs may call. The node still applies the persona's own rights.
 #[derive(Debug, Default)]
-pub(crate) struct Scope {
+pub struct Scope {
     /// Patterns of the allowed reads. Empty allows all reads.
-    pub(crate) read: Vec<Pattern>,
+    pub read: Vec<Pattern>,
     /// Patterns of the allowed writes.
-    pub(crate) write: Vec<Pattern>,
+    pub write: Vec<Pattern>,
 }
 
 impl Scope {

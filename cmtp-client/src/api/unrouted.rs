@@ -14,7 +14,7 @@ pub(crate) fn prefix(target: &Fqmn) -> Option<&str> {
 }
 
 /// The warning for a key that State has created, unless it starts with an address.
-pub(crate) fn warning(target: &Fqmn) -> Option<String> {
+pub fn unrouted_warning(target: &Fqmn) -> Option<String> {
     prefix(target)?;
     let (target, (_, key)) = (target.target(), target.target().split_once(':')?);
     Some(format!(

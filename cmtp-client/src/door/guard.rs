@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use crate::door::problem::Problem;
 
 /// Lets a request pass that is meant for this door, and adds to its answer what keeps it from caches and pages.
-pub(crate) async fn guard(request: Request, next: Next) -> Response {
+pub async fn guard(request: Request, next: Next) -> Response {
     let mut response = match check(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header, request};
 use bytes::{Bytes, BytesMut};
-use cmtp_client::Request;
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, binding, limits, remedies};
 use futures::StreamExt;
@@ -14,6 +13,7 @@ use uuid::{Uuid, Variant, Version};
 
 use crate::door::guard::single;
 use crate::door::problem::Problem;
+use crate::message::request::Request;
 
 /// A request of HTTP, read.
 #[derive(Debug)]

@@ -2,9 +2,12 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cmtp_client::{Answer, CallError, ChannelError};
 use cmtp_spec::{Remedy, Status, remedies};
 use serde_json::{Map, Value, json};
+
+use crate::connection::channel::ChannelError;
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
 
 /// A refusal, by the node or by the door itself.
 #[derive(Debug)]
@@ -114,7 +117,7 @@ impl IntoResponse for Problem {
 }
 
 /// HTTP's status for one of CMTP's, which has HTTP's numbers.
-pub(super) fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
+pub fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
     // Clients and proxies send a request again by themselves that was refused with one of these, as if nothing was done.
     if is_outcome_unknown && REPEATED.contains(&status.0) {
         return StatusCode::INTERNAL_SERVER_ERROR;

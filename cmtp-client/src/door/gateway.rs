@@ -10,25 +10,28 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
-use cmtp_client::{
-    Answer, CallError, Channel, ChannelError, LogBroken, LogSeen, PreparedRequest, Streaming,
-};
 use cmtp_codec::{Layer, Link};
 use cmtp_spec::{FieldIndex, limits};
 use futures::{FutureExt, stream};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::connection::channel::{Channel, ChannelError};
+use crate::connection::streaming::Streaming;
 use crate::door::problem::Problem;
 use crate::door::question::{Question, allowed};
 use crate::door::recent::{Exchange, ONE_MAX, Recent};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
 use crate::door::{answer, guard, target};
+use crate::message::answer::Answer;
+use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
+use crate::trust::known_logs::{LogBroken, LogSeen};
 
 /// The way to one node.
 #[derive(Debug)]
-pub(crate) struct Gateway {
+pub struct Gateway {
     channel: Channel,
     scope: Scope,
     recent: Recent,
@@ -40,13 +43,13 @@ pub(crate) struct Gateway {
 /// Settings of a [`Gateway`].
 #[derive(Debug)]
 #[non_exhaustive]
-pub(crate) struct GatewayConfig {
+pub struct GatewayConfig {
     /// The targets that HTTP clients may call. Default: all reads and no writes.
-    pub(crate) scope: Scope,
+    pub scope: Scope,
     /// Whether to store the last exchanges for [`Gateway::recent`]. Default: no.
-    pub(crate) keeps_recent: bool,
+    pub keeps_recent: bool,
     /// Receives warnings for the operator. Default: they are logged with `tracing`.
-    pub(crate) warn: fn(&str),
+    pub warn: fn(&str),
 }
 
 impl Default for GatewayConfig {
@@ -77,19 +80,19 @@ impl Came {
 
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
-    pub(crate) fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
+    pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
         let GatewayConfig { scope, keeps_recent, warn } = config;
         let (recent, warnings) = (Recent::new(keeps_recent), Warnings::new(warn));
         Arc::new(Self { channel, scope, recent, warnings, broken: OnceLock::new() })
     }
 
     /// The last exchanges that went through this door.
-    pub(crate) const fn recent(&self) -> &Recent {
+    pub const fn recent(&self) -> &Recent {
         &self.recent
     }
 
     /// Answers every path, on whatever listener.
-    pub(crate) fn router(self: &Arc<Self>) -> Router {
+    pub fn router(self: &Arc<Self>) -> Router {
         Router::new().fallback(respond).layer(from_fn(guard::guard)).with_state(Arc::clone(self))
     }
 
@@ -209,7 +212,7 @@ impl Gateway {
     }
 
     /// What is wrong with the node's log, where anything was since the door was opened.
-    pub(crate) fn broken_log(&self) -> Option<&LogBroken> {
+    pub fn broken_log(&self) -> Option<&LogBroken> {
         // What the node shows of it comes beside the answers; nobody waits for it here.
         if let Some(LogSeen::Broken(broken)) = self.channel.log_seen().now_or_never().flatten() {
             self.distrust(broken);
@@ -218,7 +221,7 @@ impl Gateway {
     }
 
     /// Gives out nothing more of this node.
-    pub(crate) fn distrust(&self, broken: Arc<LogBroken>) {
+    pub fn distrust(&self, broken: Arc<LogBroken>) {
         // The first is as good as any.
         let _known = self.broken.set(broken);
     }
