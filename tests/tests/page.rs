@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 /// Of the crate in `cmtp-client/browser`, as it stands in `cmtp`.
-const VERIFIER: &str = "cmtp-client/src/bin/cmtp/door/page/verifier.wasm";
+const VERIFIER: &str = "cmtp-client/src/bin/cmtp/commands/door/page/verifier.wasm";
 
 #[test]
 fn the_browser_judges_each_vector_as_the_codec_does() {

@@ -9,8 +9,8 @@ use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
 use crate::caller::CallerArgs;
+use crate::commands::login::at_node;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::login::at_node;
 use crate::refusal::{Refusal, failed, failed_write};
 
 /// Sends a request to `target` at the node of `url`, and then whatever `next` makes of the answer, until that is nothing or one is

@@ -8,47 +8,31 @@ macro_rules! eprintln {
 }
 
 mod ask;
-mod audit;
-mod bench;
-mod call;
 mod caller;
+mod commands;
 mod connect;
-mod contract;
-mod disclose;
-mod door;
 mod duration;
-mod events;
 mod exit;
-mod group;
 mod header;
-mod id;
-mod inspect;
-mod jetstream;
 #[cfg_attr(not(target_os = "linux"), path = "kernel_keyring_disabled.rs")]
 mod kernel_keyring;
-mod login;
-mod ls;
-mod manual;
-mod name;
 mod output;
 mod passphrase;
-mod prove;
-mod publish;
 mod receipts;
 mod refusal;
-mod services;
 mod standing;
-mod state;
 mod terminal;
 mod unlocked;
-mod verify;
-mod work;
 
 use std::process::ExitCode;
 
 use clap::{ColorChoice, Parser, Subcommand};
 use cmtp_client::text;
 
+use crate::commands::{
+    audit, bench, call, contract, disclose, door, events, group, id, inspect, jetstream, login, ls,
+    manual, name, prove, publish, services, state, verify,
+};
 use crate::exit::Failure;
 
 /// A request makes and drops some dozen small pieces; the system's allocator takes several times as long for each.

@@ -1,0 +1,135 @@
+//! `cmtp contract build`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, anyhow};
+use clap::Args;
+use cmtp_client::{Existing, write_whole};
+use cmtp_codec::Digest;
+use cmtp_spec::limits;
+use serde_json::Value;
+
+use crate::commands::contract::{MODULE, culprit};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal;
+
+/// Compile a contract to contract.wasm, and check it by the rules of a node.
+///
+/// Where an instruction is refused, such as a SIMD instruction, the line is named that brought it in. The first build in
+/// AssemblyScript runs `npm install`. Rust needs `rustup target add wasm32-unknown-unknown`.
+///
+///   cmtp contract build greeter
+///
+/// Exit codes: 0; 1 where it does not compile, or a node would refuse it; 2 for usage.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Build {
+    /// The contract's folder
+    #[arg(default_value = ".")]
+    folder: PathBuf,
+}
+
+/// What a module is compiled for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Node,
+    /// To find lines in.
+    Debug,
+}
+
+impl Build {
+    pub(super) fn run(self) -> Outcome {
+        let (module, path) = (build(&self.folder)?, self.folder.join(MODULE));
+        let (size, code) = (module.len(), Digest::of(&module));
+        terminal::write_line(&format!("{}: {size} bytes, code {code}", path.display()))?;
+        Ok(Exit::Success)
+    }
+}
+
+/// The module in a file, or that of a folder, which is built first.
+pub(super) fn module(path: &Path) -> Outcome<Vec<u8>> {
+    if path.is_dir() {
+        return build(path);
+    }
+    let module = terminal::read_file(&path.to_string_lossy(), limits::CONTRACT_CODE_MAX)?;
+    cmtp_contract::check(&module).map_err(|why| refused(anyhow!("{}: {why}", path.display())))?;
+    Ok(module)
+}
+
+fn build(folder: &Path) -> Outcome<Vec<u8>> {
+    let is_rust = folder.join("Cargo.toml").exists();
+    if !is_rust && !folder.join("contract.ts").exists() {
+        let cure = "has neither contract.ts nor Cargo.toml; begin with cmtp contract new";
+        return Err(Failure::usage(anyhow!("the folder {} {cure}", folder.display())));
+    }
+    let scratch = tempfile::tempdir().context("no temporary folder")?;
+    let compile = |purpose| {
+        let path = match is_rust {
+            true => rust(folder, purpose)?,
+            false => assembly_script(folder, purpose, scratch.path().join(MODULE))?,
+        };
+        Ok::<_, Failure>(fs::read(&path).with_context(|| path.display().to_string())?)
+    };
+    let module = compile(Purpose::Node)?;
+    if let Err(why) = cmtp_contract::check(&module) {
+        let debug = why.offset.and_then(|_| compile(Purpose::Debug).ok());
+        let line = debug.and_then(|debug| match is_rust {
+            true => culprit::by_dwarf(&debug, folder),
+            false => culprit::by_source_map(&debug, &scratch.path().join(format!("{MODULE}.map"))),
+        });
+        let place = line.map_or(folder.to_owned(), |line| folder.join(line));
+        return Err(refused(anyhow!("{}: a node refuses this: {}", place.display(), why.reason)));
+    }
+    let path = folder.join(MODULE);
+    write_whole(&path, &module, Existing::Replace).with_context(|| path.display().to_string())?;
+    Ok(module)
+}
+
+fn assembly_script(folder: &Path, purpose: Purpose, out: PathBuf) -> Outcome<PathBuf> {
+    const COMPILER: &str = "node_modules/assemblyscript/bin/asc.js";
+    if !folder.join(COMPILER).exists() {
+        let quietly = ["--include=dev", "--ignore-scripts", "--no-audit", "--loglevel=error"];
+        output(
+            Command::new("npm").args(["install", "--no-update-notifier"]).args(quietly),
+            folder,
+        )?;
+    }
+    let target = if purpose == Purpose::Debug { "debug" } else { "release" };
+    let arguments = [COMPILER, "contract.ts", "--target", target, "--outFile"];
+    output(Command::new("node").args(arguments).arg(&out), folder)?;
+    Ok(out)
+}
+
+fn rust(folder: &Path, purpose: Purpose) -> Outcome<PathBuf> {
+    let mut cargo = Command::new("cargo");
+    cargo.args(["rustc", "--release", "--lib", "--target", "wasm32-unknown-unknown"]);
+    // What cosmwasm-std leaves undefined is imported from the host.
+    cargo.args(["--message-format=json-render-diagnostics", "--", "-Clink-arg=--allow-undefined"]);
+    match purpose {
+        Purpose::Node => cargo.arg("-Cstrip=symbols"),
+        Purpose::Debug => cargo.args(["-Cstrip=none", "-Cdebuginfo=1"]),
+    };
+    let said = output(&mut cargo, folder)?;
+    let lines = serde_json::Deserializer::from_slice(&said).into_iter::<Value>().flatten();
+    let files = lines.flat_map(|it| it["filenames"].as_array().cloned().unwrap_or_default());
+    let modules =
+        files.filter_map(|it| it.as_str().filter(|it| it.ends_with(".wasm")).map(PathBuf::from));
+    Ok(modules.last().context("Cargo.toml needs crate-type = [\"cdylib\"] under [lib]")?)
+}
+
+/// Runs a tool, which says itself what is wrong.
+fn output(command: &mut Command, folder: &Path) -> Outcome<Vec<u8>> {
+    let name = command.get_program().display().to_string();
+    let output = command.current_dir(folder).stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("{name} can't be started; install it"))?;
+    if !output.status.success() {
+        return Err(refused(anyhow!("{} was not built: {name} failed", folder.display())));
+    }
+    Ok(output.stdout)
+}
+
+fn refused(error: anyhow::Error) -> Failure {
+    Failure::new(Exit::Refused, error)
+}

@@ -1,0 +1,227 @@
+//! The commands of `cmtp contract` that stand under `0xA:code`.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use cmtp_client::{Answer, NodeUrl, Request};
+use cmtp_codec::{Digest, Fqmn, Pattern};
+use cmtp_contract::{Rule, Version};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::ask::{act, ask, written};
+use crate::caller::CallerArgs;
+use crate::commands::contract::{build, call};
+use crate::exit::Outcome;
+use crate::terminal::{self, printable};
+
+/// Give a node a contract's code, and make a contract of it that is yours.
+///
+/// It takes a scope that names code: --write '0xA:code:**'. A name stays taken.
+///
+///   cmtp contract deploy cmtp://127.0.0.1/greeter greeter
+///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable
+///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' --reads 0xA:coin:balance
+///
+/// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Deploy {
+    #[command(flatten)]
+    code: Code,
+    /// What callers may ask for.
+    #[arg(long, default_value = "1.0.0")]
+    version: Version,
+    /// Who may replace its code, for good: immutable, owner, or "owner after N days" from announcing it.
+    #[arg(long, value_name = "RULE", default_value = "owner")]
+    upgrade: Rule,
+    /// Rows that it may keep, for good; up to 10,000,000 [default: 100,000]
+    #[arg(long, value_name = "N", value_parser = cmtp_client::text::number)]
+    rows: Option<u64>,
+    /// Bytes of them; up to 4 GiB [default: 64 MiB]
+    #[arg(long, value_name = "N", value_parser = cmtp_client::text::number)]
+    bytes: Option<u64>,
+}
+
+/// Replace the code of a contract of yours. Its address and storage stay, and so do its declared reads unless you replace them.
+///
+///   cmtp contract upgrade cmtp://127.0.0.1/greeter greeter --version 1.1.0
+///
+/// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Upgrade {
+    #[command(flatten)]
+    code: Code,
+    /// The new version, later than the present one.
+    #[arg(long)]
+    version: Version,
+    /// Only announce it, as the rule "owner after N days" wants. Then run the same command without this.
+    #[arg(long)]
+    announce: bool,
+    /// Remove all declared reads.
+    #[arg(long, conflicts_with = "reads")]
+    no_reads: bool,
+}
+
+/// List the contracts of a node, a name on each line.
+///
+///   cmtp contract list cmtp://127.0.0.1
+///
+/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct List {
+    /// The node: cmtp://host:port
+    #[arg(value_parser = NodeUrl::of_node)]
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+}
+
+#[derive(Args)]
+struct Code {
+    #[command(flatten)]
+    named: Named,
+    /// The contract's folder, which is built; or a .wasm file
+    #[arg(default_value = ".")]
+    contract: PathBuf,
+    /// For its entry point instantiate, or migrate at an upgrade: JSON or @FILE [default: {}]
+    #[arg(long, value_name = "JSON")]
+    message: Option<String>,
+    /// State keys (0xS:…) or contract methods (0xA:NAME:METHOD) that it may read. You need access to all of them. Up to 64
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
+    reads: Vec<Pattern>,
+}
+
+#[derive(Args)]
+pub(crate) struct Named {
+    /// The contract at its node: cmtp://host:port/NAME
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+    /// Print the answer as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct Settings {
+    code: String,
+    version: Version,
+    message: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reads: Vec<String>,
+    #[serde(flatten)]
+    more: Option<Value>,
+}
+
+impl Deploy {
+    pub(super) fn run(self) -> Outcome {
+        let Self { code, version, upgrade, rows, bytes } = self;
+        let more = serde_json::json!({ "upgrade": upgrade, "rows": rows, "bytes": bytes });
+        code.send("0xAW:code:instantiate", version, Some(more))
+    }
+}
+
+impl Upgrade {
+    pub(super) fn run(self) -> Outcome {
+        let verb = if self.announce { "0xAW:code:announce" } else { "0xAW:code:upgrade" };
+        let more = self.no_reads.then(|| serde_json::json!({ "reads": [] }));
+        self.code.send(verb, self.version, more)
+    }
+}
+
+impl List {
+    pub(super) fn run(self) -> Outcome {
+        let list = target("0xA:code:list")?;
+        ask((&self.caller, &self.url), &list, Request::new(list.clone()), |answer| {
+            let names: Vec<String> = read(answer)?;
+            names.iter().try_for_each(|name| terminal::write_line(&printable(name)))?;
+            Ok(names.last().map(|last| list.extended(&[last])).transpose()?.map(Request::new))
+        })
+    }
+}
+
+impl Code {
+    fn send(self, verb: &str, version: Version, more: Option<Value>) -> Outcome {
+        let message =
+            self.message.map(|it| anyhow::Ok(RawValue::from_string(call::message(&it)?)?));
+        let message = message.transpose().context("--message")?;
+        let module = build::module(&self.contract)?;
+        let reads = self.reads.iter().map(Pattern::to_string).collect();
+        let settings =
+            Settings { code: Digest::of(&module).to_string(), version, message, reads, more };
+        self.named.ask(verb, Some((module, serde_json::to_vec(&settings).context("settings")?)))
+    }
+}
+
+impl Named {
+    /// Prints the contract that a verb answers with; where there are a module and settings, the module is deployed first.
+    pub(super) fn ask(&self, verb: &str, code: Option<(Vec<u8>, Vec<u8>)>) -> Outcome {
+        let name = self.url.path.trim_start_matches("0xAW:").trim_start_matches("0xA:");
+        let (deploy, target) = (target("0xAW:code:deploy")?, target(&format!("{verb}:{name}"))?);
+        act((&self.caller, &self.url), &target, async |channel| {
+            let mut request = Request::new(target.clone());
+            if let Some((module, settings)) = code {
+                written(&deploy, channel.call(Request::new(deploy.clone()).body(module)).await)?;
+                request = request.body(settings);
+            }
+            let contract: Value = read(&written(&target, channel.call(request).await)?)?;
+            let shown = if self.json {
+                format!("{:#}", terminal::Json(&contract))
+            } else {
+                shown(&contract)
+            };
+            terminal::write_line(&shown)?;
+            if contract["reads"].is_null() {
+                terminal::write_error(format_args!("warning: {UNDECLARED}"));
+            }
+            Ok(())
+        })
+    }
+}
+
+fn target(text: &str) -> anyhow::Result<Fqmn> {
+    Fqmn::parse_target(text).with_context(|| text.to_owned())
+}
+
+fn read<T: serde::de::DeserializeOwned>(answer: &Answer) -> anyhow::Result<T> {
+    serde_json::from_slice(&answer.body().unwrap_or_default()).context("the node's answer")
+}
+
+fn shown(contract: &Value) -> String {
+    let of = |path: &str| match contract.pointer(&format!("/{path}")) {
+        Some(Value::String(text)) => printable(text),
+        other => other.and_then(Value::as_u64).unwrap_or_default().to_string(),
+    };
+    let paused = if contract["paused"] == true { ", paused" } else { "" };
+    let mut lines = vec![format!("{} {}{paused}", of("name"), of("version"))];
+    lines.extend(["address", "owner", "code", "upgrade"].map(|it| format!("{it:9} {}", of(it))));
+    lines.extend(["rows", "bytes"].map(|it| {
+        format!("{it:9} {} of {}", of(&format!("used/{it}")), of(&format!("quota/{it}")))
+    }));
+    lines.push(format!("{:9} {}", "reads", reads(&contract["reads"])));
+    let due = contract["announced"]["not_before"].as_i64().map(jiff::Timestamp::from_microsecond);
+    if let Some(Ok(due)) = due {
+        lines.push(format!("announced {}, not before {due:.0}", of("announced/version")));
+        lines.push(format!("{:9} {}", "", of("announced/code")));
+        lines.push(format!("{:9} reads {}", "", reads(&contract["announced"]["reads"])));
+    }
+    lines.join("\n  ")
+}
+
+fn reads(declared: &Value) -> String {
+    match declared.as_array().map(Vec::as_slice) {
+        None => "not declared".to_owned(),
+        Some([]) => "nothing".to_owned(),
+        Some(patterns) => {
+            printable(&Vec::from_iter(patterns.iter().filter_map(Value::as_str)).join(" "))
+        }
+    }
+}
+
+const UNDECLARED: &str = "this contract does not declare its reads, so it can read and store anything that its caller \
+    may read. Its owner can limit that with `cmtp contract upgrade --reads`";

@@ -1,0 +1,97 @@
+//! `cmtp contract new`.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, anyhow};
+use clap::{Args, ValueEnum};
+
+use crate::commands::contract::CALLS;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal;
+
+/// Make a folder with a contract that works, and its tests.
+///
+///   cmtp contract new greeter
+///   cmtp contract new coin --example token
+///   cmtp contract new greeter --lang rust
+///
+/// Exit codes: 0; 2 where the folder has files already.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct New {
+    /// A folder that is not there yet, or empty
+    folder: PathBuf,
+    /// The language.
+    #[arg(long, value_enum, default_value_t = Language::As)]
+    lang: Language,
+    /// What to start from.
+    #[arg(long, value_enum, default_value_t = Example::Greeter)]
+    example: Example,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Language {
+    /// AssemblyScript; needs Node.js 20
+    As,
+    /// Rust with cosmwasm-std
+    Rust,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Example {
+    /// Greets people and counts them
+    Greeter,
+    /// A coin that its owners send to each other
+    Token,
+    /// A register of what people consented to
+    Consents,
+}
+
+macro_rules! template {
+    ($path:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/contract/templates/", $path))
+    };
+}
+
+impl New {
+    pub(super) fn run(self) -> Outcome {
+        let (source, calls) = match self.example {
+            Example::Greeter => (template!("as/greeter.ts"), template!("greeter.txt")),
+            Example::Token => (template!("as/token.ts"), template!("token.txt")),
+            Example::Consents => (template!("as/consents.ts"), template!("consents.txt")),
+        };
+        let mut files = match (self.lang, self.example) {
+            (Language::As, _) => vec![
+                ("contract.ts", source),
+                ("sdk.ts", template!("as/sdk.ts")),
+                ("asconfig.json", template!("as/asconfig.json")),
+                ("package.json", template!("as/package.json")),
+            ],
+            (Language::Rust, Example::Greeter) => vec![
+                ("src/lib.rs", template!("rust/greeter.rs")),
+                ("Cargo.toml", template!("rust/Cargo.toml.in")),
+            ],
+            (Language::Rust, _) => {
+                return Err(Failure::usage(anyhow!("in Rust there is only --example greeter")));
+            }
+        };
+        files.extend([(CALLS, calls), (".gitignore", "/contract.wasm\n/node_modules\n/target\n")]);
+        let folder = self.folder.display();
+        if fs::read_dir(&self.folder).is_ok_and(|mut it| it.next().is_some()) {
+            return Err(Failure::usage(anyhow!("{folder} has files already; name a new folder")));
+        }
+        for (name, text) in &files {
+            let path = self.folder.join(name);
+            let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+            made.and_then(|()| fs::write(&path, text))
+                .with_context(|| path.display().to_string())?;
+        }
+        let source = self.folder.join(files[0].0);
+        terminal::write_line(&format!(
+            "made {}; try it: cmtp contract test {folder}",
+            source.display()
+        ))?;
+        Ok(Exit::Success)
+    }
+}

@@ -1,0 +1,185 @@
+//! `cmtp contract test`.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use anyhow::{Context as _, anyhow, bail};
+use bytes::Bytes;
+use clap::Args;
+use cmtp_client::text;
+use cmtp_codec::{Digest, Fqmn, PublicKey, SigningKey};
+use cmtp_contract::{Allowance, Context, Offline, Request, Stop, interpreted};
+
+use crate::commands::contract::{CALLS, build};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal::{self, printable};
+
+/// Build a contract, and run the calls in its calls.txt without a node, under a node's limits.
+///
+///   cmtp contract test greeter
+///   cmtp contract test cw20_base.wasm --calls coins.txt
+///
+/// A line is one of these. Any word is a person, and "$ada" stands for the DID of ada.
+///
+///   ada instantiate {}
+///   ada execute {"greet":["Ada"]} => Hello, Ada!
+///   bob query {"balance":{"address":"$ada"}} => fails: a part of the reason
+///   ada forget
+///   wait 60
+///   state 0x001:color blue
+///
+/// With `forget` the operator erases her. `wait` takes seconds, and the clock begins at 1800000000. `state` says what the
+/// State of the node holds. The contract may read all of it, whereas on a node it needs `deploy --reads`. A line that begins with # is a comment.
+///
+/// Exit codes: 0; 1 where a call does not come to what is expected; 2 for usage.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Test {
+    /// The contract's folder, or a .wasm file
+    #[arg(default_value = ".")]
+    contract: PathBuf,
+    /// The file of calls [default: calls.txt beside the contract]
+    #[arg(long, value_name = "FILE")]
+    calls: Option<PathBuf>,
+}
+
+/// What stands for a node.
+struct Rehearsal {
+    world: Rc<Offline>,
+    code: Digest,
+    context: Context,
+}
+
+impl Test {
+    pub(super) fn run(self) -> Outcome {
+        let module = build::module(&self.contract)?;
+        let path = self.calls.unwrap_or_else(|| match self.contract.is_dir() {
+            true => self.contract.join(CALLS),
+            false => self.contract.with_file_name(CALLS),
+        });
+        let lines = text::read(&path, CALLS_MAX).map_err(Failure::usage)?;
+        let (mut rehearsal, mut passed, mut failed) = (Rehearsal::new(module)?, 0, 0);
+        let lines = (1..).zip(lines.lines().map(str::trim));
+        for (number, line) in lines.filter(|(_, it)| !it.is_empty() && !it.starts_with('#')) {
+            let (place, line) = (format!("{}:{number}", path.display()), with_dids(line)?);
+            let (call, expected) = split_expected(&line);
+            let Some(came) = rehearsal.line(call).context(place.clone())? else { continue };
+            if is_expected(&came, expected) {
+                passed += 1;
+                continue;
+            }
+            failed += 1;
+            let came = printable(&came.unwrap_or_else(|stop| format!("fails: {stop}")));
+            let expected = expected.unwrap_or("any answer");
+            terminal::write_line(&format!("{place}\n  expected  {expected}\n  came      {came}"))?;
+        }
+        if passed + failed == 0 {
+            return Err(Failure::usage(anyhow!("{} has no call", path.display())));
+        }
+        terminal::write_line(&format!("{passed} passed, {failed} failed"))?;
+        Ok(if failed == 0 { Exit::Success } else { Exit::Refused })
+    }
+}
+
+impl Rehearsal {
+    fn new(module: Vec<u8>) -> Outcome<Self> {
+        let mut world = Offline::new(interpreted::load);
+        world.debug = |text| terminal::write_error(format_args!("{}", printable(text)));
+        let node = person("")?;
+        let context = Context { node, caller: node, message_id: [0; 16], time: BEGINNING * SECOND };
+        let rehearsal = Self { world: Rc::new(world), code: Digest::of(&module), context };
+        let deployed = rehearsal.send(node, "0xAW:code:deploy", module.into())?;
+        deployed.map_err(|stop| Failure::new(Exit::Refused, stop))?;
+        Ok(rehearsal)
+    }
+
+    /// What a call comes to; `None` for a line that is none.
+    fn line(&mut self, line: &str) -> anyhow::Result<Option<Result<String, Stop>>> {
+        let (who, rest) = word(line);
+        let ((entry, message), caller) = (word(rest), person(who)?);
+        let (caller, target, body) = match (who, entry) {
+            ("wait", seconds) => {
+                let span = text::number(seconds)?.saturating_mul(SECOND);
+                self.context.time = self.context.time.saturating_add(span);
+                return Ok(None);
+            }
+            ("state", key) => {
+                self.world.put(key.to_owned(), message.to_owned().into());
+                return Ok(None);
+            }
+            (_, "instantiate") => {
+                let (code, reads) = (self.code, r#"["0xS:**","0xA:**"]"#);
+                let body = format!(r#"{{"code":"{code}","reads":{reads},"message":{message}}}"#);
+                (caller, "0xAW:code:instantiate:contract", body)
+            }
+            (_, "execute") => (caller, "0xAW:contract", message.to_owned()),
+            (_, "query") => (caller, "0xA:contract", message.to_owned()),
+            (_, "forget") => {
+                let body = format!(r#"{{"address":"{caller}"}}"#);
+                (self.context.node, "0xAW:code:forget:contract", body)
+            }
+            _ => bail!("expected a person, and then instantiate, execute, query or forget"),
+        };
+        // Else a typing error would pass for the failure that is expected.
+        cmtp_contract::check_message(body.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
+        self.send(caller, target, body.into()).map(Some)
+    }
+
+    fn send(
+        &self,
+        caller: PublicKey,
+        to: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Result<String, Stop>> {
+        let request = Request::read(&Fqmn::parse_target(to)?, None, Some(&body))?;
+        let context = Context { caller, ..self.context };
+        Ok(cmtp_contract::run(self.world.clone(), &request, context, Allowance::NODE).map(|done| {
+            self.world.apply(done.changes.written);
+            String::from_utf8_lossy(&done.body).into_owned()
+        }))
+    }
+}
+
+fn is_expected(came: &Result<String, Stop>, expected: Option<&str>) -> bool {
+    match (came, expected) {
+        (Ok(answer), expected) => expected.is_none_or(|it| it == answer),
+        (Err(stop), expected) => expected
+            .and_then(|it| it.strip_prefix("fails"))
+            .is_some_and(|why| stop.to_string().contains(why.trim_start_matches([':', ' ']))),
+    }
+}
+
+/// Parts a line at the first `=>` that stands in no JSON string.
+fn split_expected(line: &str) -> (&str, Option<&str>) {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    for (at, letter) in line.char_indices() {
+        if let (false, Some(expected)) = (is_quoted, line[at..].strip_prefix("=>")) {
+            return (&line[..at], Some(expected.trim()));
+        }
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+    }
+    (line, None)
+}
+
+fn with_dids(line: &str) -> anyhow::Result<String> {
+    let parts = line.split('"').map(|part| match part.strip_prefix('$') {
+        Some(name) if name.starts_with(char::is_alphabetic) => Ok(person(name)?.to_string()),
+        _ => Ok(part.to_owned()),
+    });
+    Ok(parts.collect::<anyhow::Result<Vec<_>>>()?.join("\""))
+}
+
+fn word(text: &str) -> (&str, &str) {
+    text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim()))
+}
+
+fn person(name: &str) -> anyhow::Result<PublicKey> {
+    Ok(SigningKey::from_seed(&Digest::of(name.as_bytes()).0)?.public())
+}
+
+/// Seconds since 1970.
+const BEGINNING: u64 = 1_800_000_000;
+const SECOND: u64 = 1_000_000;
+/// Bytes.
+const CALLS_MAX: u64 = 16 << 20;

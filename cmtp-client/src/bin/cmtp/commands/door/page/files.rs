@@ -1,0 +1,39 @@
+//! The files of the page, which stand in the program.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::header;
+use axum::response::{Html, IntoResponse};
+use axum::routing::get;
+
+use crate::commands::door::page::Page;
+
+/// A route for each.
+pub(super) fn routes() -> Router<Arc<Page>> {
+    // Only what stands here runs, whatever a message holds. The guard's own policy is for what services answer.
+    let page =
+        || async { ([(header::CONTENT_SECURITY_POLICY, POLICY)], Html(PAGE)).into_response() };
+    FILES.iter().fold(Router::new().route("/", get(page)), |router, &(path, media_type, file)| {
+        let file = move || async move { ([(header::CONTENT_TYPE, media_type)], file) };
+        router.route(path, get(file))
+    })
+}
+
+const PAGE: &str = include_str!("page.html");
+const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src data:; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Path, media type and bytes.
+const FILES: [(&str, &str, &[u8]); 9] = [
+    ("/style.css", "text/css; charset=utf-8", include_bytes!("style.css")),
+    ("/page.js", SCRIPT, include_bytes!("page.js")),
+    ("/door.js", SCRIPT, include_bytes!("door.js")),
+    ("/elements.js", SCRIPT, include_bytes!("elements.js")),
+    ("/calls.js", SCRIPT, include_bytes!("calls.js")),
+    ("/node.js", SCRIPT, include_bytes!("node.js")),
+    ("/names.js", SCRIPT, include_bytes!("names.js")),
+    ("/channels.js", SCRIPT, include_bytes!("channels.js")),
+    // `cmtp-client/browser`; CONTRIBUTING.md says how it is made.
+    ("/verifier.wasm", "application/wasm", include_bytes!("verifier.wasm")),
+];
+const SCRIPT: &str = "text/javascript; charset=utf-8";

@@ -1,0 +1,179 @@
+//! What the node's log is, as far as this persona can tell: `cmtp-spec/spec/18-log.md`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+use cmtp_client::LogSeen;
+use cmtp_codec::log::{Checkpoint, Growth, NoteKind, SignedCheckpoint, VerifierKey};
+use cmtp_codec::{Fqmn, LogInclusion, PublicKey};
+use cmtp_spec::{Status, binding};
+use futures::FutureExt;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+
+use crate::commands::door::page::{PATIENCE, Page, Refused, no_answer};
+use crate::commands::prove;
+use crate::commands::verify;
+use crate::refusal::Refusal;
+use crate::standing;
+
+impl Page {
+    /// What is wrong with the node's log, where anything was since the door was opened.
+    pub(super) async fn alarm(&self) -> Option<String> {
+        let node = self.channel.node().await;
+        self.gateway.broken_log().map(|broken| {
+            format!("{}, and start this door again", standing::contradiction(broken, node))
+        })
+    }
+
+    /// Asks for the newest checkpoint, and has it compared with what this persona saw before.
+    pub(super) async fn newest_checkpoint(&self) -> Result<Value, Refused> {
+        if let Some(alarm) = self.alarm().await {
+            return Ok(json!({ "state": "bad", "text": alarm }));
+        }
+        let connection = self.channel.connect().await.map_err(no_answer)?;
+        let (node, keys, logs) =
+            (connection.node(), connection.keys(), Arc::clone(&self.caller.logs));
+        let asked = logs.last(&node).map_err(no_answer)?;
+        let known = asked.as_ref().map_or(0, |it| it.untrusted().size);
+        let shown = match self.growth(known).await? {
+            // A log that lost entries has nothing to prove from there; its checkpoint says how many it has.
+            None => self.growth(0).await?,
+            shown => shown,
+        };
+        let shown = shown.ok_or_else(|| (StatusCode::NOT_FOUND, NO_CHECKPOINT.to_owned()))?;
+        let checkpoint = shown.checkpoint.clone();
+        let seen = spawn_blocking(move || logs.take(&keys, asked.as_ref(), &shown)).await;
+        let (state, text) = match seen.map_err(no_answer)? {
+            LogSeen::Broken(broken) => {
+                // [QUI-28] As where the node shows it by itself.
+                connection.close();
+                self.gateway.distrust(broken);
+                return Ok(json!({ "state": "bad", "text": self.alarm().await }));
+            }
+            LogSeen::Followed { before, .. } => ("open", restored(&before)),
+            LogSeen::Unknown(error) => ("open", format!("Nothing was compared: {error}")),
+            _ => match self.channel.log_seen().now_or_never().flatten() {
+                Some(LogSeen::Followed { before, .. }) => ("open", restored(&before)),
+                _ if known == 0 => ("good", FIRST.to_owned()),
+                _ => (
+                    "good",
+                    format!(
+                        "It only grew: the {known} entries that you saw last are all in it, unchanged."
+                    ),
+                ),
+            },
+        };
+        let Checkpoint { origin, size, .. } = checkpoint.untrusted();
+        let witnesses = witnesses(&checkpoint);
+        Ok(
+            json!({ "state": state, "text": text, "name": origin, "size": size, "witnesses": witnesses }),
+        )
+    }
+
+    /// The newest checkpoint, with the proof from this size; `None` where the log has no such size.
+    async fn growth(&self, from: u64) -> Result<Option<Growth>, Refused> {
+        let target = Fqmn::parse(&format!("{}:[{from}]", binding::LOG_CHECKPOINT));
+        let target = target.map_err(no_answer)?;
+        let answer = self.ask(target.clone()).await?;
+        match (Refusal::of(&answer), answer.status()) {
+            (None, _) => {
+                let body = answer.body().unwrap_or_default();
+                let growth = str::from_utf8(&body).map_err(no_answer)?;
+                Growth::parse(growth).map(Some).map_err(no_answer)
+            }
+            (_, Status::NOT_FOUND) => Ok(None),
+            (_, Status::NOT_IMPLEMENTED) => Err((StatusCode::NOT_FOUND, NO_LOG.to_owned())),
+            (Some(refusal), _) => {
+                Err((StatusCode::FORBIDDEN, refusal.sentence(&self.caller, &target)))
+            }
+        }
+    }
+
+    /// A stored exchange with the proof that the node's log has it.
+    pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, Refused> {
+        let saved = verify::replay(stored, self.channel.node().await, None).map_err(no_answer)?;
+        if saved.standing == LogInclusion::Unlogged {
+            return Ok(stored.clone());
+        }
+        let proved = prove::with_proof(&self.channel, saved.message.clone(), PATIENCE).await;
+        Ok(proved.map_err(no_answer)?.to_stored())
+    }
+}
+
+fn restored(before: &Checkpoint) -> String {
+    format!(
+        "This is a new log: the node was restored from a backup, says its operator. What it did since then may be lost; its log \
+         had {} entries when you saw it last.",
+        before.size
+    )
+}
+
+/// Who signed a checkpoint beside the log, when, and whether the signature holds.
+fn witnesses(checkpoint: &SignedCheckpoint) -> Vec<Value> {
+    let log = &checkpoint.untrusted().origin;
+    let lines =
+        checkpoint.note().lines().filter_map(|line| line.strip_prefix("— ")?.split(' ').next());
+    let names: BTreeSet<&str> = lines.filter(|name| name != log).collect();
+    let witness = |name: &str| match key_of(name).map(|key| checkpoint.signed_by(&key)) {
+        Some(Ok(Some(time))) => json!({ "name": name, "state": "good", "time": time }),
+        Some(_) => json!({ "name": name, "state": "bad" }),
+        None => json!({ "name": name, "state": "open" }),
+    };
+    names.into_iter().map(witness).collect()
+}
+
+/// The key of a witness that has it for a name, as `cmtpd witness` has by default. Keys of others are a person's to know.
+fn key_of(name: &str) -> Option<VerifierKey> {
+    let key = PublicKey::from_multibase(name.strip_prefix("cmtp-witness/")?).ok()?;
+    VerifierKey::new(name, NoteKind::Cosignature, key).ok()
+}
+
+const NO_LOG: &str =
+    "This node keeps no public log: nothing but its signatures speaks for what it answered.";
+const NO_CHECKPOINT: &str = "The node has signed nothing of its log yet. Look again in a moment.";
+const FIRST: &str =
+    "You see this log for the first time. From now on it is compared with what you saw.";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use cmtp_codec::log::NoteSigner;
+    use cmtp_codec::{Digest, SigningKey};
+
+    use super::*;
+
+    #[test]
+    fn a_witness_counts_whose_signature_holds() {
+        let signer = |name: &str, kind, seed| {
+            let key = SigningKey::from_seed(&[seed; 32]).unwrap();
+            let name = name.replace('~', &key.public().multibase());
+            NoteSigner::new(name, kind, key).unwrap()
+        };
+        let checkpoint = Checkpoint { origin: String::new(), size: 3, root: Digest([1; 32]) };
+        let signed = checkpoint.sign(&signer("log", NoteKind::Ed25519, 1));
+        let good = signer("cmtp-witness/~", NoteKind::Cosignature, 2);
+        let named = signer("witness.example", NoteKind::Cosignature, 3);
+        let forged = signer("cmtp-witness/~", NoteKind::Cosignature, 4);
+        // Its line is of another time than the one that was signed.
+        let line = forged.cosign(&signed, 9);
+        let other = forged.cosign(&signed, 8);
+        let (head, tail) = (&line[..line.len() - 20], &other[other.len() - 20..]);
+        let lines = [good.cosign(&signed, 7), named.cosign(&signed, 7), format!("{head}{tail}")];
+        let signed = signed.with_signatures(&lines.concat()).unwrap();
+        let found = witnesses(&signed);
+        let state = |signer: &NoteSigner| {
+            let name = signer.public().name();
+            found
+                .iter()
+                .find(|it| it["name"] == name)
+                .map(|it| (it["state"].clone(), it["time"].clone()))
+        };
+        assert_eq!(found.len(), 3);
+        assert_eq!(state(&good), Some((json!("good"), json!(7))));
+        assert_eq!(state(&named), Some((json!("open"), Value::Null)));
+        assert_eq!(state(&forged), Some((json!("bad"), Value::Null)));
+    }
+}

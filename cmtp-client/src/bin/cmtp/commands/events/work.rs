@@ -1,0 +1,299 @@
+//! `cmtp sub --group`: processes the events of a group.
+
+mod job;
+
+use std::collections::{HashSet, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use clap::Args;
+use cmtp_client::program::Shutdown;
+use cmtp_client::{Channel, Delivery, Event, Group, Member};
+use cmtp_codec::Fqmn;
+use futures::future::{LocalBoxFuture, OptionFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+
+use crate::ask::Stopped;
+use crate::commands::events::Sub;
+use crate::commands::group::{check_write, named};
+use crate::output;
+use crate::refusal::failed;
+use crate::terminal::{printable, say};
+
+/// How a member processes events.
+#[derive(Args)]
+pub(crate) struct Work {
+    /// Run this shell command for each event, with the event on standard input and its number in CMTP_EVENT.
+    #[arg(long, value_name = "COMMAND", requires = "group")]
+    run: Option<String>,
+    /// How many events to process at once, 1 to 1000.
+    #[arg(long, value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    at_once: u16,
+    /// Make an event a dead letter after this many tries. A try that kills the member counts too.
+    #[arg(long, value_name = "NUMBER", requires = "run", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    tries: u64,
+}
+
+/// A member of a group. An event moves from `queued` through `jobs` and `finished` to `report`.
+pub(crate) struct Worker<'a> {
+    sub: &'a Sub,
+    group: Group,
+    queued: VecDeque<Event>,
+    /// Dropping a job kills its processes.
+    jobs: FuturesUnordered<LocalBoxFuture<'a, Result<Finished, Stopped>>>,
+    finished: Vec<Finished>,
+    /// The writes in flight. They run beside the stream, which must be read to notice that claims are lost.
+    report: Option<LocalBoxFuture<'static, Result<(), Stopped>>>,
+    member: Member,
+    /// The events that are not yet in a report. After a seek the node delivers them again.
+    unreported: HashSet<u64>,
+    /// Whether the last job that began must run alone.
+    is_isolated: bool,
+    /// How many more events `--count` allows.
+    left: Option<u64>,
+    /// Why the member takes no more events.
+    stop: Option<Stopped>,
+}
+
+/// An event that was processed.
+struct Finished {
+    sequence: u64,
+    verdict: Verdict,
+}
+
+enum Verdict {
+    Done,
+    Failed { tries: u64, reason: String },
+    Dead(String),
+}
+
+impl<'a> Worker<'a> {
+    pub(crate) fn join(
+        channel: &Channel,
+        target: &Fqmn,
+        name: &str,
+        sub: &'a Sub,
+    ) -> Result<Self, Stopped> {
+        let group = named(channel, target, name)?;
+        if sub.work.run.is_some() {
+            job::reserve_files(sub.work.at_once);
+        }
+        Ok(Self {
+            sub,
+            member: group.join(sub.work.at_once),
+            group,
+            queued: VecDeque::new(),
+            jobs: FuturesUnordered::new(),
+            finished: Vec::new(),
+            report: None,
+            unreported: HashSet::new(),
+            is_isolated: false,
+            left: sub.count,
+            stop: None,
+        })
+    }
+
+    /// Processes events until `--count` is reached or something stops the member. Begun events are finished and reported first.
+    pub(crate) async fn work(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
+        loop {
+            self.start_queued();
+            let takes_more = self.takes_more();
+            // Events that have arrived together are acknowledged together.
+            if self.report.is_none()
+                && !self.finished.is_empty()
+                && !(takes_more && self.member.is_at_hand())
+            {
+                self.finished.iter().for_each(|it| _ = self.unreported.remove(&it.sequence));
+                let finished = mem::take(&mut self.finished);
+                self.report = Some(report(self.group.clone(), finished).boxed_local());
+                continue;
+            }
+            if !takes_more && self.is_idle() {
+                return self.stop.map_or(Ok(()), Err);
+            }
+            // Joining again before a report has arrived would fetch its events a second time.
+            let may_read = self.member.is_joined() || self.report.is_none();
+            let reads = !self.jobs.is_empty() || takes_more && may_read;
+            tokio::select! {
+                biased;
+                signal = shutdown.recv() => {
+                    if matches!(self.stop, Some(Stopped::Signal(_))) {
+                        self.kill_jobs(&format!("{signal} came as a second signal"));
+                        return Err(signal.into());
+                    }
+                    if !self.jobs.is_empty() {
+                        say!("cmtp: {signal}: waiting for running jobs; a second signal kills them");
+                    }
+                    self.stop = Some(signal.into());
+                }
+                delivery = self.member.next(), if reads => self.receive(delivery?),
+                Some(finished) = self.jobs.next() => self.finish(finished?).await,
+                Some(reported) = OptionFuture::from(self.report.as_mut()) => {
+                    self.report = None;
+                    reported?;
+                }
+            }
+        }
+    }
+
+    fn takes_more(&self) -> bool {
+        self.stop.is_none() && self.left != Some(0)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.jobs.is_empty() && self.finished.is_empty() && self.report.is_none()
+    }
+
+    fn receive(&mut self, delivery: Delivery) {
+        match delivery {
+            Delivery::Event(event) => {
+                if self.unreported.insert(event.sequence()) {
+                    self.queued.push_back(event);
+                }
+            }
+            Delivery::ClaimsLost(cause) => {
+                self.kill_jobs(&printable(&cause));
+                self.queued.clear();
+                // Handing an event back now would end another member's claim.
+                self.finished.retain(|it| matches!(it.verdict, Verdict::Done));
+                self.unreported = self.finished.iter().map(|it| it.sequence).collect();
+            }
+        }
+    }
+
+    /// [GRP-12] A job must not outlive its claim.
+    fn kill_jobs(&mut self, cause: &str) {
+        let killed = mem::take(&mut self.jobs).len() as u64;
+        self.left = self.left.map(|left| left + killed);
+        match killed {
+            0 => {}
+            1 => say!("cmtp: killed 1 job, whose event stays in the group: {cause}"),
+            _ => say!("cmtp: killed {killed} jobs, whose events stay in the group: {cause}"),
+        }
+    }
+
+    fn start_queued(&mut self) {
+        while self.takes_more()
+            && let Some(event) = self.queued.pop_front()
+        {
+            let verdict = match &self.sub.work.run {
+                None => match self.print(&event) {
+                    Ok(()) => Some(Verdict::Done),
+                    Err(error) => return self.stop = Some(error.into()),
+                },
+                Some(_) if event.is_erased() => Some(Verdict::Done),
+                Some(_) if self.sub.work.is_fatal(&event) => Some(Verdict::Dead(FATAL.to_owned())),
+                Some(_) if !self.has_room_for(&event) => return self.queued.push_front(event),
+                Some(command) => {
+                    self.start_job(command, &event);
+                    None
+                }
+            };
+            let sequence = event.sequence();
+            self.finished.extend(verdict.map(|verdict| Finished { sequence, verdict }));
+            self.left = self.left.map(|left| left - 1);
+        }
+    }
+
+    fn print(&self, event: &Event) -> anyhow::Result<()> {
+        if self.sub.print(event)? { Ok(()) } else { Err(output_closed(event.sequence())) }
+    }
+
+    fn has_room_for(&self, event: &Event) -> bool {
+        match self.sub.work.is_suspect(event) {
+            true => self.is_idle(),
+            false if self.is_isolated => self.jobs.is_empty(),
+            false => self.jobs.len() < self.sub.work.at_once.into(),
+        }
+    }
+
+    fn start_job(&mut self, command: &'a str, event: &Event) {
+        self.is_isolated = self.sub.work.is_suspect(event);
+        let announce = self.is_isolated.then(|| self.group.clone());
+        let (sequence, tries) = (event.sequence(), event.tries());
+        let input = if self.sub.json { format!("{}\n", event.json()).into() } else { event.data() };
+        let job = async move {
+            if let Some(group) = announce {
+                // Older nodes reject the verb. The job then runs all the same.
+                group.start(&[sequence]).await.map_err(|error| Stopped::Failed(failed(error)))?;
+            }
+            let failure = job::run(command, sequence, input).await?;
+            let verdict = failure.map_or(Verdict::Done, |reason| Verdict::Failed { tries, reason });
+            Ok(Finished { sequence, verdict })
+        };
+        self.jobs.push(job.boxed_local());
+    }
+
+    async fn finish(&mut self, Finished { sequence, verdict }: Finished) {
+        let verdict = match verdict {
+            // Every later job would fail in the same way, and fill the dead letters.
+            Verdict::Failed { .. } if output::is_closed().await => {
+                self.stop.get_or_insert_with(|| output_closed(sequence).into());
+                return;
+            }
+            // A service manager may have sent its stop signal to the job too, so a member that stops buries nothing.
+            Verdict::Failed { tries, reason }
+                if tries >= self.sub.work.tries && self.stop.is_none() =>
+            {
+                Verdict::Dead(reason)
+            }
+            verdict => verdict,
+        };
+        self.finished.push(Finished { sequence, verdict });
+    }
+}
+
+impl Work {
+    /// Whether this is the last try of an event that may have killed a member.
+    ///
+    /// A lost delivery proves little: the member may have died of another event, or never begun this one. So the last try runs
+    /// alone, after the node has been told.
+    fn is_suspect(&self, event: &Event) -> bool {
+        event.lost() > 0 && event.tries().saturating_add(event.lost()) >= self.tries
+    }
+
+    /// [GRP-8] Whether that last try was lost too.
+    fn is_fatal(&self, event: &Event) -> bool {
+        event.json()["abandoned"] == true && event.tries().saturating_add(event.lost()) > self.tries
+    }
+}
+
+/// Tells the node what became of events.
+async fn report(group: Group, finished: Vec<Finished>) -> Result<(), Stopped> {
+    let done = finished.iter().filter(|it| matches!(it.verdict, Verdict::Done));
+    for done in done.map(|it| it.sequence).collect::<Vec<_>>().chunks(EVENTS_MAX) {
+        check_write(&group, group.ack(done).await)?;
+    }
+    for Finished { sequence, verdict } in finished {
+        match verdict {
+            Verdict::Done => {}
+            Verdict::Failed { tries, .. } => {
+                check_write(&group, group.nack(&[sequence], pause(tries)).await)?;
+            }
+            Verdict::Dead(reason) => {
+                say!("event {sequence} is a dead letter: {reason}");
+                check_write(&group, group.bury(&[sequence], &reason).await)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn output_closed(event: u64) -> anyhow::Error {
+    anyhow!(
+        "standard output is closed because its reader has exited; event {event} stays in the group"
+    )
+}
+
+/// Before an event is tried again: longer each time.
+fn pause(tries: u64) -> Duration {
+    let seconds = 1_u64 << tries.saturating_sub(1).min(8);
+    Duration::from_secs(seconds)
+}
+
+/// The reason of a dead letter whose job never ended.
+const FATAL: &str = "its member was killed or disconnected while the job ran";
+/// Events that one write may name.
+const EVENTS_MAX: usize = 1000;

@@ -1,0 +1,343 @@
+//! `cmtp group`: groups that share the events of a channel. `cmtp-spec/spec/29-events.md`, section Groups.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clap::{Args, Subcommand};
+use cmtp_client::{
+    Answer, Beginning, Channel, ChannelError, Events, Group as Members, NodeUrl, Request,
+};
+use cmtp_codec::{Field, Fqmn};
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use crate::ask::{Stopped, act, ask_pages, written};
+use crate::caller::CallerArgs;
+use crate::commands::events::{channel, shown};
+use crate::duration::beginning;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::refusal::failed;
+use crate::terminal::{self, say};
+
+/// See how far the groups of a channel are, and what they could not do.
+///
+/// Whoever runs `cmtp sub CHANNEL --group NAME` is a member. A group begins with the first event of its channel.
+///
+///   cmtp group list cmtp://127.0.0.1/orders
+///   cmtp group dead cmtp://127.0.0.1/orders billing
+///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
+///
+/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Subcommand)]
+#[command(verbatim_doc_comment)]
+pub(crate) enum Group {
+    /// List the groups of a channel, with their unfinished events and dead letters.
+    ///
+    /// "expired" counts the events that retention removed before the group had finished them. A seek resets it.
+    ///
+    ///   cmtp group list cmtp://127.0.0.1/orders --json | jq '.groups[].left'
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    List {
+        #[command(flatten)]
+        channel: ChannelArgs,
+        /// Print the answer as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the events that a group could not do, with the reasons.
+    ///
+    ///   cmtp group dead cmtp://127.0.0.1/orders billing
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Dead {
+        #[command(flatten)]
+        group: GroupArgs,
+        /// Print each event as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Give dead letters to the group again.
+    ///
+    ///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Retry {
+        #[command(flatten)]
+        group: GroupArgs,
+        /// Numbers of the events.
+        #[arg(required = true)]
+        events: Vec<u64>,
+    },
+    /// Take dead letters for done: nobody needs them any more.
+    ///
+    ///   cmtp group drop cmtp://127.0.0.1/orders billing 17
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Drop {
+        #[command(flatten)]
+        group: GroupArgs,
+        /// Numbers of the events.
+        #[arg(required = true)]
+        events: Vec<u64>,
+    },
+    /// Move a group to another event of its channel.
+    ///
+    /// If the group does not exist, this creates it and says so. On a terminal it asks first.
+    ///
+    ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   all once more
+    ///
+    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    #[command(verbatim_doc_comment)]
+    Seek {
+        #[command(flatten)]
+        group: GroupArgs,
+        /// The event that comes next: its number, or since when: 2h (ago), 2026-12-24T20:00Z
+        #[arg(value_name = "NUMBER|TIME", value_parser = beginning)]
+        to: Beginning,
+    },
+    /// Remove a group, with its position and its dead letters.
+    ///
+    /// Stop its members first. The channel keeps its events, and a member that joins later starts from the first of them.
+    ///
+    ///   cmtp group remove cmtp://127.0.0.1/orders billing
+    ///
+    /// Exit codes: 0; 1 if the node rejects it; 2 for usage; 3 if the node can't be reached.
+    #[command(verbatim_doc_comment)]
+    Remove {
+        #[command(flatten)]
+        group: GroupArgs,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct ChannelArgs {
+    /// The channel at its node: cmtp://host:port/CHANNEL
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct GroupArgs {
+    #[command(flatten)]
+    channel: ChannelArgs,
+    /// The group's name.
+    name: String,
+}
+
+impl Group {
+    pub(crate) fn run(self) -> Outcome {
+        match self {
+            Self::List { channel, json } => channel.list(json),
+            Self::Dead { group, json } => group.act(async |it| it.dead(json).await),
+            Self::Retry { group, events } => group.act(async |it| {
+                let others = it.not_dead(&events).await?;
+                check_write(&it.group, it.group.nack(&events, Duration::ZERO).await)?;
+                for event in others {
+                    say!("cmtp: event {event} was not a dead letter. If it was done, it stays done; `cmtp group seek` repeats events");
+                }
+                Ok(())
+            }),
+            Self::Drop { group, events } => group.act(async |it| {
+                let others = it.not_dead(&events).await?;
+                check_write(&it.group, it.group.ack(&events).await)?;
+                for event in others {
+                    say!("cmtp: event {event} was not a dead letter, and counts as done now; `cmtp group seek` repeats events");
+                }
+                Ok(())
+            }),
+            Self::Seek { group, to } => group.act(async |it| it.seek(to).await),
+            Self::Remove { group } => {
+                group.act(async |it| check_write(&it.group, it.group.remove().await))
+            }
+        }
+    }
+}
+
+impl ChannelArgs {
+    fn list(self, json: bool) -> Outcome {
+        let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
+        let first = list_request(&target)?;
+        ask_pages((&self.caller, &self.url), &target, first, "groups", |mut list| {
+            if let Some(Value::Array(groups)) = list.get_mut("groups") {
+                groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
+            }
+            if json {
+                terminal::write_line(&format!("{:#}", terminal::Json(&list)))?;
+                return Ok(());
+            }
+            for group in list["groups"].as_array().into_iter().flatten() {
+                terminal::write_line(&summary(group))?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl GroupArgs {
+    fn act(self, action: impl AsyncFnOnce(&Named<'_>) -> Result<(), Stopped>) -> Outcome {
+        let ChannelArgs { url, caller } = self.channel;
+        let (events, name) = (&channel(&url, "0xE").map_err(Failure::usage)?, &self.name);
+        act((&caller, &url), events, async |channel| {
+            action(&Named { channel, events, name, group: named(channel, events, name)? }).await
+        })
+    }
+}
+
+/// The group that the command line names.
+struct Named<'a> {
+    channel: &'a Channel,
+    events: &'a Fqmn,
+    name: &'a str,
+    group: Members,
+}
+
+impl Named<'_> {
+    /// Prints the dead letters.
+    async fn dead(&self, json: bool) -> Result<(), Stopped> {
+        let (mut letters, mut is_empty) = (self.dead_letters(), true);
+        while let Some(letter) = letters.next().await? {
+            let letter = letter.json();
+            let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
+            terminal::write_line(&match json {
+                true => terminal::Json(letter).to_string(),
+                false => format!("{} {} ({reason})", letter["sequence"], shown(letter)),
+            })?;
+            is_empty = false;
+        }
+        if is_empty && !self.is_listed().await? {
+            say!("cmtp: {}; {LIST}", self.unknown());
+        }
+        Ok(())
+    }
+
+    /// A seek is also the way to start a new group anywhere but at the first event, so scripts may create one.
+    async fn seek(&self, to: Beginning) -> Result<(), Stopped> {
+        let is_new = !self.is_listed().await?;
+        if is_new && confirm(format!("{}. Create it?", self.unknown())).await == Some(false) {
+            return Err(self.not_found());
+        }
+        check_write(&self.group, self.group.seek(to).await)?;
+        if is_new {
+            say!(
+                "cmtp: created the group {}; if the name is misspelled, undo this with `cmtp group remove`",
+                self.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Those `events` that are not dead letters. Fails for an unknown group, which a write would create.
+    async fn not_dead(&self, events: &[u64]) -> Result<BTreeSet<u64>, Stopped> {
+        let (mut letters, mut has_letters) = (self.dead_letters(), false);
+        let mut missing = BTreeSet::from_iter(events.iter().copied());
+        while !missing.is_empty()
+            && let Some(letter) = letters.next().await?
+        {
+            missing.remove(&letter.sequence());
+            has_letters = true;
+        }
+        // A group whose last write was erased is not listed, but has its dead letters.
+        if !has_letters && !self.is_listed().await? {
+            return Err(self.not_found());
+        }
+        Ok(missing)
+    }
+
+    async fn is_listed(&self) -> Result<bool, Stopped> {
+        let first = list_request(self.events)?;
+        let mut request = first.clone();
+        loop {
+            let answer =
+                self.channel.call(request).await.map_err(|it| Stopped::Failed(failed(it)))?;
+            // The caller may have the right to the group, but not to the list. The command's own request decides.
+            let Some(page) = json_of(&answer) else { return Ok(true) };
+            if page["groups"].as_array().into_iter().flatten().any(|it| it["group"] == self.name) {
+                return Ok(true);
+            }
+            let Some(next) = page["next"].as_str() else { return Ok(false) };
+            request = first.clone().field(Field::new("after", next.to_owned()).context("next")?);
+        }
+    }
+
+    fn dead_letters(&self) -> Events {
+        Events::dead_letters(self.channel.clone(), self.events.clone(), self.name)
+    }
+
+    fn unknown(&self) -> String {
+        format!("{} has no group {}", self.events.target(), self.name)
+    }
+
+    fn not_found(&self) -> Stopped {
+        Stopped::Failed(Failure::new(Exit::Refused, anyhow!("{}; {LIST}", self.unknown())))
+    }
+}
+
+/// The group `name` of the channel `events`.
+pub(crate) fn named(channel: &Channel, events: &Fqmn, name: &str) -> anyhow::Result<Members> {
+    Members::new(channel.clone(), events, name)
+        .with_context(|| format!("{name:?} is no name of a group"))
+}
+
+/// Checks the response to a group's write, and warns of the expired events that it reports.
+pub(crate) fn check_write(
+    group: &Members,
+    answer: Result<Answer, ChannelError>,
+) -> Result<(), Stopped> {
+    let body = json_of(&written(group.target(), answer)?).unwrap_or_default();
+    // [GRP-10]
+    let [Some(count), Some(first), Some(last)] =
+        ["count", "first", "last"].map(|name| body["expired"][name].as_u64())
+    else {
+        return Ok(());
+    };
+    let events = match last.saturating_sub(first) {
+        0 => format!("event {first}"),
+        span if span < count => format!("events {first} to {last}"),
+        _ => format!("{count} of the events {first} to {last}"),
+    };
+    say!(
+        "cmtp: {events} expired before the group had finished; the node's retention.age is too short for it"
+    );
+    Ok(())
+}
+
+/// A line of `cmtp group list`.
+fn summary(group: &Value) -> String {
+    let name = terminal::printable(group["group"].as_str().unwrap_or_default());
+    let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
+    let mut text =
+        format!("{name}: {left} events left, {out} of them with members, {dead} dead letters");
+    if let Some(expired @ 1..) = group["expired"].as_u64() {
+        text += &format!(", {expired} expired");
+    }
+    if let Some(event) = group["blocked_by"].as_u64() {
+        text +=
+            &format!("; the backlog from event {event} on is too long, and holds up other keys");
+    }
+    text
+}
+
+fn list_request(events: &Fqmn) -> anyhow::Result<Request> {
+    Ok(Request::new(events.clone()).field(Field::new("verb", "groups")?))
+}
+
+fn json_of(answer: &Answer) -> Option<Value> {
+    serde_json::from_slice(&answer.body().filter(|_| answer.is_success())?).ok()
+}
+
+/// Asks on a thread that ends with the process, so that the connection stays alive and Ctrl-C works.
+async fn confirm(question: String) -> Option<bool> {
+    let (sender, answer) = oneshot::channel();
+    thread::spawn(move || sender.send(terminal::ask(&question)));
+    answer.await.ok()?
+}
+
+const LIST: &str = "`cmtp group list` shows its groups";

@@ -1,0 +1,184 @@
+//! `cmtp id backup` and `cmtp id restore`.
+
+use std::io::{self, BufRead, IsTerminal, Read};
+
+use anyhow::{Context, bail, ensure};
+use bip39::Language;
+use clap::Args;
+use clap::builder::RangedU64ValueParser;
+use cmtp_client::{Home, Keyring, text};
+
+use crate::commands::id::{self, Making};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal;
+
+/// Print the 24 words that bring back your root and all its personas.
+///
+/// Write them on paper. Whoever has them is you, without any passphrase. Names of personas and what
+/// was imported do not come back with them.
+///
+///   cmtp id backup
+///   cmtp id backup --plain | age -p > words.age
+///
+/// Exit codes: 0, or 2 where there is no root: an identity from before there were personas has none.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Backup {
+    /// Print them in one line, without numbers.
+    #[arg(long)]
+    plain: bool,
+}
+
+/// Make the file of identities anew from the 24 words that `cmtp id backup` printed.
+///
+/// The words are read from standard input, in any lines, with or without their numbers, which then tell
+/// their order. The personas
+/// are called main, persona-1, persona-2 and so on; their DIDs are the ones that they had, and are
+/// printed.
+///
+///   cmtp id restore --personas 3
+///   age -d words.age | cmtp id restore --no-passphrase
+///
+/// Exit codes: 0, or 2 where the words are none, there is an identity already, or CMTP_HOME can't be
+/// written.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Restore {
+    /// How many personas to bring back, 1 to 1000; `cmtp id persona add` derives further ones later.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u32>::new().range(1..=1000))]
+    personas: u32,
+    #[command(flatten)]
+    making: Making,
+}
+
+impl Backup {
+    pub(crate) fn run(self, home: &Home) -> Outcome {
+        let words = id::load(home)?.words().map_err(Failure::usage)?;
+        eprintln!(
+            "Whoever has these words is you: show them to nobody, and keep no photo of them."
+        );
+        if self.plain {
+            terminal::write_line(&words)?;
+            return Ok(Exit::Success);
+        }
+        for (word, number) in words.split(' ').zip(1..) {
+            terminal::write_line(&format!("{number:2}. {word}"))?;
+        }
+        Ok(Exit::Success)
+    }
+}
+
+impl Restore {
+    pub(crate) fn run(self, home: &Home) -> Outcome {
+        self.making.check(home)?;
+        let words = read_words()?;
+        let restored = Keyring::restore(&words, self.personas).map_err(Failure::usage)?;
+        self.making.keep(restored, home)?;
+        Ok(Exit::Success)
+    }
+}
+
+/// Words from standard input, to its end; from a terminal until there are enough.
+fn read_words() -> anyhow::Result<String> {
+    let mut typed = Vec::new();
+    let mut input = io::stdin().lock().take(WORDS_MAX);
+    if io::stdin().is_terminal() {
+        eprintln!("Type the 24 words, in one line or in many:");
+        while input.read_until(b'\n', &mut typed).context("standard input")? > 0 {
+            if numbered(&String::from_utf8_lossy(&typed)).len() >= WORDS {
+                break;
+            }
+        }
+    } else {
+        input.read_to_end(&mut typed).context("standard input")?;
+    }
+    let text = text::decode(&typed).context("standard input")?;
+    ensure!(
+        !text.starts_with(SEALED),
+        "standard input is encrypted; decrypt it first: age -d words.age | cmtp id restore"
+    );
+    in_order(numbered(&text))
+}
+
+/// Each word with the number before it, whatever parts them: `1. word`, `1) word`, `1:word`, `#1 word`, `word,`.
+fn numbered(text: &str) -> Vec<(Option<usize>, String)> {
+    let (mut words, mut number) = (Vec::new(), None);
+    for piece in text.split(|it: char| !it.is_alphanumeric()).filter(|it| !it.is_empty()) {
+        let word = piece.trim_start_matches(|it: char| it.is_ascii_digit());
+        let digits = &piece[..piece.len() - word.len()];
+        number = digits.parse().ok().or(number);
+        if !word.is_empty() {
+            words.push((number.take(), word.to_owned()));
+        }
+    }
+    words
+}
+
+/// The words in the order of their numbers, where they have some: many write them in two columns.
+fn in_order(mut words: Vec<(Option<usize>, String)>) -> anyhow::Result<String> {
+    if words.len() == WORDS && words.iter().any(|(number, _)| number.is_some()) {
+        words.sort_by_key(|(number, _)| *number);
+        let wrong = (1..).zip(&words).find(|(place, (number, _))| *number != Some(*place));
+        if let Some((place, _)) = wrong {
+            bail!("of the words one alone has to have number {place}; or leave all numbers away");
+        }
+    }
+    let words: Vec<_> = words.into_iter().map(|(_, word)| whole(word)).collect();
+    Ok(words.join(" "))
+}
+
+/// The word that begins with these four letters, as steel plates have them: no two words of the list do.
+fn whole(word: String) -> String {
+    if word.chars().count() != 4 {
+        return word;
+    }
+    let beginning = word.to_lowercase();
+    let found = Language::English.words_by_prefix_iter(&beginning).next().map(str::to_owned);
+    found.unwrap_or(word)
+}
+
+/// 24 words of 8 letters and their numbers, and much white space.
+const WORDS_MAX: u64 = 4096;
+const WORDS: usize = 24;
+/// How a file begins that `age` encrypted.
+const SEALED: &str = "-----BEGIN AGE";
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_read_in_the_order_of_their_numbers() {
+        let words: Vec<_> = ('a'..='x').map(String::from).collect();
+        let clean = words.join(" ");
+        let read = |text: &str| in_order(numbered(text));
+        let lines = |form: fn(usize, &String) -> String| {
+            let lines: Vec<_> =
+                (1..).zip(&words).map(|(number, word)| form(number, word)).collect();
+            lines.join("\n")
+        };
+        for text in [
+            clean.clone(),
+            clean.replace(' ', ", "),
+            lines(|number, word| format!("{number:2}. {word}")),
+            lines(|number, word| format!("{number}) {word}")),
+            lines(|number, word| format!("{number}: {word}")),
+            lines(|number, word| format!("{number}.{word}")),
+            lines(|number, word| format!("#{number}\t{word} ")),
+            lines(|number, word| format!("({number}) {word}")),
+            lines(|number, word| format!("{number}{word}")),
+        ] {
+            assert_eq!(read(&text).unwrap(), clean, "{text}");
+        }
+        let columns: Vec<_> = (0..12)
+            .map(|row| format!("{}. {}\t{}. {}", row + 1, words[row], row + 13, words[row + 12]))
+            .collect();
+        assert_eq!(read(&columns.join("\n")).unwrap(), clean);
+        let short =
+            [(None, "ABAN".to_owned()), (None, "able".to_owned()), (None, "abou".to_owned())];
+        assert_eq!(in_order(short.to_vec()).unwrap(), "abandon able about");
+        let twice = lines(|number, word| format!("{}. {word}", number.min(23)));
+        assert!(read(&twice).unwrap_err().to_string().contains("number 24"));
+    }
+}

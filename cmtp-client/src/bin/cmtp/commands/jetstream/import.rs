@@ -1,0 +1,231 @@
+//! `cmtp jetstream import`: a message that is delivered again makes the same request, which the node does once (IDM-2).
+//!
+//! Its id is made of stream, sequence and a time that the durable consumer keeps in its metadata.
+
+mod consumer;
+mod gaps;
+mod history;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use async_nats::HeaderMap;
+use async_nats::jetstream::{Context, Message};
+use clap::Args;
+use cmtp_client::{Channel, Request};
+use cmtp_codec::{Digest, Field, Fqmn};
+use cmtp_spec::limits;
+use futures::{StreamExt, TryStreamExt};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use uuid::Builder;
+
+use crate::ask::{Stopped, act_until_stopped, written};
+use crate::commands::events::channel;
+use crate::commands::jetstream::import::consumer::{Durable, Pull};
+use crate::commands::jetstream::import::history::History;
+use crate::commands::jetstream::{Ends, Halt, retry};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal::printable;
+
+/// Publish the messages of a JetStream subject as events of a channel: each once, in their order.
+///
+/// It runs until it is stopped, and goes on where a durable consumer is, which it makes. The subject may have * and >;
+/// that of each message is the event's key. Where it stood still for more than 45 minutes, what was under way may come
+/// twice, and it says so. It reports messages that the stream discarded before they were copied, and exits if the node
+/// was restored from a backup.
+///
+///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
+///
+/// Exit codes: 1 if the node rejects a request or was restored; 2 for usage; 3 if there is no node or no NATS server;
+/// 130 for Ctrl-C, 143 for SIGTERM.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Import {
+    #[command(flatten)]
+    ends: Ends,
+    /// The stream to read. Needed for a mirror, for a stream with sources only, and if several streams match the subject.
+    #[arg(long, value_name = "NAME")]
+    stream: Option<String>,
+    /// Skip the messages before this stream sequence. It applies only when the consumer is created.
+    #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
+    from: Option<u64>,
+    /// How many messages are under way at once, 1 to 256. More than one is faster, and the events may get another order.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    at_once: u16,
+}
+
+/// A running import.
+struct Importer<'a> {
+    channel: &'a Channel,
+    target: &'a Fqmn,
+    at_once: usize,
+    history: History,
+    /// Cancelled by a stop signal.
+    stop: &'a CancellationToken,
+}
+
+impl Import {
+    pub(super) fn run(self) -> Outcome {
+        let Ends { url, caller, .. } = &self.ends;
+        let target = channel(url, "0xEW").map_err(Failure::usage)?;
+        act_until_stopped((caller, url), &target, async |channel, shutdown| {
+            let mut durable = shutdown.or(self.open(channel, &target)).await??;
+            let stop = CancellationToken::new();
+            let importer = Importer {
+                channel,
+                target: &target,
+                at_once: self.at_once.into(),
+                history: History::default(),
+                stop: &stop,
+            };
+            let mut work = pin!(importer.run(&mut durable));
+            let signal = match shutdown.or(&mut work).await {
+                Ok(ended) => return ended,
+                Err(signal) => signal,
+            };
+            // A message that is published but not acknowledged would come twice after a long stop.
+            stop.cancel();
+            let _best_effort = shutdown.or(timeout(GRACE, work)).await;
+            Err(signal.into())
+        })
+    }
+
+    async fn open(&self, channel: &Channel, target: &Fqmn) -> Result<Durable<'_>, Stopped> {
+        let name = format!("cmtp-{}", self.ends.fingerprint(channel, target).await?);
+        let context = self.ends.connect().await?;
+        let stream = match &self.stream {
+            Some(stream) => self.check_stream(&context, stream).await.map(|()| stream.clone())?,
+            None => self.ends.find_stream(&context).await?,
+        };
+        Ok(Durable::new(self, context, stream, name, format!("to {target}")))
+    }
+
+    /// Checks that a stream can have messages of the subject. The server would accept a consumer that never gets any.
+    async fn check_stream(&self, context: &Context, name: &str) -> Result<(), Stopped> {
+        if self.ends.streams(context).await?.iter().any(|found| found == name) {
+            return Ok(());
+        }
+        let stream = context.get_stream(name).await.map_err(|error| {
+            let error = printable(&error.to_string());
+            anyhow!("--stream {name}: {error}; list the streams: nats stream ls")
+        })?;
+        let config = &stream.cached_info().config;
+        if config.mirror.is_some() || config.sources.is_some() || config.subject_transform.is_some()
+        {
+            return Ok(());
+        }
+        let (subject, has) = (&self.ends.subject, printable(&config.subjects.join(", ")));
+        Err(anyhow!("--stream {name} has no subject that matches {subject}; it has {has}").into())
+    }
+}
+
+impl Importer<'_> {
+    async fn run(&self, durable: &mut Durable<'_>) -> Result<(), Stopped> {
+        let label = format!("stream {}", durable.stream());
+        let ended = retry(&label, async || self.copy(durable).await).await;
+        // If this fails, the next start has an older position and may report a gap that is none.
+        let _best_effort = timeout(GRACE, durable.save(&self.history)).await;
+        ended
+    }
+
+    async fn copy(&self, durable: &mut Durable<'_>) -> Result<(), Halt> {
+        // An idle import checks the node too: events that a restore has lost are missing either way.
+        while let Some(checked) =
+            self.stop.run_until_cancelled(self.history.check(self.channel)).await
+        {
+            checked?;
+            let pull = durable.prepare(&self.history).await?;
+            let imported = match self.history.is_restored() {
+                true => Ok(()),
+                false => self.import(&pull, durable).await,
+            };
+            if self.history.is_restored() {
+                return Err(restored(durable).into());
+            }
+            imported?;
+        }
+        Ok(())
+    }
+
+    /// Imports the messages of one pull request.
+    async fn import(&self, pull: &Pull, durable: &mut Durable<'_>) -> Result<(), Halt> {
+        let messages = pull.messages().await?.take_until(self.stop.cancelled());
+        let mut published = pin!(
+            messages
+                .map(|message| {
+                    let message = message.map_err(Halt::bus)?;
+                    Ok::<_, Halt>(self.publish(message, pull.id_time))
+                })
+                .try_buffered(self.at_once)
+        );
+        while let Some(sequence) = published.try_next().await? {
+            durable.imported(sequence);
+        }
+        Ok(())
+    }
+
+    /// Publishes and acknowledges a message, and returns its stream sequence.
+    async fn publish(&self, message: Message, id_time: u64) -> Result<u64, Halt> {
+        let request = request(&message, self.target, id_time)?;
+        // This only ends the pull request; `copy` reports the restore.
+        let lost = || Halt::bus("the node was restored");
+        self.history.check(self.channel).await?;
+        if self.history.is_restored() {
+            return Err(lost());
+        }
+        let before = self.history.last_event();
+        let answer = written(self.target, self.channel.call(request).await)?;
+        self.history.published(before, &answer);
+        if self.history.is_restored() {
+            return Err(lost());
+        }
+        message.ack().await.map_err(Halt::bus)?;
+        Ok(message.info().map_err(Halt::bus)?.stream_sequence)
+    }
+}
+
+/// The error after a restore, with the steps to continue.
+fn restored(durable: &Durable<'_>) -> Stopped {
+    let (stream, name) = (printable(durable.stream()), durable.name());
+    let error = anyhow!(
+        "the node was restored from a backup and may have lost imported events; import has read stream {stream} up to sequence \
+         {}. Find the first message that the channel lacks, run `nats consumer rm {stream} {name}`, and start import with \
+         --from SEQUENCE",
+        durable.position()
+    );
+    Stopped::Failed(Failure::new(Exit::Refused, error))
+}
+
+fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
+    let info = message.info().map_err(|error| anyhow!("a message is not of JetStream: {error}"))?;
+    // With its own time: a server that lost its last messages gives their numbers to others.
+    let place = format!(
+        "{} {}:{} {}",
+        info.consumer,
+        info.stream,
+        info.stream_sequence,
+        info.published.unix_timestamp_nanos()
+    );
+    let drawn = Digest::of(place.as_bytes()).0.first_chunk().copied().unwrap_or_default();
+    let id = Builder::from_unix_timestamp_millis(time, &drawn).into_uuid();
+    // NATS keeps the case of header names. The usual spelling wins, so that a redelivery makes the same request.
+    let headers = message.headers.iter().flat_map(HeaderMap::iter);
+    let content_type = headers
+        .map(|(name, values)| (name.to_string(), values))
+        .filter(|(name, _)| name.eq_ignore_ascii_case(CONTENT_TYPE))
+        .min_by_key(|(name, _)| (name != CONTENT_TYPE, name.clone()))
+        .and_then(|(_, values)| values.first());
+    let content_type = content_type.and_then(|it| Field::new("content-type", it.to_string()).ok());
+    let request = Request::new(target.clone())
+        .body(message.payload.clone())
+        .field(Field::new("key", message.subject.to_string())?);
+    Ok(content_type.into_iter().fold(request, Request::field).repeatable(id).valid_for(VALID))
+}
+
+const CONTENT_TYPE: &str = "Content-Type";
+/// Ten minutes are left for clocks that differ.
+const VALID: Duration = Duration::from_secs(limits::ID_WINDOW - 600);
+/// How long a stop waits for the messages in flight. `docker stop` kills after ten seconds.
+const GRACE: Duration = Duration::from_secs(8);

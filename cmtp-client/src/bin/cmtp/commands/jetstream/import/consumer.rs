@@ -1,0 +1,304 @@
+//! The durable consumer of an import. Its metadata holds all that a restart needs.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use async_nats::datetime::DateTime;
+use async_nats::jetstream::Context;
+use async_nats::jetstream::consumer::{AckPolicy, Config, DeliverPolicy, Info, PullConsumer, pull};
+use async_nats::jetstream::context::ConsumerInfoErrorKind;
+use async_nats::jetstream::stream::{self, RetentionPolicy, Stream};
+use jiff::Timestamp;
+
+use crate::commands::jetstream::Halt;
+use crate::commands::jetstream::import::gaps::Gaps;
+use crate::commands::jetstream::import::history::History;
+use crate::commands::jetstream::import::{Import, VALID};
+use crate::terminal::{printable, say};
+
+/// A durable consumer, which is created if it does not exist.
+pub(super) struct Durable<'a> {
+    import: &'a Import,
+    context: Context,
+    stream: String,
+    name: String,
+    description: String,
+    progress: Option<Progress>,
+}
+
+/// How far the import is. It outlives a consumer that the server removes.
+struct Progress {
+    /// Tells the stream from a later one with the same name.
+    stream_created: DateTime,
+    /// The stream sequence up to which no message is left to import.
+    position: u64,
+    id_time: u64,
+    gaps: Gaps,
+}
+
+/// A consumer that is ready for a pull request.
+pub(super) struct Pull {
+    consumer: PullConsumer,
+    /// The time in the ids of requests, in milliseconds since 1970.
+    pub(super) id_time: u64,
+}
+
+impl<'a> Durable<'a> {
+    pub(super) const fn new(
+        import: &'a Import,
+        context: Context,
+        stream: String,
+        name: String,
+        description: String,
+    ) -> Self {
+        Self { import, context, stream, name, description, progress: None }
+    }
+
+    pub(super) fn stream(&self) -> &str {
+        &self.stream
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn position(&self) -> u64 {
+        self.progress.as_ref().map_or(0, |progress| progress.position)
+    }
+
+    /// Notes a message that was published and acknowledged. Call it in the order of delivery.
+    pub(super) fn imported(&mut self, sequence: u64) {
+        let Some(progress) = &mut self.progress else { return };
+        progress.gaps.received(sequence);
+        // With more in flight, an earlier delivery may have been lost on the way.
+        if self.import.at_once == 1 {
+            progress.position = progress.position.max(sequence);
+        }
+    }
+
+    /// Finds or creates the consumer, reports gaps, and renews the metadata when it is due.
+    pub(super) async fn prepare(&mut self, history: &History) -> Result<Pull, Halt> {
+        let stream = self.read_stream().await?;
+        let info = match stream.consumer_info(&self.name).await {
+            Ok(info) => info,
+            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => {
+                self.create(&stream, history).await?
+            }
+            Err(error) => return Err(Halt::bus(error)),
+        };
+        let mut config = self.review(stream.cached_info(), &info, history)?;
+        let (kept, pending) = (number(&config.metadata, ID_TIME), info.num_ack_pending);
+        let id_time = renew(kept.unwrap_or_default(), pending);
+        config.metadata.insert(ID_TIME.to_owned(), id_time.to_string());
+        config.max_ack_pending = self.import.at_once.into();
+        // The position changes all the time, and each update is a write to the cluster's metadata.
+        if kept != Some(id_time)
+            || config.max_ack_pending != info.config.max_ack_pending
+            || history.is_unsaved(&info.config.metadata)
+            || !info.config.metadata.contains_key(POSITION)
+        {
+            stream.update_consumer(config).await.map_err(Halt::bus)?;
+        }
+        if let Some(progress) = &mut self.progress {
+            progress.id_time = id_time;
+        }
+        let consumer = stream.get_consumer(&self.name).await.map_err(Halt::bus)?;
+        Ok(Pull { consumer, id_time })
+    }
+
+    /// Writes the position and the node's history to the metadata, before the import exits.
+    pub(super) async fn save(&mut self, history: &History) -> Result<(), Halt> {
+        if self.progress.is_none() {
+            return Ok(());
+        }
+        let stream = self.read_stream().await?;
+        let info = stream.consumer_info(&self.name).await.map_err(Halt::bus)?;
+        let config = self.review(stream.cached_info(), &info, history)?;
+        stream.update_consumer(config).await.map(drop).map_err(Halt::bus)
+    }
+
+    async fn read_stream(&mut self) -> Result<Stream, Halt> {
+        let stream = self.context.get_stream(&self.stream).await.map_err(Halt::bus)?;
+        let info = stream.cached_info();
+        // A stream that was created again, or lost messages in a power cut, reuses sequences.
+        self.progress.take_if(|progress| {
+            progress.stream_created != info.created || progress.position > info.state.last_sequence
+        });
+        Ok(stream)
+    }
+
+    async fn create(&self, stream: &Stream, history: &History) -> Result<Info, Halt> {
+        let stream::Info { state, config, .. } = stream.cached_info();
+        let (start, id_time) = match &self.progress {
+            Some(progress) => {
+                // The same id time keeps messages after the position from being published twice.
+                let unsure = usize::from(progress.gaps.newest() > progress.position);
+                (Some(progress.position + 1), renew(progress.id_time, unsure))
+            }
+            None => (self.import.from, now()),
+        };
+        let first = match &self.progress {
+            Some(progress) => progress.position + 1,
+            None => start.unwrap_or(state.first_sequence).max(1),
+        };
+        let mut metadata = HashMap::from([
+            (ID_TIME.to_owned(), id_time.to_string()),
+            (POSITION.to_owned(), (first - 1).to_string()),
+        ]);
+        history.write(&mut metadata);
+        let is_queue = config.retention == RetentionPolicy::WorkQueue;
+        let consumer = stream.create_consumer(Config {
+            durable_name: Some(self.name.clone()),
+            description: Some(self.description.clone()),
+            filter_subject: self.import.ends.subject.clone(),
+            deliver_policy: match start {
+                // A work queue has no acknowledged messages, and allows no other policy.
+                Some(_) if is_queue && self.progress.is_some() => DeliverPolicy::All,
+                Some(start_sequence) => DeliverPolicy::ByStartSequence { start_sequence },
+                None => DeliverPolicy::All,
+            },
+            ack_policy: AckPolicy::Explicit,
+            ack_wait: ACK_WAIT,
+            max_ack_pending: self.import.at_once.into(),
+            metadata,
+            ..Config::default()
+        });
+        let info = consumer.await.map_err(Halt::bus)?.cached_info().clone();
+        let (stream, name) = (printable(&self.stream), &self.name);
+        if self.progress.is_some() {
+            say!(
+                "cmtp: stream {stream}: consumer {name} was removed; resuming at sequence {first}"
+            );
+        } else if state.messages > 0 {
+            say!(
+                "cmtp: stream {stream}: created consumer {name}; importing from sequence {first}, even if an earlier consumer \
+                 did that"
+            );
+        }
+        Ok(info)
+    }
+
+    /// Updates the progress from the server's state, reports gaps, and returns the configuration with current metadata.
+    fn review(
+        &mut self,
+        stream: &stream::Info,
+        info: &Info,
+        history: &History,
+    ) -> Result<Config, Halt> {
+        let progress = match self.progress.take() {
+            Some(progress) => progress,
+            None => self.load(stream, info, history)?,
+        };
+        let progress = self.progress.insert(progress);
+        let is_idle = info.num_pending == 0 && info.num_ack_pending == 0;
+        if let Some(gap) = progress.gaps.check(stream, is_idle) {
+            say!("cmtp: stream {}: {gap}", printable(&self.stream));
+        }
+        let done =
+            if info.num_ack_pending == 0 { u64::MAX } else { info.ack_floor.stream_sequence };
+        progress.position = progress.position.max(progress.gaps.newest().min(done));
+        let mut config = info.config.clone();
+        config.metadata.insert(POSITION.to_owned(), progress.position.to_string());
+        history.write(&mut config.metadata);
+        Ok(config)
+    }
+
+    /// Reads what an earlier run left in the consumer.
+    fn load(
+        &self,
+        stream: &stream::Info,
+        info: &Info,
+        history: &History,
+    ) -> Result<Progress, Halt> {
+        let Config { metadata, inactive_threshold, deliver_policy, .. } = &info.config;
+        let id_time = number(metadata, ID_TIME)
+            .context("the consumer keeps no metadata: it takes nats-server 2.10 or later")?;
+        history.read(metadata);
+        let (label, name) = (printable(&self.stream), &self.name);
+        if !inactive_threshold.is_zero() {
+            say!(
+                "cmtp: stream {label}: the server removes consumer {name} after {inactive_threshold:?} without an import, and the \
+                 next start then imports every message again; remove inactive_threshold from the stream's consumer limits"
+            );
+        }
+        let is_start =
+            |start_sequence| *deliver_policy == DeliverPolicy::ByStartSequence { start_sequence };
+        if self.import.from.is_some_and(|from| !is_start(from)) {
+            say!("cmtp: stream {label}: --from is ignored, because consumer {name} exists");
+        }
+        // The server moves the ack floor past discarded messages, so below the stream's first message it proves nothing.
+        let floor = info.ack_floor.stream_sequence;
+        let is_reliable = floor >= stream.state.first_sequence
+            || stream.config.retention != RetentionPolicy::Limits;
+        let position = match number(metadata, POSITION) {
+            Some(saved) if is_reliable => saved.max(floor),
+            saved => saved.unwrap_or(floor),
+        };
+        let position = position.min(stream.state.last_sequence);
+        let gaps = Gaps::new(&self.import.ends.subject, position);
+        Ok(Progress { stream_created: stream.created, position, id_time, gaps })
+    }
+}
+
+impl Pull {
+    /// Sends a pull request within the consumer's limits, which the server or an operator may have set.
+    pub(super) async fn messages(&self) -> Result<pull::Batch, Halt> {
+        let Config { max_batch, max_expires, .. } = self.consumer.cached_info().config;
+        let size = usize::try_from(max_batch).ok().filter(|&max| max > 0).unwrap_or(BATCH);
+        let wait = if max_expires.is_zero() { WAIT } else { max_expires };
+        let batch = self.consumer.batch().max_messages(size.min(BATCH)).expires(wait.min(WAIT));
+        batch.messages().await.map_err(Halt::bus)
+    }
+}
+
+/// Reads a number from a consumer's metadata.
+pub(super) fn number(metadata: &HashMap<String, String>, key: &str) -> Option<u64> {
+    metadata.get(key)?.parse().ok()
+}
+
+/// Returns the id time to use now, and warns if `pending` messages lose their protection against duplicates.
+fn renew(kept: u64, pending: usize) -> u64 {
+    let time = id_time(kept, now(), pending);
+    if time != kept && pending > 0 {
+        say!(
+            "cmtp: {pending} messages were under way too long ago for the node to know them, and may come twice"
+        );
+    }
+    time
+}
+
+/// The time stays while messages may be delivered again, for as long as the node takes it.
+fn id_time(kept: u64, now: u64, pending: usize) -> u64 {
+    let lasts = if pending > 0 && kept <= now { VALID - 5 * RENEWED } else { RENEWED };
+    if Duration::from_millis(now.abs_diff(kept)) > lasts { now } else { kept }
+}
+
+fn now() -> u64 {
+    u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default()
+}
+
+/// Keys of the consumer's metadata.
+const ID_TIME: &str = "cmtp-id-time";
+const POSITION: &str = "cmtp-position";
+const RENEWED: Duration = Duration::from_secs(60);
+/// Until a message is delivered again; where the node is only slow, that does no harm.
+const ACK_WAIT: Duration = Duration::from_secs(5);
+/// Of one pull.
+const BATCH: usize = 10_000;
+const WAIT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_keep_their_time_while_messages_may_come_again() {
+        // Seconds since it was kept, and messages that are not acknowledged.
+        for (later, pending, stays) in
+            [(59, 0, true), (61, 0, false), (2_699, 1, true), (2_701, 1, false)]
+        {
+            assert_eq!(id_time(7, 7 + later * 1000, pending) == 7, stays, "{later}, {pending}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! `cmtp ls`: what there is to call.
+
+use std::io;
+
+use anyhow::Context;
+use clap::Args;
+use cmtp_client::NodeUrl;
+use cmtp_codec::Fqmn;
+use cmtp_spec::{Status, binding};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::caller::CallerArgs;
+use crate::commands::login::at_node;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::refusal::Refusal;
+use crate::terminal;
+
+/// List what you may call at a node.
+///
+/// A line each: the target, what a call of it does, and what the node says of it. In a target * stands for one element, and **
+/// for all that are left. What a token or a policy does not let you call is not listed.
+///
+///   cmtp ls cmtp://127.0.0.1
+///   cmtp ls cmtp://node.example --json | jq -r '.[] | select(.does == "write") | .target'
+///
+/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Ls {
+    /// The node: cmtp://host:port; a target behind it is not looked at.
+    #[arg(value_parser = NodeUrl::of_node)]
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+    /// Print the list as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    target: String,
+    #[serde(default)]
+    does: String,
+    #[serde(default)]
+    about: String,
+}
+
+impl Ls {
+    pub(crate) fn run(self) -> Outcome {
+        let caller = self.caller.caller().map_err(Failure::usage)?;
+        at_node(&caller, &self.url, self.caller.pin, async |channel| {
+            let connection = channel.connect().await.map_err(Failure::no_node)?;
+            let answer = connection.targets().await.map_err(Failure::no_node)?;
+            if let Some(refusal) = Refusal::of(&answer) {
+                if [Status::FORBIDDEN, Status::NOT_FOUND].contains(&answer.status()) {
+                    eprintln!("cmtp: this node can't say what there is to call");
+                    return Ok(Exit::Refused);
+                }
+                let target = Fqmn::parse(binding::SESSION_TARGETS).context("the registry")?;
+                refusal.show(&caller, &target, Some(connection.node()));
+                return Ok(Exit::Refused);
+            }
+            let body = answer.body().unwrap_or_default();
+            let mut list: Value =
+                serde_json::from_slice(&body).context("what the node lists can't be read")?;
+            self.show(list["targets"].take())?;
+            Ok(Exit::Success)
+        })
+    }
+
+    fn show(&self, targets: Value) -> anyhow::Result<()> {
+        if self.json {
+            return terminal::write_line(&format!("{:#}", terminal::Json(&targets)));
+        }
+        let listed: Vec<Listed> =
+            serde_json::from_value(targets).context("what the node lists can't be read")?;
+        if listed.is_empty() {
+            eprintln!("nothing: the node's operator has to permit it (cmtpd grant, or a policy)");
+        }
+        terminal::write_out(terminal::fitted(&io::stdout(), table(&listed)).as_bytes())
+    }
+}
+
+fn table(listed: &[Listed]) -> String {
+    let cells = |it: &Listed| [&it.target, &it.does, &it.about].map(|it| terminal::printable(it));
+    cmtp_client::program::table(listed.iter().map(cells))
+}

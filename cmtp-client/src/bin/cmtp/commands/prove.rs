@@ -1,0 +1,87 @@
+//! `cmtp prove`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clap::Args;
+use cmtp_client::{Channel, Existing, NodeUrl, write_whole};
+use cmtp_codec::{LogInclusion, Message, Verdict};
+use cmtp_spec::limits;
+
+use crate::caller::CallerArgs;
+use crate::commands::verify;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::{connect, standing, terminal};
+
+/// Ask a node to prove that a saved exchange stands in its log, and keep the proof with it.
+///
+/// What `cmtp call --receipt proof` does for a new answer, for one that was saved with the node's promise alone. A node that
+/// replaced a key which others may have had proves what it sealed before with it, so that `cmtp verify` says authentic again.
+///
+///   cmtp prove answer.cmtp cmtp://127.0.0.1:4433
+///   cmtp verify answer.cmtp
+///
+/// Exit codes: 0; 1 where the node has no proof, 2 for usage, 3 where it is not reached, 4 where something does not hold.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Prove {
+    /// A file that `cmtp call --save` wrote; it is replaced.
+    file: PathBuf,
+    /// The node: cmtp://HOST:PORT
+    #[arg(value_parser = NodeUrl::of_node)]
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+    /// How long to wait, such as 30s or 5m.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cmtp_client::text::duration)]
+    timeout: Duration,
+}
+
+impl Prove {
+    pub(crate) fn run(self) -> Outcome {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.context("can't start").map_err(Failure::usage)?.block_on(self.prove())
+    }
+
+    async fn prove(self) -> Outcome {
+        let name = self.file.display().to_string();
+        let bytes = terminal::read_file(&name, limits::STORED_MAX)?;
+        let pin = self.url.did.or(self.caller.pin);
+        let invalid =
+            |fault: anyhow::Error| Failure::invalid(fault.context(format!("{name}: invalid")));
+        let saved = verify::replay(&bytes, pin, None).map_err(invalid)?;
+        let caller = self.caller.caller()?;
+        let home = caller.home.as_ref();
+        let patience = self.timeout;
+        let client = caller.client(None)?;
+        let channel = connect::connect(client, &self.url, pin, home, Some(patience)).await?;
+        let asked = with_proof(&channel, saved.message.clone(), patience).await;
+        channel.close().await;
+        let message = asked?;
+        let file = message.to_stored();
+        let root = message.seal.keys.map(|keys| keys.root);
+        let proved = verify::replay(&file, root, None).map_err(invalid)?;
+        if proved.verdict != Verdict::Authentic {
+            return Err(Failure::invalid(anyhow!("the node's proof does not make it authentic")));
+        }
+        write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
+        let standing: &LogInclusion = &proved.standing;
+        terminal::write_line(&format!("authentic: {}", standing::describe(standing)))?;
+        Ok(Exit::Success)
+    }
+}
+
+/// A message with the node's proof that it stands in its log, and the keys under which that holds.
+pub(crate) async fn with_proof(
+    channel: &Channel,
+    mut message: Message,
+    patience: Duration,
+) -> Outcome<Message> {
+    let keys = channel.connect().await.map_err(Failure::no_node)?.keys();
+    let proof = tokio::time::timeout(patience, standing::proof(channel, &message, &keys)).await;
+    let proof = proof.map_err(|_elapsed| Failure::invalid(anyhow!(standing::LATE)))??;
+    message.seal.proof = Some(proof.into());
+    message.seal.keys = Some((*keys).clone().into_inner());
+    Ok(message)
+}

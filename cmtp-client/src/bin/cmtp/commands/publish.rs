@@ -1,0 +1,121 @@
+//! `cmtp pub`. `cmtp-spec/spec/29-events.md`.
+
+use std::io::{self, Stdin};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use cmtp_client::text::{LineFault, LineReader};
+use cmtp_client::{NodeUrl, Request};
+use cmtp_codec::Field;
+use cmtp_spec::{FieldIndex, limits};
+use futures::{Stream, StreamExt, stream};
+
+use crate::ask::{act, written};
+use crate::caller::CallerArgs;
+use crate::commands::events::channel;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::terminal::{self, say};
+
+/// Publish an event on a channel of a node; prints its number.
+///
+///   cmtp pub cmtp://127.0.0.1/alarms:kitchen fire
+///   cmtp pub cmtp://127.0.0.1/readings --lines < readings.txt
+///
+/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Pub {
+    /// The channel at its node: cmtp://host:port/CHANNEL
+    url: NodeUrl,
+    /// The event: text, @file, or @- for standard input.
+    #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
+    event: Option<String>,
+    /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines are skipped.
+    #[arg(long, conflicts_with = "event")]
+    lines: bool,
+    /// How many lines are under way at once, 1 to 256. More than one is faster, and the events may get another order than the lines.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
+    at_once: u16,
+    /// What events have in common that groups are to work off one after the other, such as a customer's number.
+    #[arg(long)]
+    key: Option<String>,
+    #[command(flatten)]
+    caller: CallerArgs,
+}
+
+impl Pub {
+    pub(crate) fn run(self) -> Outcome {
+        let target = channel(&self.url, "0xEW").map_err(Failure::usage)?;
+        let key = self.key.map(|key| Field::new("key", key).context("--key")).transpose();
+        let key = key.map_err(Failure::usage)?;
+        let publish = |event: Vec<u8>| {
+            let request = Request::new(target.clone()).body(event);
+            key.iter().cloned().fold(request, Request::field)
+        };
+        let mut input = InputLines::new();
+        let first = match self.event.as_deref().map(|it| (it, it.strip_prefix('@'))) {
+            Some((_, Some("-"))) => terminal::read_in(limits::BODY_CEILING)?,
+            Some((_, Some(path))) => terminal::read_file(path, limits::BODY_CEILING)?,
+            Some((text, None)) => text.as_bytes().to_vec(),
+            None => match input.next_event()? {
+                Some(line) => line,
+                None => return Ok(Exit::Success),
+            },
+        };
+        act((&self.caller, &self.url), &target, async |channel| {
+            let rest = stream::iter(self.lines.then(|| input.into_stream())).flatten();
+            let events = stream::iter([Ok(first)]).chain(rest);
+            let answers =
+                events.map(async |event| written(&target, channel.call(publish(event?)).await));
+            let mut answers = answers.buffered(self.at_once.into());
+            while let Some(answer) = answers.next().await {
+                let sequence =
+                    answer?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
+                terminal::write_line(&sequence.to_string())?;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The lines of standard input, as events.
+struct InputLines {
+    reader: LineReader<Stdin>,
+    has_warned: bool,
+}
+
+impl InputLines {
+    fn new() -> Self {
+        let reader = LineReader::new(io::stdin(), limits::BODY_CEILING as usize);
+        Self { reader, has_warned: false }
+    }
+
+    fn next_event(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        while let Some(line) = self.reader.read_line().context("standard input")? {
+            let number = line.number;
+            match line.text() {
+                Ok(text) if text.trim_ascii().is_empty() => continue,
+                Ok(_) => {}
+                // An event may be binary.
+                Err(LineFault::NotUtf8) if self.has_warned => {}
+                Err(fault @ LineFault::NotUtf8) => {
+                    self.has_warned = true;
+                    say!("cmtp: warning: line {number} is published as binary data: {fault}");
+                }
+                Err(fault) => bail!("standard input, line {number}: {fault}"),
+            }
+            return Ok(Some(line.bytes().to_vec()));
+        }
+        Ok(None)
+    }
+
+    /// Reads on a thread that ends with the process, so that the connection stays alive meanwhile.
+    fn into_stream(mut self) -> impl Stream<Item = anyhow::Result<Vec<u8>>> {
+        let (sender, mut events) = tokio::sync::mpsc::channel(64);
+        std::thread::spawn(move || {
+            std::iter::from_fn(|| self.next_event().transpose())
+                .try_for_each(|event| sender.blocking_send(event))
+        });
+        stream::poll_fn(move |context| events.poll_recv(context))
+    }
+}

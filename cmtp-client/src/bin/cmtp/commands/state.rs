@@ -1,0 +1,240 @@
+//! `cmtp get`, `put`, `del`, `batch`, `list`, `history` and `watch`: what a node keeps in its State. `cmtp-spec/spec/27-state.md`.
+
+mod batch;
+mod rows;
+mod watch;
+
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use cmtp_client::{Change, NodeUrl, Request, State};
+use cmtp_codec::{Field, Fqmn};
+use cmtp_spec::{FieldIndex, limits};
+use data_encoding::BASE64;
+use futures::stream;
+use serde_json::json;
+
+use crate::ask::{self, Stopped, ask, target};
+use crate::caller::CallerArgs;
+pub(crate) use crate::commands::state::batch::Batch;
+pub(crate) use crate::commands::state::watch::Watch;
+use crate::exit::{Failure, Outcome};
+use crate::terminal::{self, BodyOut};
+
+/// The key that is meant, and who calls.
+#[derive(Args)]
+struct KeyArgs {
+    /// The key at its node: cmtp://host:port/ADDRESS:KEY, such as cmtp://127.0.0.1/0x001:color
+    url: NodeUrl,
+    #[command(flatten)]
+    caller: CallerArgs,
+}
+
+/// Read what a node keeps under a key.
+///
+///   cmtp get cmtp://127.0.0.1/0x001:color
+///   cmtp get cmtp://127.0.0.1/0x001:color --version 3
+///
+/// Exit codes: 0; 1 where nothing is kept there, or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Get {
+    #[command(flatten)]
+    key: KeyArgs,
+    /// The value that was there with this version (cmtp history).
+    #[arg(long, value_name = "NUMBER")]
+    version: Option<u64>,
+    /// Print value and version as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Keep a value under a key; prints the key's new version.
+///
+///   cmtp put cmtp://127.0.0.1/0x001:color blue
+///   cmtp put cmtp://127.0.0.1/0x001:photo @photo.jpg
+///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30s
+///
+/// Exit codes: 0; 1 where a condition does not hold, or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Put {
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    new: NewValue,
+}
+
+/// A value, and when it is to be kept.
+#[derive(Args)]
+struct NewValue {
+    /// The value: text, @file, or @- for standard input.
+    #[arg(allow_hyphen_values = true)]
+    value: String,
+    /// Only if the key has this version.
+    #[arg(long, value_name = "NUMBER")]
+    if_version: Option<u64>,
+    /// Only if nothing is kept there.
+    #[arg(long, conflicts_with = "if_version")]
+    if_absent: bool,
+    /// Time after which the value expires, such as 30s, 5m or 7d.
+    #[arg(long, value_name = "TIME", value_parser = |it: &str| cmtp_client::text::seconds(it, u64::MAX))]
+    ttl: Option<u64>,
+}
+
+/// Remove what a node keeps under a key; its earlier versions stay readable.
+///
+///   cmtp del cmtp://127.0.0.1/0x001:color
+///
+/// Exit codes: 0; 1 where nothing is kept there, or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Del {
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Only if the key has this version.
+    #[arg(long, value_name = "NUMBER")]
+    if_version: Option<u64>,
+}
+
+/// List the keys that a node keeps below an address, or below a key.
+///
+///   cmtp list cmtp://127.0.0.1/0x001
+///   cmtp list cmtp://127.0.0.1/0x001:users --json | jq -r '.[].target'
+///
+/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct List {
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Print the list as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// List the versions of a key, the newest first.
+///
+///   cmtp history cmtp://127.0.0.1/0x001:color
+///
+/// Exit codes: 0; 1 where there never was anything, or the node refuses; 2 for usage; 3 where there is no node.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct History {
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Print the list as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl KeyArgs {
+    /// State's target, which may be spelled with or without its opcode.
+    fn target(&self, opcode: &str) -> Outcome<Fqmn> {
+        let target = target(&self.url, opcode);
+        target
+            .with_context(|| format!("{} is no key: ADDRESS:KEY", self.url.path))
+            .map_err(Failure::usage)
+    }
+
+    /// Does something with the key in the node's State.
+    fn act(
+        &self,
+        opcode: &str,
+        act: impl AsyncFnOnce(State, &str) -> Result<(), Stopped>,
+    ) -> Outcome {
+        let target = self.target(opcode)?;
+        let key = target.target().split_once(':').map_or("", |(_, key)| key);
+        ask::act((&self.caller, &self.url), &target, async |channel| {
+            act(State::new(channel.clone()), key).await
+        })
+    }
+}
+
+impl Get {
+    pub(crate) fn run(self) -> Outcome {
+        let target = self.key.target("0xS")?;
+        let mut request = Request::new(target.clone());
+        if let Some(version) = self.version {
+            let version = Field::new("version", version.to_string());
+            request = request.field(version.map_err(anyhow::Error::from)?);
+        }
+        ask((&self.key.caller, &self.key.url), &target, request, |answer| {
+            let body = answer.body().unwrap_or_default();
+            if self.json {
+                let value = match std::str::from_utf8(&body) {
+                    Ok(text) => json!({ "value": text }),
+                    Err(_no_text) => json!({ "base64": BASE64.encode(&body) }),
+                };
+                let mut shown = json!({ "target": target.target(), "version": answer.number(FieldIndex::STATE_VERSION) });
+                if let (Some(shown), Some(value)) = (shown.as_object_mut(), value.as_object()) {
+                    shown.extend(value.clone());
+                }
+                terminal::write_line(&format!("{:#}", terminal::Json(&shown)))?;
+                return Ok(None);
+            }
+            let mut out = BodyOut::new();
+            out.write(&body)?;
+            out.end()?;
+            Ok(None)
+        })
+    }
+}
+
+impl NewValue {
+    fn read(&self) -> anyhow::Result<Vec<u8>> {
+        match self.value.strip_prefix('@') {
+            Some("-") => terminal::read_in(limits::BODY_CEILING),
+            Some(path) => terminal::read_file(path, limits::BODY_CEILING),
+            None => Ok(self.value.clone().into_bytes()),
+        }
+    }
+
+    /// What it makes of a key.
+    fn change(&self) -> anyhow::Result<Change> {
+        let change = conditional(Change::put(self.read()?), self.if_version);
+        let change = if self.if_absent { change.if_absent() } else { change };
+        let ttl = self.ttl.map(Duration::from_secs);
+        Ok(ttl.into_iter().fold(change, Change::expires_after))
+    }
+}
+
+impl Put {
+    pub(crate) fn run(self) -> Outcome {
+        let change = self.new.change()?;
+        self.key.act("0xSW", async |state, key| say_version(state.write(key, change).await?))
+    }
+}
+
+impl Del {
+    pub(crate) fn run(self) -> Outcome {
+        let change = conditional(Change::remove(), self.if_version);
+        self.key.act("0xSW", async |state, key| say_version(state.write(key, change).await?))
+    }
+}
+
+impl List {
+    pub(crate) fn run(self) -> Outcome {
+        self.key.act("0xS", async |state, key| {
+            rows::print(state.list_pages(key), self.json, |row| terminal::one_line(&row.target))
+                .await
+        })
+    }
+}
+
+impl History {
+    pub(crate) fn run(self) -> Outcome {
+        self.key.act("0xS", async |state, key| {
+            rows::print(stream::once(state.history(key)), self.json, |_| String::new()).await
+        })
+    }
+}
+
+fn conditional(change: Change, version: Option<u64>) -> Change {
+    version.into_iter().fold(change, Change::if_version)
+}
+
+fn say_version(version: u64) -> Result<(), Stopped> {
+    Ok(terminal::write_line(&format!("version {version}"))?)
+}

@@ -1,0 +1,275 @@
+//! `cmtp verify`.
+
+mod question;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::anyhow;
+use clap::{Args, ColorChoice};
+use cmtp_client::audit::read_key_list;
+use cmtp_client::{Home, HomeError, KnownKeys, KnownNodes, Paint, text};
+use cmtp_codec::log::Policy;
+use cmtp_codec::{
+    KeyList, LogInclusion, Message, ProcessVerdict, PublicKey, Replay, Unverified, Verdict,
+    Verified,
+};
+use cmtp_spec::{LayerFlags, binding, limits};
+use serde_json::json;
+
+use crate::commands::verify::question::{Asked, Question};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::{standing, terminal};
+
+/// Judge a saved exchange offline: is it what the node sealed, and whose node is it?
+///
+/// All hashes, signatures and the receipt are computed anew. The result is one of:
+///
+///   authentic   (exit 0)  a node that you trust promised it; nothing was changed since
+///   consistent  (exit 5)  all agrees, but nothing ties it to a node that you trust:
+///                         anyone can make such a file
+///   invalid     (exit 4)  something does not agree; the layer, or the seal, is named
+///
+/// Behind it stands what is known of its entry in the node's log: promised, proved, or witnessed.
+///
+///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save answer.cmtp
+///   cmtp verify answer.cmtp
+///   cmtp verify answer.cmtp --pin did:key:z6Mk…
+///   cmtp verify answer.cmtp --asked 0xS:echo --data hi     also whether it is the answer to this
+///   cmtp verify answer.cmtp --policy witnesses.policy
+///   cmtp verify answer.cmtp --json | jq .verdict,.standing
+///   cmtp verify --pin did:key:z6Mk… *.cmtp
+///
+/// A file that is not there ends with 2. Nothing is asked of the node, which need not exist any more.
+#[derive(Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Verify {
+    /// Files that `cmtp call --save` wrote; of several the gravest result is the exit code: 4, then 2, then 5.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    #[arg(long, value_name = "DID", value_parser = text::did)]
+    pin: Option<PublicKey>,
+    /// Which logs and witnesses to believe: a C2SP tlog-policy file; without their quorum the command ends with 5.
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// The node's latest key list: a file key-list of an archive. Without it, the one that the node showed you last.
+    #[arg(long, value_name = "FILE")]
+    key_list: Option<PathBuf>,
+    #[command(flatten)]
+    question: Question,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Verify {
+    pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+        check_known_nodes(self.pin.as_ref())?;
+        let asked = self.question.read().map_err(Failure::usage)?;
+        if let [file] = self.files.as_slice() {
+            return self.judge(file, asked.as_ref(), color);
+        }
+        let mut exits = Vec::new();
+        for file in &self.files {
+            if !self.json {
+                terminal::write_line(&format!("{}:", terminal::printable(file)))?;
+            }
+            exits.push(self.judge(file, asked.as_ref(), color).unwrap_or_else(|failure| {
+                failure.say();
+                failure.exit()
+            }));
+        }
+        let gravest = [Exit::Invalid, Exit::Usage, Exit::NotAuthentic];
+        Ok(gravest.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Success))
+    }
+
+    fn judge(&self, file: &str, asked: Option<&Asked<'_>>, color: ColorChoice) -> Outcome {
+        let bytes = terminal::read_file(file, limits::STORED_MAX)?;
+        let policy = self.policy.as_deref().map(standing::read_policy).transpose()?;
+        let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
+        let latest = self.key_list.as_deref().map(read_key_list).transpose();
+        let latest = latest.map_err(Failure::usage)?.map(Arc::new);
+        let judged = replay_by(&bytes, self.pin, policy, latest.clone()).and_then(|replay| {
+            check_process(&replay)?;
+            Ok(replay)
+        });
+        let answers = match (asked, &judged) {
+            (Some(asked), Ok(replay)) => Some(asked.check(replay)),
+            _ => None,
+        };
+        if self.json {
+            let mut view = match &judged {
+                Ok(replay) => {
+                    let mut view = cmtp_client::json(replay);
+                    if let Some(answers) = &answers {
+                        view["answers"] = json!(answers.is_ok());
+                    }
+                    view["missing"] = json!(missing(replay, self.pin.as_ref(), latest.as_deref()));
+                    view
+                }
+                Err(fault) => json!({ "verdict": "invalid", "fault": format!("{fault:#}") }),
+            };
+            if self.files.len() > 1 {
+                view["file"] = json!(file);
+            }
+            terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
+        }
+        let replay =
+            judged.map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
+        if let Some(Err(other)) = answers {
+            let other = other.context(format!("{file}: not the answer to this question"));
+            return Err(Failure::invalid(other));
+        }
+        let status = replay.message.status();
+        let style = terminal::style(&io::stdout(), color);
+        let (exit, text) = match missing(&replay, self.pin.as_ref(), latest.as_deref()) {
+            None if asks_for_witnesses && !is_witnessed(&replay) => {
+                let authentic = style.paint(Paint::Yellow, "authentic, not witnessed");
+                let text = format!(
+                    "{authentic}: the policy's witnesses did not sign a checkpoint with it"
+                );
+                (Exit::NotAuthentic, text)
+            }
+            None => {
+                let node = replay.message.seal.keys.as_ref().map(|keys| keys.root.to_string());
+                let node = node.unwrap_or_default();
+                let status = format!("status {} {status}", status.0);
+                let authentic = style.paint(Paint::Green, "authentic");
+                let last = replay.message.links.last();
+                let is_cut = last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
+                let cut = if is_cut { ", and the stream was cut before its end" } else { "" };
+                (Exit::Success, format!("{authentic}: {node} promised it; {status}{cut}"))
+            }
+            Some(missing) => {
+                let consistent = style.paint(Paint::Yellow, "consistent, not authentic");
+                (Exit::NotAuthentic, format!("{consistent}: {missing}"))
+            }
+        };
+        if !self.json {
+            terminal::write_line(&text)?;
+            let receipt = replay.message.seal.receipt.as_ref();
+            // Chapter 13: the merge delay is 0 where there is no log.
+            let has_log = receipt.is_none_or(|it| it.statement.merge_delay > 0);
+            let standing = match &replay.standing {
+                LogInclusion::Promised if !has_log => {
+                    "promised by a node that keeps no log".to_owned()
+                }
+                standing => standing::describe(standing),
+            };
+            terminal::write_line(&format!("  {standing}"))?;
+            let layers = replay.message.links.iter().enumerate();
+            for (number, link) in layers {
+                let grade = replay.grade(number);
+                let grade = style.paint(Paint::of(grade), grade.as_str());
+                terminal::write_line(&format!("  {number} {}: {grade}", link.step()))?;
+            }
+        }
+        Ok(exit)
+    }
+}
+
+/// Computes a stored message anew, and judges it by the root key that is pinned, or by a known node's.
+pub(crate) fn replay(
+    bytes: &[u8],
+    pin: Option<PublicKey>,
+    policy: Option<Arc<Policy>>,
+) -> anyhow::Result<Verified<Replay>> {
+    replay_by(bytes, pin, policy, None)
+}
+
+/// The same by this key list, where there is one, else by the latest that the node showed here.
+fn replay_by(
+    bytes: &[u8],
+    pin: Option<PublicKey>,
+    policy: Option<Arc<Policy>>,
+    latest: Option<Arc<Verified<KeyList>>>,
+) -> anyhow::Result<Verified<Replay>> {
+    let message = Unverified::from_stored(bytes.to_vec()).map_err(|error| {
+        let error = anyhow::Error::from(error);
+        match bytes.starts_with(&binding::STORED_MAGIC) {
+            true => error,
+            false => error.context(FOREIGN),
+        }
+    })?;
+    let root = match pin {
+        Some(pin) => Some(pin),
+        None => known_root(message.untrusted())?,
+    };
+    let latest = latest.or_else(|| known_keys(root.as_ref()?));
+    Ok(message.verify_knowing(root.as_ref(), policy, latest)?)
+}
+
+/// [RCP-17] The latest key list that a node showed here; one that can't be read is none.
+fn known_keys(root: &PublicKey) -> Option<Arc<Verified<KeyList>>> {
+    KnownKeys::in_home(&Home::from_env().ok()?).latest(root).ok()?
+}
+
+const fn is_witnessed(replay: &Replay) -> bool {
+    matches!(replay.standing, LogInclusion::Witnessed { .. })
+}
+
+/// Whether the message went through the steps that its opcode demands.
+pub(crate) fn check_process(replay: &Replay) -> anyhow::Result<()> {
+    match &replay.process {
+        ProcessVerdict::Breaks(deviation) => Err(anyhow!("the process: {deviation}")),
+        ProcessVerdict::Follows | ProcessVerdict::NotChecked => Ok(()),
+    }
+}
+
+/// The message's own root key, where a node with it is known. That it is listed is all that its word is taken for.
+fn known_root(message: &Message) -> anyhow::Result<Option<PublicKey>> {
+    let Some(keys) = &message.seal.keys else { return Ok(None) };
+    Ok(known_nodes()?.filter(|known| known.holds(&keys.root)).map(|_known| keys.root))
+}
+
+/// Fails where known nodes are asked for, and can't be read: they are not none.
+pub(crate) fn check_known_nodes(pin: Option<&PublicKey>) -> Outcome<()> {
+    if pin.is_none() {
+        known_nodes().map_err(Failure::usage)?;
+    }
+    Ok(())
+}
+
+/// The nodes that are known; `None` where there is no place for them.
+fn known_nodes() -> anyhow::Result<Option<KnownNodes>> {
+    match Home::from_env() {
+        Err(HomeError::Nowhere) => Ok(None),
+        home => Ok(Some(KnownNodes::load(&home?)?)),
+    }
+}
+
+/// What a message lacks to be authentic; `None` where it is.
+fn missing(
+    replay: &Replay,
+    pin: Option<&PublicKey>,
+    latest: Option<&Verified<KeyList>>,
+) -> Option<String> {
+    if replay.verdict == Verdict::Authentic {
+        return None;
+    }
+    let seal = &replay.message.seal;
+    let known = seal.keys.as_ref().and_then(|keys| known_keys(&keys.root));
+    let is_marked = |keys: &Verified<KeyList>| keys.is_marked(&seal.key);
+    Some(match &seal.keys {
+        _ if latest.or(known.as_deref()).is_some_and(is_marked) => {
+            "the node replaced the key that sealed it, because others may have it, and nothing proves that the seal is \
+             older; the node can: cmtp prove FILE URL"
+                .to_owned()
+        }
+        // [RCP-7] A verifier MUST NOT call a message authentic with `unlogged`.
+        _ if seal.unlogged => {
+            "it is a refusal before a token was accepted, for which nodes give no receipt"
+                .to_owned()
+        }
+        None => "it holds no key list that would tie the seal to a node".to_owned(),
+        Some(_) if pin.is_some() => "nothing ties it to the node that --pin names".to_owned(),
+        Some(keys) => format!(
+            "its key list names {0}, which is none of your known nodes; if you know that node by this DID, say: --pin {0}",
+            keys.root
+        ),
+    })
+}
+
+const FOREIGN: &str = "nothing that `cmtp call --save` or `cmtpd journal export` wrote";
