@@ -7,15 +7,15 @@
 use cmtp_client::system_tls;
 use cmtp_client::{
     Answer, BadAnswer, Beginning, CallError, Change, Channel, ChannelError, Chunk, ChunkVerdict,
-    Client, ClientConfig, ConnectError, Connection, ControlError, Ending, Event, Events,
+    Client, ClientConfig, ConnectError, Connection, ControlError, Delivery, Ending, Event, Events,
     EventsError, Existing, Fqmn, Group, Home, HomeError, Identity, IdentityError, Kept, KeptRow,
     KnownKeys, KnownLogs, KnownLogsError, KnownNode, KnownNodes, KnownNodesError, Lines, LogBroken,
-    LogSeen, NodeUrl, Paint, Pending, PendingError, Piece, PrepareError, PreparedRequest,
-    PrintableJson, ProcessVerdict, PublicKey, Request, RestoreError, SavedFile, Settings, Standing,
-    State, StateError, Status, StreamTypeError, Streaming, Style, TlsError, Token, TokenError,
-    Trust, TrustedBy, Untrusted, Unverified, UrlError, Verdict, Watch, Watched, fit, hold_records,
-    json, outside_nonce, page, printable, read_stream_type, salvage, tree, untrusted_tree, walk,
-    walk_html, without_password, write_whole,
+    LogSeen, Member, NodeUrl, Paint, Pending, PendingError, Piece, PrepareError, PreparedRequest,
+    PrintableJson, ProcessVerdict, PublicKey, RemovalCause, Request, RestoreError, SavedFile,
+    Settings, Standing, State, StateError, Status, StreamTypeError, Streaming, Style, TlsError,
+    Token, TokenError, Trust, TrustedBy, Untrusted, Unverified, Update, UrlError, Verdict, Watch,
+    Watched, fit, hold_records, json, outside_nonce, page, printable, read_stream_type, salvage,
+    tree, unrouted_warning, untrusted_tree, walk, walk_html, without_password, write_whole,
 };
 #[cfg(feature = "keyring")]
 use cmtp_client::{
@@ -37,6 +37,11 @@ mod bus {
         BusUrl, BusUrlError, OpenedKeys, SealError, SealingKey, connect, connect_with,
         inbox_prefix, seal_keys, without_credentials,
     };
+}
+
+#[cfg(feature = "door")]
+mod door {
+    use cmtp_client::door::{Exchange, Gateway, GatewayConfig, Recent, Scope, guard, http_status};
 }
 
 mod entropy {
@@ -61,6 +66,11 @@ mod policy {
     };
 }
 
+#[cfg(feature = "program")]
+mod program {
+    use cmtp_client::program::{Progress, Shutdown, StopSignal, table};
+}
+
 #[cfg(feature = "bus")]
 mod service {
     use cmtp_client::service::{
@@ -77,7 +87,8 @@ mod session {
 
 mod text {
     use cmtp_client::text::{
-        BadDid, BadNumber, BadPath, BadVariable, NotText, PathFault, TextError, TextFault, decode,
-        did, number, path, read, spellings, token, value, variable,
+        BadDid, BadDuration, BadNumber, BadPath, BadTime, BadVariable, Line, LineFault, LineReader,
+        NotText, PathFault, TextError, TextFault, decode, did, duration, format_duration, number,
+        path, read, seconds, spellings, time, token, value, variable,
     };
 }
