@@ -5,6 +5,7 @@
 pub mod archive;
 pub mod clock;
 pub mod forged;
+pub mod help;
 pub mod http;
 pub mod issuer;
 pub mod jetstream;
@@ -541,6 +542,26 @@ pub fn copy(from: &Path, to: &Path) {
             assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{}", entry.path().display());
         }
     }
+}
+
+/// Lists the files below a directory that have one of these extensions.
+///
+/// # Panics
+/// If a directory can't be read.
+pub fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).expect("the directory exists") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            found.extend(files(&path, extensions));
+        } else if path
+            .extension()
+            .is_some_and(|it| extensions.iter().any(|extension| it == *extension))
+        {
+            found.push(path);
+        }
+    }
+    found
 }
 
 /// The workspace's root.

@@ -2,55 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
 
-use cmtp_tests::binary;
+use cmtp_tests::help::{Help, all_help, run};
 
 const SHELLS: [&str; 5] = ["bash", "elvish", "fish", "powershell", "zsh"];
-
-/// Runs a program, which has to succeed.
-fn run(program: &str, arguments: &[&str]) -> String {
-    let output =
-        Command::new(binary(program)).args(arguments).stdin(Stdio::null()).output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {arguments:?}: {error}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// A command, such as `["id", "new"]`, and its help.
-struct Help {
-    path: Vec<String>,
-    text: String,
-}
-
-/// The help of a program and of every command under it, found as a person finds them.
-fn all_help(program: &str) -> Vec<Help> {
-    let (mut found, mut todo) = (Vec::new(), vec![Vec::<String>::new()]);
-    while let Some(path) = todo.pop() {
-        let mut arguments: Vec<&str> = path.iter().map(String::as_str).collect();
-        arguments.push("--help");
-        let text = run(program, &arguments);
-        for name in commands(&text) {
-            todo.push(path.iter().cloned().chain([name]).collect());
-        }
-        found.push(Help { path, text });
-    }
-    found
-}
-
-/// The names under `Commands:`.
-fn commands(help: &str) -> Vec<String> {
-    let listed = help.split("\nCommands:\n").nth(1).unwrap_or_default();
-    listed
-        .lines()
-        .take_while(|line| !line.is_empty())
-        // A description that goes on stands further to the right.
-        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help")
-        .map(str::to_owned)
-        .collect()
-}
 
 /// The long options that are described under `Options:`.
 fn options(help: &str) -> BTreeSet<String> {

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
 
-use cmtp_tests::root;
+use cmtp_tests::{files, root};
 
 #[test]
 fn every_must_is_cited_by_code_and_by_a_test() {
@@ -99,17 +98,4 @@ fn cited(text: &str) -> impl Iterator<Item = String> {
             && number.parse::<u8>().is_ok();
         is_rule.then(|| id.to_owned())
     })
-}
-
-fn files(folder: &Path, endings: &[&str]) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("the folder is there") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            found.extend(files(&path, endings));
-        } else if path.extension().is_some_and(|it| endings.iter().any(|ending| it == *ending)) {
-            found.push(path);
-        }
-    }
-    found
 }
