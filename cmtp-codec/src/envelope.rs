@@ -18,13 +18,13 @@ use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::layer::Layer;
 use crate::trust::{Unverified, Verified};
 
-pub use answer::BusAnswer;
 pub use keys::{AnsweredKeys, Ask, AskError, Asked, KeysError, SealedKeys};
 pub use request::BusRequest;
+pub use response::BusAnswer;
 
-mod answer;
 mod keys;
 mod request;
+mod response;
 
 /// One NATS payload between a node and a layered service.
 ///
