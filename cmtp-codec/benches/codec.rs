@@ -24,7 +24,9 @@ fn decode(criterion: &mut Criterion) {
     assert_eq!(parse_http(&head), FIELDS.len());
     let mut group = criterion.benchmark_group("decode");
     group.bench_function("httparse", |bencher| bencher.iter(|| parse_http(black_box(&head))));
-    group.bench_function("httparse-kept", |bencher| bencher.iter(|| keep_http(black_box(&head))));
+    group.bench_function("httparse-kept", |bencher| {
+        bencher.iter(|| parse_http_owned(black_box(&head)))
+    });
     group.bench_function("cmtp", |bencher| bencher.iter(|| read_layer(black_box(&wire))));
     group.finish();
 }
@@ -95,7 +97,7 @@ fn parse_http(head: &[u8]) -> usize {
     black_box(&request).headers.len()
 }
 
-fn keep_http(head: &[u8]) -> Vec<Bytes> {
+fn parse_http_owned(head: &[u8]) -> Vec<Bytes> {
     let head = Bytes::copy_from_slice(head);
     let mut headers = [httparse::EMPTY_HEADER; 16];
     let mut request = httparse::Request::new(&mut headers);

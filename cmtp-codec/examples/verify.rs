@@ -10,16 +10,16 @@ use std::{env, fs};
 use cmtp_codec::{ProcessVerdict, PublicKey, Unverified, Verdict};
 
 fn main() -> ExitCode {
-    match judge(env::args().skip(1).collect()) {
+    match verify(env::args().skip(1).collect()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
+        Err(error) => {
             eprintln!("{fault}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn judge(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
+fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
     let [file, node] = &arguments[..] else { return Err("arguments: FILE DID-OF-THE-NODE".into()) };
     let node: PublicKey = node.parse()?;
     let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;

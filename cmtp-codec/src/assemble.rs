@@ -7,7 +7,7 @@ use cmtp_spec::{FieldIndex, LayerFlags, Step, limits};
 
 use crate::body::{BODY_CHUNK, Body, End};
 use crate::chain::Link;
-use crate::core::{RedactedLayer, check_flags, check_place};
+use crate::core::{RedactedLayer, check_flags, check_position};
 use crate::error::DecodeErrorKind as Kind;
 use crate::field::Private;
 use crate::frame::{Auth, Frame};
@@ -104,13 +104,13 @@ impl Assembler {
             return Err(Kind::AfterSeal);
         }
         match frame {
-            Frame::Auth(auth) => self.take_auth(auth).map(Some),
-            Frame::Layer(layer) => self.take_layer(layer),
-            Frame::Body(data) => self.take_body(data).map(|()| None),
-            Frame::End(end) => self.take_end(end).map(Some),
-            Frame::Core(core) => self.take_core(*core).map(Some),
-            Frame::Interim(seal) => self.take_interim(seal).map(Some),
-            Frame::Seal(seal) => self.take_seal(seal).map(Some),
+            Frame::Auth(auth) => self.on_auth(auth).map(Some),
+            Frame::Layer(layer) => self.on_layer(layer),
+            Frame::Body(data) => self.on_body(data).map(|()| None),
+            Frame::End(end) => self.on_end(end).map(Some),
+            Frame::Core(core) => self.on_core(*core).map(Some),
+            Frame::Interim(seal) => self.on_interim(seal).map(Some),
+            Frame::Seal(seal) => self.on_seal(seal).map(Some),
             // [FRM-5] A known frame on a stream where its row does not list it is an error.
             Frame::Settings(_) | Frame::Goaway(_) | Frame::Keys(_) | Frame::Checkpoint(_) => {
                 Err(Kind::Unexpected)
@@ -141,20 +141,20 @@ impl Assembler {
         if complete { Ok(()) } else { Err(Kind::EndsEarly) }
     }
 
-    fn take_auth(&mut self, auth: Auth) -> Result<Part, Kind> {
-        let begun = self.authenticated || self.number > 0 || self.open.is_some();
+    fn on_auth(&mut self, auth: Auth) -> Result<Part, Kind> {
+        let started = self.authenticated || self.number > 0 || self.open.is_some();
         // [QUI-9] AUTH MUST be the first frame of a request stream and stand there once.
-        if self.source != Source::Request || begun {
+        if self.source != Source::Request || started {
             return Err(Kind::Unexpected);
         }
         self.authenticated = true;
         Ok(Part::Auth(auth))
     }
 
-    fn take_layer(&mut self, layer: Box<Layer>) -> Result<Option<Part>, Kind> {
+    fn on_layer(&mut self, layer: Box<Layer>) -> Result<Option<Part>, Kind> {
         self.admit_link(layer.step)?;
         check_flags(layer.flags, layer.step, self.number)?;
-        check_place(layer.step, layer.status, self.number)?;
+        check_position(layer.step, layer.status, self.number)?;
         if self.source != Source::Stored {
             // [FRM-6] Form 1 MUST NOT stand on a request stream.
             if layer.private.iter().any(|field| matches!(field, Private::Withheld(_))) {
@@ -176,7 +176,7 @@ impl Assembler {
         Ok(Some(self.complete(Link::Layer(*layer))))
     }
 
-    fn take_body(&mut self, data: Bytes) -> Result<(), Kind> {
+    fn on_body(&mut self, data: Bytes) -> Result<(), Kind> {
         // [FRM-8] BODY and END MUST NOT come when no layer with a body is open.
         let open = self.open.as_mut().ok_or(Kind::Unexpected)?;
         let length = open.data.len() as u64 + data.len() as u64;
@@ -192,7 +192,7 @@ impl Assembler {
         Ok(())
     }
 
-    fn take_end(&mut self, end: End) -> Result<Part, Kind> {
+    fn on_end(&mut self, end: End) -> Result<Part, Kind> {
         let OpenLayer { mut layer, data } = self.open.take().ok_or(Kind::Unexpected)?;
         layer.body = match end.body {
             Body::Present { salt, .. } => Body::Present { salt, data: data.into_bytes() },
@@ -211,7 +211,7 @@ impl Assembler {
         }
     }
 
-    fn take_core(&mut self, redacted: RedactedLayer) -> Result<Part, Kind> {
+    fn on_core(&mut self, redacted: RedactedLayer) -> Result<Part, Kind> {
         if self.source != Source::Stored {
             return Err(Kind::Unexpected);
         }
@@ -224,13 +224,13 @@ impl Assembler {
         Ok(self.complete(Link::Core(redacted)))
     }
 
-    fn take_interim(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
-        self.check_seal_place(&seal)?;
+    fn on_interim(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
+        self.check_seal_position(&seal)?;
         Ok(Part::Interim(seal))
     }
 
-    fn take_seal(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
-        self.check_seal_place(&seal)?;
+    fn on_seal(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
+        self.check_seal_position(&seal)?;
         // [FRM-16] `heads` and `keys` MUST NOT stand in a SEAL on a request stream.
         if self.source == Source::Answer && (seal.heads.is_some() || seal.keys.is_some()) {
             return Err(Kind::ItemPlace);
@@ -247,7 +247,7 @@ impl Assembler {
         Ok(Part::Seal(seal))
     }
 
-    fn check_seal_place(&self, seal: &Seal) -> Result<(), Kind> {
+    fn check_seal_position(&self, seal: &Seal) -> Result<(), Kind> {
         // [FRM-7] A SEAL or INTERIM frame MUST NOT come while a layer with a body is open.
         if self.source == Source::Request || self.open.is_some() || self.number == 0 {
             return Err(Kind::Unexpected);

@@ -22,8 +22,8 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse, limits};
 
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
-use crate::audit::messages::{Messages, Placed, Sealer};
-use crate::audit::receipts::Promises;
+use crate::audit::messages::{LoggedRecord, Messages, SealContext};
+use crate::audit::receipts::CallerReceipts;
 pub use crate::audit::report::{read_report, sign_report};
 pub use crate::audit::summary::{Grades, Summary};
 use crate::audit::tree::TreeCheck;
@@ -63,19 +63,19 @@ pub struct Auditor {
     keys: Option<Arc<Verified<KeyList>>>,
     /// What the key list that was given has for a digest.
     given_keys: Option<Digest>,
-    noted_keys: Option<(u64, Digest)>,
+    logged_keys: Option<(u64, Digest)>,
     reads_records: bool,
     log_number: u32,
     sealer: PublicKey,
     next: u64,
     last_time: u64,
     /// Where the log's time went on by more than clocks may differ from one commit to the next: from when, and to when.
-    leap: Option<(u64, u64)>,
+    time_jump: Option<(u64, u64)>,
     tree: TreeCheck,
     messages: Messages,
     erased: Erased,
-    promises: Promises,
-    known: Arc<KnownStatements>,
+    receipts: CallerReceipts,
+    statements: Arc<KnownStatements>,
     summary: Summary,
     findings: Vec<Finding>,
     unchecked: Vec<Unchecked>,
@@ -93,18 +93,18 @@ impl Auditor {
             is_trusted: false,
             keys: None,
             given_keys: None,
-            noted_keys: None,
+            logged_keys: None,
             reads_records: true,
             log_number: 0,
             sealer: node,
             next: 0,
             last_time: 0,
-            leap: None,
+            time_jump: None,
             tree: TreeCheck::default(),
             messages: Messages::default(),
             erased: Erased::default(),
-            promises: Promises::default(),
-            known: Arc::default(),
+            receipts: CallerReceipts::default(),
+            statements: Arc::default(),
             summary: Summary::default(),
             findings: Vec::new(),
             unchecked: Vec::new(),
@@ -138,7 +138,7 @@ impl Auditor {
         if keys.root == self.node {
             // [AUD-13] The log MUST be found to have had, at each mark's size, the mark's tree hash.
             for Mark { size, root } in keys.marks() {
-                self.tree.marked(TreeHead { size, root });
+                self.tree.add_mark(TreeHead { size, root });
             }
             self.keys = Some(Arc::new(keys));
         } else {
@@ -161,7 +161,7 @@ impl Auditor {
     /// What the checkpoint of the log `number` says, once its signature was verified.
     pub fn log(&mut self, number: u32, head: TreeHead) {
         self.summary.logged = head.size;
-        let Some(kept) = self.tree.log(number, head) else { return };
+        let Some(kept) = self.tree.set_checkpoint(number, head) else { return };
         // [AUD-9] A log that has fewer entries than it had MUST be reported, unless it is a copy of before.
         if self.is_copy {
             self.summary.known = kept;
@@ -172,12 +172,12 @@ impl Auditor {
 
     /// What a checkpoint of the log `number` said that was seen before; before [`Auditor::log`].
     pub fn kept(&mut self, number: u32, head: TreeHead) {
-        self.tree.kept(number, head);
+        self.tree.add_known(number, head);
     }
 
     /// What a caller was promised; `name` is how findings call it.
     pub fn promise(&mut self, name: &str, message: &Verified<Replay>) {
-        let findings = self.promises.add(name, message, (&self.node, self.keys.as_deref()));
+        let findings = self.receipts.add(name, message, &self.node, self.keys.as_deref());
         self.findings.extend(findings);
     }
 
@@ -248,8 +248,8 @@ impl Auditor {
                 self.next += 1;
                 continue;
             };
-            self.begin_entry(&entry);
-            self.entry(&entry, leaf);
+            self.switch_log(&entry);
+            self.check_entry(&entry, leaf);
         }
     }
 
@@ -264,10 +264,10 @@ impl Auditor {
         let first = self.next;
         let excused_before = self.excused_before(commit.time);
         for record in &commit.pieces {
-            self.begin_entry(&record.entry);
+            self.switch_log(&record.entry);
         }
         let (statement, tree) = commit.statement(&self.origin());
-        let mut foreign = Vec::with_capacity(commit.pieces.len());
+        let mut mismatches = Vec::with_capacity(commit.pieces.len());
         let found = self.findings.len();
         for (record, &leaf) in commit.pieces.iter().zip(tree.leaves()) {
             let entry = &record.entry;
@@ -279,11 +279,11 @@ impl Auditor {
             if is_async != (commit.mode == JournalMode::ASYNC) {
                 self.findings.push(Finding::at(self.next, What::OtherMode));
             }
-            foreign.push(!self.entry(entry, leaf));
+            mismatches.push(!self.check_entry(entry, leaf));
         }
         self.summary.commits += 1;
         // [NKY-5] The list in force is the one that the last `keys` entry up to the commit's end notes.
-        let own = commit.pieces.iter().zip(&foreign).filter(|(_, is_foreign)| !**is_foreign);
+        let own = commit.pieces.iter().zip(&mismatches).filter(|(_, is_mismatch)| !**is_mismatch);
         let noted = own.rev().find_map(|(record, _)| noted_list(record, &self.node));
         if let Some(keys) = noted.filter(|_| self.reads_records) {
             self.keys = Some(Arc::new(keys));
@@ -294,24 +294,24 @@ impl Auditor {
             self.findings.extend(finding);
         }
         // It was judged here: its messages need not say again what was found.
-        self.known.add(self.sealer, commit.signature, &statement);
+        self.statements.add(self.sealer, commit.signature, &statement);
         // If an entry is not the log's, or the commit is not the node's, its neighbours prove nothing.
-        let is_intact = self.findings.len() == found && !foreign.contains(&true);
-        for (offset, (record, is_foreign)) in commit.pieces.iter().zip(foreign).enumerate() {
+        let is_intact = self.findings.len() == found && !mismatches.contains(&true);
+        for (offset, (record, is_mismatch)) in commit.pieces.iter().zip(mismatches).enumerate() {
             let index = first + offset as u64;
             if record.entry.is_of_message() {
                 let receipt = receipt(&statement, commit.signature, &tree, offset, &record.entry);
                 let changes = changes::preceding(commit, offset);
-                self.message(&Placed {
+                self.check_message(&LoggedRecord {
                     index,
                     record,
                     receipt,
-                    is_foreign,
+                    is_mismatch,
                     excused_before,
                     changes,
                 });
-            } else if !is_foreign {
-                self.note(index, record);
+            } else if !is_mismatch {
+                self.check_note(index, record);
                 if is_intact && changes::is_orphaned(commit, offset) {
                     self.findings.push(Finding::at(index, What::ChangesWithoutCall));
                 }
@@ -329,9 +329,9 @@ impl Auditor {
             return time;
         }
         if time > self.last_time.saturating_add(CLOCK_SKEW_MAX) {
-            self.leap = Some((self.last_time, time));
+            self.time_jump = Some((self.last_time, time));
         }
-        let recent = self.leap.filter(|(_, to)| time <= to.saturating_add(CLOCK_SKEW_MAX));
+        let recent = self.time_jump.filter(|(_, to)| time <= to.saturating_add(CLOCK_SKEW_MAX));
         recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX))
     }
 
@@ -352,9 +352,9 @@ impl Auditor {
         self.findings.extend(self.erased.finish());
         // [AUD-10] What was set aside before an entry was due does not show that it is missing.
         let until = if self.is_copy { now.min(self.last_time) } else { now };
-        self.findings.extend(self.promises.finish(until));
+        self.findings.extend(self.receipts.finish(until));
         // [AUD-4] The key list that was given MUST be the latest that the log notes.
-        if let (Some(given), Some((index, noted))) = (self.given_keys, self.noted_keys)
+        if let (Some(given), Some((index, noted))) = (self.given_keys, self.logged_keys)
             && given != noted
         {
             self.findings.push(Finding::at(index, What::OtherKeyList));
@@ -363,15 +363,15 @@ impl Auditor {
         self.summary.lost = self.tree.lost;
         self.summary.root = Some(self.tree.root());
         self.summary.open = self.messages.open();
-        self.summary.receipts = self.promises.kept;
-        self.summary.receipts_pending = self.promises.pending;
-        self.summary.receipts_without_index = self.promises.without_index;
+        self.summary.receipts = self.receipts.matched;
+        self.summary.receipts_pending = self.receipts.pending;
+        self.summary.receipts_without_index = self.receipts.without_index;
         let findings = self.findings();
         (self.summary, findings)
     }
 
     /// [AUD-1] A log that follows a restored backup begins with an entry `opened` of its own, which has its number.
-    fn begin_entry(&mut self, entry: &Entry) {
+    fn switch_log(&mut self, entry: &Entry) {
         if entry.entry_type != EntryType::OPENED || self.next == 0 {
             return;
         }
@@ -384,7 +384,7 @@ impl Auditor {
     }
 
     /// Takes the next entry into the tree; whether it is the log's.
-    fn entry(&mut self, entry: &Entry, leaf: Digest) -> bool {
+    fn check_entry(&mut self, entry: &Entry, leaf: Digest) -> bool {
         let index = self.next;
         self.next += 1;
         // [AUD-2] [JRN-8] Entry times MUST NOT decrease.
@@ -393,14 +393,14 @@ impl Auditor {
         }
         self.last_time = self.last_time.max(entry.time);
         // [AUD-1] The log MUST begin with `opened`, with the digest of its origin.
-        if index == 0 && !self.opens(entry) {
+        if index == 0 && !self.opens_log(entry) {
             self.findings.push(Finding::at(0, What::NotOpened));
         }
         if entry.entry_type == EntryType::KEYS {
-            self.noted_keys = Some((index, entry.seal));
+            self.logged_keys = Some((index, entry.seal));
         }
-        let promised = self.promises.check(index, self.log_number, || leaf);
-        self.findings.extend(promised);
+        let receipt_findings = self.receipts.check(index, self.log_number, || leaf);
+        self.findings.extend(receipt_findings);
         // [AUD-3] Each entry under the checkpoint MUST be the leaf that the tiles have there.
         let is_same = self.tree.leaf(leaf, &mut self.findings);
         if !is_same {
@@ -409,7 +409,7 @@ impl Auditor {
         is_same
     }
 
-    fn opens(&self, entry: &Entry) -> bool {
+    fn opens_log(&self, entry: &Entry) -> bool {
         entry.entry_type == EntryType::OPENED && entry.seal == Digest::of(self.origin().as_bytes())
     }
 
@@ -431,7 +431,7 @@ impl Auditor {
             candidates.extend(layer.map(|listed| listed.key));
             // What a list says of a key's end holds from where the log notes that list.
             let is_later = self.given_keys.is_some_and(|given| {
-                !self.reads_records && self.noted_keys.is_none_or(|(_, noted)| noted != given)
+                !self.reads_records && self.logged_keys.is_none_or(|(_, noted)| noted != given)
             });
             candidates.retain(|key| match is_later {
                 true => keys.lists(KeyUse::LAYER, key),
@@ -449,14 +449,14 @@ impl Auditor {
                 Err(error) => failed = What::Statement(error),
             }
         }
-        if self.is_cut(&candidates, commit, statement, leaves) {
+        if self.is_truncated(&candidates, commit, statement, leaves) {
             return Some(Finding::at(self.next, What::CutCommit));
         }
         Some(Finding::at(first, failed))
     }
 
     /// Whether the commit was signed over these entries and some that the log has behind them.
-    fn is_cut(
+    fn is_truncated(
         &self,
         keys: &[PublicKey],
         commit: &Commit,
@@ -475,37 +475,37 @@ impl Auditor {
         })
     }
 
-    fn message(&mut self, placed: &Placed<'_>) {
-        let sealer = Sealer {
+    fn check_message(&mut self, logged: &LoggedRecord<'_>) {
+        let sealer = SealContext {
             key: self.sealer,
             root: self.node,
             keys: self.keys.as_ref(),
-            known: &self.known,
+            known: &self.statements,
             is_trusted: self.is_trusted && self.keys.is_some(),
             reads_records: self.reads_records,
         };
-        let findings = self.messages.take(placed, sealer, &mut self.erased, &mut self.summary);
+        let findings = self.messages.push(logged, sealer, &mut self.erased, &mut self.summary);
         self.findings.extend(findings);
     }
 
     /// Takes an entry that stands for no message of its own.
-    fn note(&mut self, index: u64, record: &Record) {
+    fn check_note(&mut self, index: u64, record: &Record) {
         let entry = &record.entry;
         // [AUD-4] [ERA-8] What the node noted of itself nobody may erase: its configuration, whom it revoked, what was erased.
-        let is_gone = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
-        if self.reads_records && is_gone && entry.entry_type == EntryType::CHANGES {
+        let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
+        if self.reads_records && is_erased && entry.entry_type == EntryType::CHANGES {
             self.erased.lost_changes(index);
-        } else if self.reads_records && is_gone {
+        } else if self.reads_records && is_erased {
             self.findings.push(Finding::at(index, What::NoteGone));
         }
         if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
             if self.reads_records {
-                let finding = self.erased.say(index, record);
+                let finding = self.erased.add_erasure_note(index, record);
                 self.findings.extend(finding);
             }
             return;
         }
-        if !self.reads_records || is_gone {
+        if !self.reads_records || is_erased {
             return;
         }
         let Some(content) = record.hidden.content(&entry.seal) else {
@@ -518,7 +518,7 @@ impl Auditor {
         } else if entry.entry_type == EntryType::KEYS && noted_list(record, &self.node).is_none() {
             self.findings.push(Finding::at(index, What::BadKeyList));
         } else if entry.entry_type == EntryType::EXPIRED {
-            self.findings.extend(self.erased.expire(index, record));
+            self.findings.extend(self.erased.add_expiry_note(index, record));
         }
     }
 }

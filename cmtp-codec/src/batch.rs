@@ -87,10 +87,10 @@ struct Item {
 }
 
 impl Item {
-    fn write(self, above: &Fqmn) -> Result<BatchWrite, BatchError> {
+    fn write(self, parent: &Fqmn) -> Result<BatchWrite, BatchError> {
         let Self { key, value, base64, delete, content_type, ttl, if_state_version } = self;
         let invalid = |reason: &str| BatchError::Write { key: key.clone(), reason: reason.into() };
-        let target = Fqmn::parse_target(&format!("{}:{key}", above.target()));
+        let target = Fqmn::parse_target(&format!("{}:{key}", parent.target()));
         let target = target.map_err(|error| invalid(&error.kind.to_string()))?;
         let value = match (value, base64, delete) {
             (Some(text), None, false) => Some(Bytes::from(text)),
@@ -151,10 +151,10 @@ fn items<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<Vec<T>, BatchError
     if items.is_empty() { Err(BatchError::Empty) } else { Ok(items) }
 }
 
-fn writes(above: &Fqmn, items: impl Iterator<Item = Item>) -> Result<Vec<BatchWrite>, BatchError> {
+fn writes(parent: &Fqmn, items: impl Iterator<Item = Item>) -> Result<Vec<BatchWrite>, BatchError> {
     let mut seen = HashSet::new();
     let writes = items.map(|item| {
-        let write = item.write(above)?;
+        let write = item.write(parent)?;
         match seen.replace(write.target.target().to_owned()) {
             Some(target) => Err(BatchError::Duplicate(target)),
             None => Ok(write),

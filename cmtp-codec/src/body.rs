@@ -53,15 +53,15 @@ impl End {
 
     /// Writes the frame.
     pub(crate) fn write(body: &Body, signature: Option<&Signature>, out: &mut BytesMut) {
-        let (form, hides): (u8, &[u8]) = match body {
+        let (form, salt_or_hash): (u8, &[u8]) = match body {
             Body::Present { salt, .. } => (0, &salt.0),
             Body::Withheld(hash) => (WITHHELD, &hash.0),
             Body::Absent => return debug_assert!(false, "a layer with the flag `body` has one"),
         };
-        let length = 1 + hides.len() + signature.map_or(0, |signature| signature.0.len());
+        let length = 1 + salt_or_hash.len() + signature.map_or(0, |signature| signature.0.len());
         framing::write_measured(FrameType::END, length, out, |out| {
             out.put_u8(form);
-            out.put_slice(hides);
+            out.put_slice(salt_or_hash);
             if let Some(signature) = signature {
                 out.put_slice(&signature.0);
             }

@@ -45,7 +45,7 @@ impl Core {
     pub(crate) fn check(&self) -> Result<(), Kind> {
         // [FRM-11] Step, flags, status and time as chapter 3 allows …
         check_flags(self.flags, self.step, self.number)?;
-        check_place(self.step, self.status, self.number)?;
+        check_position(self.step, self.status, self.number)?;
         if self.time > varint::MAX {
             return Err(Kind::TimeTooLarge);
         }
@@ -157,7 +157,7 @@ pub(crate) fn check_flags(flags: LayerFlags, step: Step, number: u32) -> Result<
 }
 
 /// Refuses a status or an origin where none may stand.
-pub(crate) fn check_place(step: Step, status: Status, number: u32) -> Result<(), Kind> {
+pub(crate) fn check_position(step: Step, status: Status, number: u32) -> Result<(), Kind> {
     // [LAY-5] A status MUST be at most `status-max`.
     if u64::from(status.0) > limits::STATUS_MAX {
         return Err(Kind::StatusTooLarge);

@@ -15,13 +15,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_libraries_give_the_same() {
+    fn backends_agree() {
         for length in (0..200).step_by(7) {
             let bytes = vec![length; usize::from(length)];
             let (mut hash, mut other) = (Sha256::new(), portable::Sha256::new());
-            for piece in bytes.chunks(64) {
-                hash.update(piece);
-                other.update(piece);
+            for chunk in bytes.chunks(64) {
+                hash.update(chunk);
+                other.update(chunk);
             }
             let digest = sha256(&bytes);
             assert_eq!([hash.finish(), other.finish(), portable::sha256(&bytes)], [digest; 3]);

@@ -116,7 +116,7 @@ impl Envelope {
     ) -> Self {
         let (sender, tag) = (key.public(), Tag::Signature(Signature([0; 64])));
         let mut envelope = Self { kind, key_id, sender, tag, payload: payload.into() };
-        envelope.tag = Tag::Signature(key.sign(uses::BUS, &envelope.tagged(head)));
+        envelope.tag = Tag::Signature(key.sign(uses::BUS, &envelope.tag_input(head)));
         envelope
     }
 
@@ -143,7 +143,7 @@ impl Envelope {
         }
         let scheme = BusAuth(cursor.u8()?);
         // [NAT-10] … an ask or keys of another scheme than `signature`, …
-        if is_of_keys(kind) && scheme != BusAuth::SIGNATURE {
+        if is_key_exchange(kind) && scheme != BusAuth::SIGNATURE {
             return Err(Kind::EnvelopeScheme.at(2));
         }
         let key_id = KeyId(cursor.array()?);
@@ -213,7 +213,7 @@ impl Envelope {
     }
 
     /// What the tag is over.
-    fn tagged(&self, head: Digest) -> Vec<u8> {
+    fn tag_input(&self, head: Digest) -> Vec<u8> {
         [&self.header()[..], &head.0, &self.payload].concat()
     }
 
@@ -237,7 +237,7 @@ impl Envelope {
             }
             (Proof::Signature, Tag::Signature(signature)) => self
                 .sender
-                .verify(uses::BUS, &self.tagged(head), signature)
+                .verify(uses::BUS, &self.tag_input(head), signature)
                 .map_err(EnvelopeError::Signature),
             (_, tag) => Err(EnvelopeError::Scheme(tag.scheme())),
         }
@@ -358,7 +358,7 @@ impl fmt::Debug for MacKey {
     }
 }
 
-fn is_of_keys(kind: BusKind) -> bool {
+fn is_key_exchange(kind: BusKind) -> bool {
     kind == BusKind::ASK || kind == BusKind::KEYS
 }
 

@@ -38,7 +38,7 @@ impl Fqmn {
         let opcode = parse::target(target)?;
         let fqmn = Self { target: target.to_owned(), opcode, args: None };
         match args {
-            Some((at, args)) => fqmn.with_args(args).map_err(|error| error.moved(at)),
+            Some((at, args)) => fqmn.with_args(args).map_err(|error| error.shifted(at)),
             None => Ok(fqmn),
         }
     }
@@ -73,7 +73,7 @@ impl Fqmn {
         if Opcode::from_name(first).is_some() {
             return Self::parse(text);
         }
-        if let Some(opcode) = older_spelling(first) {
+        if let Some(opcode) = legacy_opcode(first) {
             let rest = text.strip_prefix(first).unwrap_or_default();
             return Self::parse(&format!("{opcode}{rest}"));
         }
@@ -235,7 +235,7 @@ impl FqmnError {
         }
     }
 
-    fn moved(self, by: usize) -> Self {
+    fn shifted(self, by: usize) -> Self {
         Self { offset: self.offset + by, ..self }
     }
 }
@@ -358,13 +358,13 @@ pub fn encode_segment(text: &str) -> Cow<'_, str> {
 
 /// The inverse of [`encode_segment`] for a segment that was parsed.
 fn decode_segment(text: &str) -> Cow<'_, str> {
-    let mut pieces = text.split('%');
-    let mut decoded = String::from(pieces.next().unwrap_or_default());
+    let mut parts = text.split('%');
+    let mut decoded = String::from(parts.next().unwrap_or_default());
     if decoded.len() == text.len() {
         return Cow::Borrowed(text);
     }
-    for piece in pieces {
-        if let Some((digits, rest)) = piece.split_at_checked(2) {
+    for part in parts {
+        if let Some((digits, rest)) = part.split_at_checked(2) {
             decoded.extend(u8::from_str_radix(digits, 16).map(char::from));
             decoded.push_str(rest);
         }
@@ -373,7 +373,7 @@ fn decode_segment(text: &str) -> Cow<'_, str> {
 }
 
 /// `0Sx` and the like: the spelling before this version's.
-fn older_spelling(element: &str) -> Option<Opcode> {
+fn legacy_opcode(element: &str) -> Option<Opcode> {
     let letters = element.strip_prefix('0')?.strip_suffix('x')?;
     Opcode::from_name(&format!("{OPCODE_PREFIX}{letters}"))
 }
@@ -448,7 +448,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn texts_read_and_write() {
+    fn fqmns_round_trip() {
         // Text, target, arguments, whether it is a write, decoded elements.
         type Row<'a> = (&'a str, &'a str, Option<&'a str>, bool, &'a [&'a str]);
         let table: [Row<'_>; 9] = [
@@ -509,7 +509,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn faults_have_a_kind_a_place_and_a_rule() {
+    fn errors_report_kind_offset_and_rule() {
         let table = [
             // [FQN-1]
             ("0xS:a b", Kind::Reserved(b' '), 5, "FQN-1"),
@@ -572,7 +572,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_reserved_byte_travels_encoded() {
+    fn every_reserved_byte_is_encoded() {
         // [FQN-1]
         for byte in 0_u8..=0x7f {
             let reserved = byte <= 0x20 || byte == 0x7f || b"\"%*:[]".contains(&byte);
@@ -585,7 +585,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn limits_hold_to_the_byte() {
+    fn limits_are_exact() {
         // [FQN-5] [FQN-7]
         let target = |length: usize| format!("0xS:{}", "a".repeat(length - 4));
         let longest = target(1_024);
@@ -611,7 +611,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn arguments_obey_rfc_8259_and_no_more() {
+    fn arguments_follow_rfc_8259_exactly() {
         // [FQN-7]
         let good = [
             "[]",
@@ -695,7 +695,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn sugar_is_resolved_for_clients_and_refused_on_the_wire() {
+    fn sugar_is_resolved_for_clients_and_rejected_on_the_wire() {
         let table = [
             ("0Sx:0x001:echo", "0xS:0x001:echo"),
             ("0RWx:register:a", "0xRW:register:a"),
@@ -743,7 +743,7 @@ pub(crate) mod tests {
             assert_eq!(is_write(opcode), opcode.to_string().len() == 4);
             assert!(!is_write(read_form(opcode)));
             assert_eq!(read_form(opcode).to_string(), opcode.to_string()[..3]);
-            assert_eq!(older_spelling(&opcode.to_string()), None);
+            assert_eq!(legacy_opcode(&opcode.to_string()), None);
         }
         assert_eq!(read_form(Opcode::SW), Opcode::S);
         assert_eq!(read_form(Opcode::S), Opcode::S);
@@ -751,7 +751,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(text in any::<String>(), tail in "[0xSREW:%3A\\[\\]\"*a日,{}]{0,40}") {
+        fn parsers_never_panic(text in any::<String>(), tail in "[0xSREW:%3A\\[\\]\"*a日,{}]{0,40}") {
             for text in [&text, &tail, &format!("0xS:{text}"), &format!("0xE:{tail}"), &format!("0xS:a:[{tail}")] {
                 let _ = Fqmn::from_sugar(text);
                 let _ = crate::pattern::Pattern::parse(text);
@@ -764,7 +764,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn targets_read_back(fqmn in targets()) {
+        fn targets_round_trip(fqmn in targets()) {
             let text = fqmn.to_string();
             prop_assert_eq!(Fqmn::parse(&text), Ok(fqmn.clone()));
             prop_assert_eq!(Fqmn::parse_target(&text), Ok(fqmn.clone()));
@@ -777,7 +777,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn arguments_read_back(fqmn in targets(), args in json()) {
+        fn arguments_round_trip(fqmn in targets(), args in json()) {
             let text = format!("{fqmn}:{args}");
             match Fqmn::parse(&text) {
                 Ok(fqmn) => {

@@ -45,7 +45,7 @@ impl fmt::Debug for Salt {
 
 /// P: the leaf of all public fields.
 pub fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
-    let mut image = Image::<LONG>::new(tags::PUBLIC_LEAF);
+    let mut image = Preimage::<LONG>::new(tags::PUBLIC_LEAF);
     image.bytes(&salt.0);
     image.bytes(&count16(fields.len()).to_be_bytes());
     for field in fields {
@@ -56,7 +56,7 @@ pub fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
 
 /// The leaf of one private field.
 pub fn private_leaf(salt: &Salt, field: &Field) -> Digest {
-    let mut image = Image::<LONG>::new(tags::PRIVATE_LEAF);
+    let mut image = Preimage::<LONG>::new(tags::PRIVATE_LEAF);
     image.bytes(&salt.0);
     image.field(field);
     image.digest()
@@ -64,7 +64,7 @@ pub fn private_leaf(salt: &Salt, field: &Field) -> Digest {
 
 /// R: the root over a layer's leaves, the public one first.
 pub fn fields_root(public: Digest, private: impl ExactSizeIterator<Item = Digest>) -> Digest {
-    let mut image = Image::<SHORT>::new(tags::FIELDS_ROOT);
+    let mut image = Preimage::<SHORT>::new(tags::FIELDS_ROOT);
     image.bytes(&count32(private.len() + 1).to_be_bytes());
     image.bytes(&public.0);
     for leaf in private {
@@ -75,7 +75,7 @@ pub fn fields_root(public: Digest, private: impl ExactSizeIterator<Item = Digest
 
 /// B: the hash of a body.
 pub fn body(salt: &Salt, body: &[u8]) -> Digest {
-    let mut image = Image::<SHORT>::new(tags::BODY);
+    let mut image = Preimage::<SHORT>::new(tags::BODY);
     image.bytes(&salt.0);
     image.bytes(&(body.len() as u64).to_be_bytes());
     image.bytes(&Digest::of(body).0);
@@ -83,26 +83,26 @@ pub fn body(salt: &Salt, body: &[u8]) -> Digest {
 }
 
 /// A pre-image, gathered so that the hash function is fed few and long pieces, most of the time one. `N` is how much most have.
-pub(crate) struct Image<const N: usize> {
-    gathered: [u8; N],
+pub(crate) struct Preimage<const N: usize> {
+    buffer: [u8; N],
     length: usize,
     /// What did not fit, hashed so far.
     hash: Option<Sha256>,
 }
 
-impl<const N: usize> Image<N> {
+impl<const N: usize> Preimage<N> {
     #[inline]
     pub(crate) fn new<const TAG: usize>(tag: [u8; TAG]) -> Self {
-        let mut image = Self { gathered: [0; N], length: 0, hash: None };
+        let mut image = Self { buffer: [0; N], length: 0, hash: None };
         image.bytes(&tag);
         image
     }
 
     #[inline]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        match self.gathered.get_mut(self.length..self.length + bytes.len()) {
-            Some(room) => {
-                room.copy_from_slice(bytes);
+        match self.buffer.get_mut(self.length..self.length + bytes.len()) {
+            Some(slot) => {
+                slot.copy_from_slice(bytes);
                 self.length += bytes.len();
             }
             None => self.overflow(bytes),
@@ -112,11 +112,11 @@ impl<const N: usize> Image<N> {
     #[cold]
     fn overflow(&mut self, bytes: &[u8]) {
         let hash = self.hash.get_or_insert_with(Sha256::new);
-        hash.update(&self.gathered[..self.length]);
+        hash.update(&self.buffer[..self.length]);
         self.length = 0;
-        match self.gathered.get_mut(..bytes.len()) {
-            Some(room) => {
-                room.copy_from_slice(bytes);
+        match self.buffer.get_mut(..bytes.len()) {
+            Some(slot) => {
+                slot.copy_from_slice(bytes);
                 self.length = bytes.len();
             }
             None => hash.update(bytes),
@@ -134,12 +134,12 @@ impl<const N: usize> Image<N> {
 
     #[inline]
     pub(crate) fn digest(&self) -> Digest {
-        let gathered = &self.gathered[..self.length];
+        let buffer = &self.buffer[..self.length];
         match &self.hash {
-            None => Digest::of(gathered),
+            None => Digest::of(buffer),
             Some(hash) => {
                 let mut hash = hash.clone();
-                hash.update(gathered);
+                hash.update(buffer);
                 Digest(hash.finish())
             }
         }
@@ -167,10 +167,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pre_images_of_all_lengths_are_hashed_as_another_library_does() {
+    fn preimages_of_all_lengths_match_the_sha2_crate() {
         for length in (0..3 * LONG).step_by(61) {
             let value = vec![7; length];
-            let mut image = Image::<LONG>::new(tags::BODY);
+            let mut image = Preimage::<LONG>::new(tags::BODY);
             image.bytes(&value);
             image.bytes(&value[..length / 3]);
             let bytes = [&tags::BODY[..], &value, &value[..length / 3]].concat();

@@ -37,7 +37,7 @@ impl PublicKey {
         bytes: &[u8],
         signature: &Signature,
     ) -> Result<(), SignatureError> {
-        if self.may_be_refused() {
+        if self.needs_full_check() {
             self.check()?;
         }
         // [SIG-1] [SIG-4] The library refuses S ≥ L and an A that is no point, recomputes R without the cofactor and
@@ -51,7 +51,7 @@ impl PublicKey {
 
     /// Whether the bytes could be a key of small order or one in another than its canonical encoding, told without
     /// arithmetic on the curve: a signature costs enough without a second decompression of its key.
-    fn may_be_refused(&self) -> bool {
+    fn needs_full_check(&self) -> bool {
         let mut y = self.0;
         y[31] &= !SIGN_OF_X;
         // Not canonical: y ≥ p = 2^255 − 19, or a sign for x = 0, which the points of order 1 and 2 have.
@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_is_for_one_use_only() {
+    fn signature_is_bound_to_its_use() {
         let key = SigningKey::from_seed(&[7; 32]).unwrap();
         let signature = key.sign("layer", b"x");
         assert_eq!(key.public().verify("layer", b"x", &signature), Ok(()));
@@ -257,30 +257,30 @@ mod tests {
     }
 
     #[test]
-    fn what_a_quick_look_lets_pass_is_no_key_of_small_order_nor_a_second_spelling() {
+    fn fast_check_flags_all_small_order_and_non_canonical_keys() {
         // [SIG-2] [SIG-3] The quick look is exact for all of small order and for all spellings of them, and for y ≥ p.
         for point in EIGHT_TORSION {
             for sign in [0, SIGN_OF_X] {
                 let mut key = PublicKey(point.compress().0);
                 key.0[31] ^= sign;
-                assert!(key.may_be_refused(), "{key:?}");
+                assert!(key.needs_full_check(), "{key:?}");
             }
         }
         for low in 0xed..=0xff_u8 {
             for high in [0x7f, 0xff] {
                 let mut key = PublicKey([0xff; 32]);
                 (key.0[0], key.0[31]) = (low, high);
-                assert!(key.may_be_refused() && key.check().is_err(), "{key:?}");
+                assert!(key.needs_full_check() && key.check().is_err(), "{key:?}");
             }
         }
         for seed in 0..100 {
             let key = SigningKey::from_seed(&[seed; 32]).unwrap().public();
-            assert!(!key.may_be_refused() && key.check().is_ok());
+            assert!(!key.needs_full_check() && key.check().is_ok());
         }
     }
 
     #[test]
-    fn a_did_reads_back() {
+    fn did_round_trips() {
         // [CNV-3]
         let key = SigningKey::from_seed(&[9; 32]).unwrap().public();
         assert_eq!(key.to_string().parse(), Ok(key));

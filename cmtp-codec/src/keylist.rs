@@ -39,8 +39,8 @@ impl Verified<KeyList> {
 
     /// [LOG-3] By which checkpoints of this origin are signed: its keys for `log`, where it is one of the node's logs.
     pub fn log_keys(&self, origin: &str) -> Vec<VerifierKey> {
-        let is_its = parse_log_origin(origin).is_some_and(|(node, _)| node == self.root);
-        let listed = self.keys.iter().filter(|listed| is_its && listed.key_use == KeyUse::LOG);
+        let matches = parse_log_origin(origin).is_some_and(|(node, _)| node == self.root);
+        let listed = self.keys.iter().filter(|listed| matches && listed.key_use == KeyUse::LOG);
         // A key that nobody may use signs nothing.
         listed.filter_map(|it| VerifierKey::new(origin, NoteKind::Ed25519, it.key).ok()).collect()
     }
@@ -59,7 +59,7 @@ impl Verified<KeyList> {
     }
 
     /// Whether a seal by this key, with the proof that it carries, is one that only the node can have made.
-    pub(crate) fn believes(&self, key: &PublicKey, proof: Option<&Bytes>) -> bool {
+    pub(crate) fn trusts_seal(&self, key: &PublicKey, proof: Option<&Bytes>) -> bool {
         let is_under_mark = || {
             let proof = std::str::from_utf8(proof?).ok()?;
             let proof = LogProof::parse(proof).ok()?;

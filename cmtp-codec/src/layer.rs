@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use cmtp_spec::{FieldClass, FieldIndex, FrameType, LayerFlags, Status, Step, limits};
 
 use crate::body::{BODY_CHUNK, Body, End};
-use crate::core::{Core, check_flags, check_known, check_place};
+use crate::core::{Core, check_flags, check_known, check_position};
 use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::field::{Field, OwnFields, Private};
@@ -222,7 +222,7 @@ impl Layer {
     /// The rule that a reader would find broken.
     pub fn check(&self, number: u32) -> Result<(), Kind> {
         check_flags(self.flags, self.step, number)?;
-        check_place(self.step, self.status, number)?;
+        check_position(self.step, self.status, number)?;
         if self.has(LayerFlags::BODY) == matches!(self.body, Body::Absent) {
             return Err(Kind::FlagsDisagree);
         }
@@ -314,7 +314,7 @@ impl Layer {
         for private in &self.private {
             private.encode(out);
         }
-        if let Some(signature) = self.own_signature() {
+        if let Some(signature) = self.inline_signature() {
             out.put_slice(&signature.0);
         }
     }
@@ -334,11 +334,11 @@ impl Layer {
             + self.public_salt.0.len()
             + self.public.iter().map(Field::encoded_length).sum::<usize>()
             + self.private.iter().map(Private::encoded_length).sum::<usize>()
-            + self.own_signature().map_or(0, |signature| signature.0.len())
+            + self.inline_signature().map_or(0, |signature| signature.0.len())
     }
 
     /// The signature, where LAYER carries it; that of a layer with a body stands in END.
-    const fn own_signature(&self) -> Option<&Signature> {
+    const fn inline_signature(&self) -> Option<&Signature> {
         if self.has(LayerFlags::BODY) { None } else { self.signature.as_ref() }
     }
 
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layer_is_measured_without_being_written() {
+    fn payload_length_matches_the_encoding() {
         // [LIM-2]
         let limit = limits::LAYER_FRAME_MAX as usize;
         for length in [1_000, limit - 1, limit, limit + 1] {

@@ -1,10 +1,10 @@
 //! RFC 6962 trees over the leaf hashes of one commit: `cmtp-spec/spec/13-receipts.md`.
 
-use crate::hash::{Digest, Image, SHORT};
+use crate::hash::{Digest, Preimage, SHORT};
 
 /// The leaf hash of an entry.
 pub fn leaf(entry: &[u8]) -> Digest {
-    let mut image = Image::<SHORT>::new([LEAF]);
+    let mut image = Preimage::<SHORT>::new([LEAF]);
     image.bytes(entry);
     image.digest()
 }
@@ -73,21 +73,21 @@ pub fn verify_path(leaf: Digest, offset: u32, count: u32, path: &[Digest], root:
     if offset >= count {
         return false;
     }
-    let (mut place, mut last, mut hash) = (offset, count - 1, leaf);
+    let (mut index, mut last, mut hash) = (offset, count - 1, leaf);
     for sibling in path {
         if last == 0 {
             return false;
         }
-        if place % 2 == 1 || place == last {
+        if index % 2 == 1 || index == last {
             hash = node(sibling, &hash);
-            while place.is_multiple_of(2) && place != 0 {
-                place >>= 1;
+            while index.is_multiple_of(2) && index != 0 {
+                index >>= 1;
                 last >>= 1;
             }
         } else {
             hash = node(&hash, sibling);
         }
-        place >>= 1;
+        index >>= 1;
         last >>= 1;
     }
     last == 0 && hash == root
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_is_the_one_that_rfc_6962_defines() {
+    fn tree_matches_rfc_6962() {
         // [RCP-4]
         for count in 0..=70 {
             let leaves = leaves(count);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn every_path_leads_to_the_root_and_no_other_does() {
+    fn only_the_right_path_verifies() {
         // [RCP-4]
         for count in 1..=70 {
             let leaves = leaves(count);

@@ -70,7 +70,7 @@ where
 }
 
 /// An object that may be left out, but not be `null`.
-pub(crate) fn given_object<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
+pub(crate) fn non_null_object<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
@@ -79,7 +79,7 @@ where
 }
 
 /// A value that may be left out, but not be `null`.
-pub(crate) fn given<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
+pub(crate) fn non_null<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,

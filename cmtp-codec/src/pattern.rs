@@ -60,20 +60,20 @@ impl Pattern {
         }
         // Both begin with an opcode, and have something behind it.
         let is_colon = |byte: &u8| *byte == b':';
-        let behind = |text: &[u8]| text.iter().position(is_colon).unwrap_or(text.len());
-        let (wanted, given) = (self.text.as_bytes(), target.target().as_bytes());
-        let (wanted, given) = (&wanted[behind(wanted)..], &given[behind(given)..]);
+        let first_colon = |text: &[u8]| text.iter().position(is_colon).unwrap_or(text.len());
+        let (pattern, actual) = (self.text.as_bytes(), target.target().as_bytes());
+        let (pattern, actual) = (&pattern[first_colon(pattern)..], &actual[first_colon(actual)..]);
         if !self.has_wildcard {
-            return wanted == given;
+            return pattern == actual;
         }
-        let (mut wanted, mut given) =
-            (wanted.split(is_colon).skip(1), given.split(is_colon).skip(1));
+        let (mut pattern, mut actual) =
+            (pattern.split(is_colon).skip(1), actual.split(is_colon).skip(1));
         loop {
-            match (wanted.next(), given.next()) {
+            match (pattern.next(), actual.next()) {
                 (None, None) => return true,
-                (Some(wanted), Some(_)) if wanted == ANY_TAIL.as_bytes() => return true,
-                (Some(wanted), Some(given))
-                    if wanted == ANY_ELEMENT.as_bytes() || wanted == given => {}
+                (Some(pattern), Some(_)) if pattern == ANY_TAIL.as_bytes() => return true,
+                (Some(pattern), Some(actual))
+                    if pattern == ANY_ELEMENT.as_bytes() || pattern == actual => {}
                 _ => return false,
             }
         }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused() {
+    fn invalid_patterns_are_rejected() {
         let fqmn = |kind: Kind, offset| PatternError::Fqmn(kind.at(offset));
         let table = [
             ("0xSW:a", PatternError::WriteForm { offset: 0 }),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_includes_what_is_narrower() {
+    fn pattern_includes_narrower_patterns() {
         // [SES-8]
         let all = ["0xS:a", "0xS:*", "0xS:**", "0xS:a:*", "0xS:a:**", "0xS:*:b", "0xR:**"];
         let includes = |wide: &str| {
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scope_parts_reads_from_writes() {
+    fn scope_separates_reads_from_writes() {
         // [ADM-7]
         let scope =
             Scope::new(patterns(&["0xS:**", "0xS:a", "0xR:*"]), patterns(&["0xS:w"])).unwrap();
@@ -327,8 +327,8 @@ mod tests {
                 prop_assert!(Pattern::parse(&elements.join(":")).unwrap().covers(&fqmn));
             }
             // Wildcards in the places of nested opcodes and of segments that no opcode needs.
-            for (place, element) in elements.iter_mut().enumerate().skip(1) {
-                if nested_write(element) || wild >> (place % 32) & 1 == 1 {
+            for (position, element) in elements.iter_mut().enumerate().skip(1) {
+                if nested_write(element) || wild >> (position % 32) & 1 == 1 {
                     *element = ANY_ELEMENT.to_owned();
                 }
             }

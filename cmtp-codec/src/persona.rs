@@ -154,12 +154,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_secret_is_told_by_what_is_printed() {
+    fn debug_and_errors_reveal_no_secret() {
         let root = Root::new([7; 32]);
         assert_eq!(format!("{root:?}"), "Root(…)");
         let words = root.to_words();
-        let slip = words.replacen(words.split(' ').next().unwrap(), "sesame", 1);
-        let error = Root::from_words(&slip).unwrap_err();
+        let mistyped = words.replacen(words.split(' ').next().unwrap(), "sesame", 1);
+        let error = Root::from_words(&mistyped).unwrap_err();
         assert_eq!(error, WordsError::Unknown { number: 1 });
         assert!(!error.to_string().contains("sesame"));
     }

@@ -175,9 +175,9 @@ pub enum PolicyFilesError {
 }
 
 fn is_file_name(name: &str) -> bool {
-    const LENGTHS: Range<usize> = 1..limits::POLICY_FILE_NAME_MAX as usize + 1 - ENDING.len();
+    const LENGTHS: Range<usize> = 1..limits::POLICY_FILE_NAME_MAX as usize + 1 - EXTENSION.len();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    name.strip_suffix(ENDING).is_some_and(|stem| {
+    name.strip_suffix(EXTENSION).is_some_and(|stem| {
         LENGTHS.contains(&stem.len()) && stem.bytes().all(is_plain) && !stem.starts_with('.')
     })
 }
@@ -195,7 +195,7 @@ fn take_slice<'a>(left: &mut &'a [u8], length: usize) -> Result<&'a [u8], Policy
 }
 
 /// What the names of policy files end with.
-const ENDING: &str = ".cedar";
+const EXTENSION: &str = ".cedar";
 const MAGIC: [u8; 8] = *b"CMTPPOL\n";
 /// Bytes of a short listing beside its files.
 const HEAD: usize = 128;

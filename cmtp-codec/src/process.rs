@@ -45,7 +45,7 @@ impl StepTaken {
         self.flags.0 & flag.0 != 0
     }
 
-    fn refuses(&self) -> bool {
+    fn is_error(&self) -> bool {
         self.status >= Status::BAD_REQUEST
     }
 }
@@ -58,32 +58,36 @@ impl StepTaken {
 pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessError> {
     let Some((graph, start)) = graph(opcode) else { return check_no_opcode(opcode, steps) };
     // [PRC-2] Where layer 1 is the last one and an admit layer that refuses, the origin MAY be unsigned.
-    let excused = matches!(steps, [_, admit] if admit.step == Step::ADMIT && admit.refuses());
+    let may_be_unsigned =
+        matches!(steps, [_, admit] if admit.step == Step::ADMIT && admit.is_error());
 
     let mut walk = Walk::new(graph);
     walk.enter(*start);
-    for (layer, taken) in steps.iter().enumerate() {
+    for (layer, current) in steps.iter().enumerate() {
         let before = walk.take_states();
         let mut unsigned = false;
         for &id in &before {
             let State::Step { step, signed, next, stop } = &graph.states[id] else { continue };
-            if *step != taken.step {
+            if *step != current.step {
                 continue;
             }
-            if *signed && !taken.has(LayerFlags::SIGNED) && !(excused && *step == Step::ORIGIN) {
+            if *signed
+                && !current.has(LayerFlags::SIGNED)
+                && !(may_be_unsigned && *step == Step::ORIGIN)
+            {
                 unsigned = true;
                 continue;
             }
             // [PRC-1] … or a beginning of it whose last layer has a status of 400 or more.
             // [PRC-10] After such a layer a layer other than `check` MUST NOT follow.
-            walk.enter(if taken.refuses() { *stop } else { *next });
+            walk.enter(if current.is_error() { *stop } else { *next });
         }
         if walk.states.is_empty() {
             return Err(if unsigned {
-                ProcessError::Unsigned { layer, step: taken.step }
+                ProcessError::Unsigned { layer, step: current.step }
             } else {
                 let expected = Expected(graph.steps(&before));
-                ProcessError::Unexpected { layer, step: taken.step, expected }
+                ProcessError::Unexpected { layer, step: current.step, expected }
             });
         }
     }
@@ -99,7 +103,7 @@ pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessE
 /// The status of a message.
 pub fn message_status(steps: &[StepTaken]) -> Status {
     // [PRC-4] The status of a message is the status of its last layer whose status is not 0; 0 if there is none.
-    let mut statuses = steps.iter().rev().map(|taken| taken.status);
+    let mut statuses = steps.iter().rev().map(|current| current.status);
     statuses.find(|&status| status != Status::NONE).unwrap_or(Status::NONE)
 }
 
@@ -255,7 +259,7 @@ fn check_no_opcode(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessErr
             if opcode == NO_OPCODE
                 && origin.step == Step::ORIGIN
                 && admit.step == Step::ADMIT
-                && admit.refuses() =>
+                && admit.is_error() =>
         {
             effect::check_effect(opcode, steps)
         }
@@ -264,13 +268,16 @@ fn check_no_opcode(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessErr
 }
 
 fn check_segments(steps: &[StepTaken]) -> Result<(), ProcessError> {
-    let last = steps.iter().rposition(|taken| taken.step == Step::SEGMENT);
-    for (layer, taken) in steps.iter().enumerate() {
-        if taken.step != Step::SEGMENT {
+    let last = steps.iter().rposition(|current| current.step == Step::SEGMENT);
+    for (layer, current) in steps.iter().enumerate() {
+        if current.step != Step::SEGMENT {
             continue;
         }
         // [PRC-5] If there is a segment, the last one MUST carry `complete` or `cut`, and no other.
-        match (Some(layer) == last, taken.has(LayerFlags::COMPLETE) || taken.has(LayerFlags::CUT)) {
+        match (
+            Some(layer) == last,
+            current.has(LayerFlags::COMPLETE) || current.has(LayerFlags::CUT),
+        ) {
             (true, false) => return Err(ProcessError::OpenStream { layer }),
             (false, true) => return Err(ProcessError::EndBeforeEnd { layer }),
             _ => {}
@@ -327,8 +334,8 @@ impl Graph {
                 parts.iter().rev().fold(next, |next, part| self.add(part, next, stop))
             }
             Process::Alt(parts) => {
-                let ways = parts.iter().map(|part| self.add(part, next, stop)).collect();
-                self.push(State::Any(ways))
+                let branches = parts.iter().map(|part| self.add(part, next, stop)).collect();
+                self.push(State::Any(branches))
             }
             Process::Star(part) => {
                 let again = self.push(State::Any(Vec::new()));
@@ -391,7 +398,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             match &self.graph.states[id] {
-                State::Any(ways) => self.open.extend(ways),
+                State::Any(branches) => self.open.extend(branches),
                 State::Done | State::Step { .. } => self.states.push(id),
             }
         }
@@ -449,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_that_hold() {
+    fn valid_processes_are_accepted() {
         let table = [
             // [PRC-1]
             (Opcode::S, "origin admit serve:200"),
@@ -494,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_that_do_not() {
+    fn invalid_processes_are_rejected() {
         let work = "resolve or dispatch or serve or assemble";
         let table = [
             // [PRC-1]
@@ -595,9 +602,9 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_dispatched_says_what_came_of_it() {
+    fn dispatched_write_reports_its_effect() {
         // [PRC-6]
-        let holds = [
+        let valid = [
             (Opcode::SW, "origin+ admit dispatch:404-"),
             (Opcode::SW, "origin+ admit dispatch serve:503-"),
             (Opcode::EW, "origin+ admit dispatch serve:504?"),
@@ -622,13 +629,13 @@ mod tests {
             (Opcode::PW, "origin+ admit forward:504?"),
             (Opcode::PW, "origin+ admit forward admit dispatch serve:504? check:504?"),
         ];
-        for (opcode, words) in holds {
+        for (opcode, words) in valid {
             assert_eq!(check(opcode, words), Ok(()), "{opcode} {words}");
         }
         let unsaid = |layer| ProcessError::EffectUnsaid { layer };
         let twice = |layer| ProcessError::EffectTwice { layer };
         let misplaced = |layer| ProcessError::EffectMisplaced { layer };
-        let breaks = [
+        let invalid = [
             (Opcode::SW, "origin+ admit dispatch:404", unsaid(2)),
             (Opcode::SW, "origin+ admit dispatch serve:504", unsaid(3)),
             (Opcode::SW, "origin+ admit dispatch serve commit:507", unsaid(4)),
@@ -649,7 +656,7 @@ mod tests {
             (Opcode::S, "origin admit serve:200-", misplaced(2)),
             (Opcode::P, "origin+ admit forward:504?", misplaced(2)),
         ];
-        for (opcode, words, error) in breaks {
+        for (opcode, words, error) in invalid {
             assert_eq!(check(opcode, words), Err(error.clone()), "{opcode} {words}");
             assert_eq!((error.rule(), error.to_string().contains("`no-effect`")), ("PRC-6", true));
             let layer = words.split_whitespace().count() - 1;
@@ -658,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_has_the_last_status_that_says_something() {
+    fn message_status_is_the_last_nonzero_status() {
         // [PRC-4]
         let table = [
             ("", 0),
@@ -720,15 +727,16 @@ mod tests {
     }
 
     /// Chapter 7 as it is written: from layer `at` on, by trying everything.
-    fn ends(process: &Process, steps: &[StepTaken], at: usize, excused: bool) -> Ends {
-        let ends_from = |part, at| ends(part, steps, at, excused);
+    fn ends(process: &Process, steps: &[StepTaken], at: usize, may_be_unsigned: bool) -> Ends {
+        let ends_from = |part, at| ends(part, steps, at, may_be_unsigned);
         let one = |wanted, signed: bool| match steps.get(at) {
-            Some(taken)
-                if taken.step == wanted && (!signed || excused || taken.flags.0 & 1 == 1) =>
+            Some(current)
+                if current.step == wanted
+                    && (!signed || may_be_unsigned || current.flags.0 & 1 == 1) =>
             {
                 // [PRC-10]
                 let Ends { whole, stopped } = Ends::at(at + 1);
-                match taken.status.0 {
+                match current.status.0 {
                     400.. => Ends { whole: stopped, stopped: whole },
                     _ => Ends { whole, stopped },
                 }
@@ -793,7 +801,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
-        fn the_graph_agrees_with_the_chapter(
+        fn graph_matches_the_reference_matcher(
             opcode in prop::sample::select(Opcode::ALL),
             choices in prop::collection::vec(0_usize..64, 60),
             // Layer, and what is done to it; most of the time nothing is.
@@ -814,9 +822,9 @@ mod tests {
                     _ => steps.truncate(layer),
                 }
             }
-            let excused = steps.len() == 2 && steps[1].step == Step::ADMIT && steps[1].status.0 >= 400;
+            let may_be_unsigned = steps.len() == 2 && steps[1].step == Step::ADMIT && steps[1].status.0 >= 400;
             // [PRC-1] [PRC-2]
-            let Ends { whole, stopped } = ends(process, &steps, 0, excused);
+            let Ends { whole, stopped } = ends(process, &steps, 0, may_be_unsigned);
             let fits = whole.contains(&steps.len()) || stopped.contains(&steps.len());
             let checked = check_process(opcode, &steps);
             let rule = checked.as_ref().err().map(ProcessError::rule);

@@ -341,7 +341,7 @@ impl KnownStatements {
     /// Whether just this statement was verified under this key and signature.
     fn contains(&self, key: &PublicKey, receipt: &Receipt) -> bool {
         let Receipt { statement, signature, .. } = receipt;
-        self.known().iter().any(|(by, with, known)| {
+        self.lock().iter().any(|(by, with, known)| {
             // The signature first: it differs wherever anything does.
             with == signature && by == key && known == statement
         })
@@ -353,12 +353,12 @@ impl KnownStatements {
 
     /// Takes a statement whose signature somebody else answers for.
     pub(crate) fn add(&self, key: PublicKey, signature: Signature, statement: &Statement) {
-        let mut known = self.known();
+        let mut known = self.lock();
         known.truncate(KNOWN_STATEMENTS - 1);
         known.push_front((key, signature, statement.clone()));
     }
 
-    fn known(&self) -> MutexGuard<'_, VecDeque<(PublicKey, Signature, Statement)>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(PublicKey, Signature, Statement)>> {
         // Every change is sound by itself.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_statement_spares_its_signature_and_nothing_else() {
+    fn cached_statement_skips_only_the_signature_check() {
         // [RCP-4] [RCP-5]
         let (key, other) =
             (SigningKey::from_seed(&[1; 32]).unwrap(), SigningKey::from_seed(&[2; 32]).unwrap());
@@ -448,7 +448,7 @@ mod tests {
         for (receipt, entry) in &receipts {
             assert_eq!(receipt.verify_knowing(&key.public(), entry, &known), Ok(()));
         }
-        assert_eq!(known.known().len(), 1);
+        assert_eq!(known.lock().len(), 1);
         let (receipt, entry) = &receipts[0];
         let mismatch = Err(ReceiptError::Signature(SignatureError::Mismatch));
         // Another key, another signature, another statement, each beside what is known.
@@ -462,11 +462,11 @@ mod tests {
         // The known one for another entry.
         let other_entry = receipt.verify_knowing(&key.public(), &receipts[1].1, &known);
         assert_eq!(other_entry, Err(ReceiptError::OtherEntry));
-        assert_eq!(known.known().len(), 1);
+        assert_eq!(known.lock().len(), 1);
     }
 
     #[test]
-    fn only_the_latest_statements_are_known() {
+    fn cache_evicts_the_oldest_statements() {
         let known = KnownStatements::default();
         for seed in 0..40 {
             let key = SigningKey::from_seed(&[seed; 32]).unwrap();
@@ -474,6 +474,6 @@ mod tests {
             assert_eq!(receipt.verify_knowing(&key.public(), entry, &known), Ok(()));
             assert!(known.contains(&key.public(), receipt));
         }
-        assert_eq!(known.known().len(), KNOWN_STATEMENTS);
+        assert_eq!(known.lock().len(), KNOWN_STATEMENTS);
     }
 }

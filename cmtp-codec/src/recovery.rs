@@ -2,7 +2,7 @@
 
 use cmtp_spec::tags;
 
-use crate::hash::{Image, LONG};
+use crate::hash::{LONG, Preimage};
 use crate::key::PublicKey;
 
 /// What a persona shows of its recovery key before that is needed.
@@ -13,7 +13,7 @@ impl RecoveryCommitment {
     /// The commitment to a recovery key.
     pub fn to(recovery: &PublicKey) -> Self {
         // [IDY-4] A persona's recovery commitment MUST be H("cmtp0/rk" ‖ recovery public key).
-        let mut image = Image::<LONG>::new(tags::RECOVERY_KEY);
+        let mut image = Preimage::<LONG>::new(tags::RECOVERY_KEY);
         image.bytes(&recovery.0);
         Self(image.digest().0)
     }

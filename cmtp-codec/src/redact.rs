@@ -58,13 +58,13 @@ impl Verified<Replay> {
             Some(before) => self.heads.get(before).copied(),
             None => Some(hash::Digest::ZERO),
         };
-        let (Some(prev), Some(link), Ok(place)) =
+        let (Some(prev), Some(link), Ok(position)) =
             (prev, message.links.get_mut(number), u32::try_from(number))
         else {
             return;
         };
         if let Link::Layer(layer) = link {
-            let core = layer.core(place, prev);
+            let core = layer.core(position, prev);
             *link = Link::Core(RedactedLayer { core, signature: layer.signature });
         }
     }

@@ -48,9 +48,9 @@ impl Revocation {
     ) -> Result<Self, RevocationError> {
         check_time(not_before)?;
         let signature = Signature([0; 64]);
-        let mut made = Self { persona, not_before, recovery: recovery.public(), signature };
-        made.signature = recovery.sign(uses::REVOKE, &made.payload());
-        Ok(made)
+        let mut statement = Self { persona, not_before, recovery: recovery.public(), signature };
+        statement.signature = recovery.sign(uses::REVOKE, &statement.payload());
+        Ok(statement)
     }
 
     /// Whether the persona's recovery key made the statement, by the commitment that the persona showed.

@@ -6,7 +6,7 @@ use cmtp_spec::{SealItemType, binding, limits, tags};
 
 use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
-use crate::hash::{Digest, Image, SHORT};
+use crate::hash::{Digest, Preimage, SHORT};
 use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::receipt::Receipt;
@@ -48,7 +48,7 @@ pub(crate) fn interim_hash(key: &PublicKey, layers: u32, head: Digest) -> Digest
 }
 
 fn hash(tag: [u8; 8], key: &PublicKey, layers: u32, head: Digest) -> Digest {
-    let mut image = Image::<SHORT>::new(tag);
+    let mut image = Preimage::<SHORT>::new(tag);
     image.bytes(&key.0);
     image.bytes(&layers.to_be_bytes());
     image.bytes(&head.0);
@@ -123,12 +123,17 @@ impl Seal {
             let length = cursor.bounded(length_limit(item))?;
             let at = cursor.error(Kind::ItemPayload).offset;
             let value = cursor.take(length)?;
-            seal.take_item(item, &value, at)?;
+            seal.decode_item(item, &value, at)?;
         }
         Ok(seal)
     }
 
-    fn take_item(&mut self, item: SealItemType, value: &Bytes, at: u64) -> Result<(), DecodeError> {
+    fn decode_item(
+        &mut self,
+        item: SealItemType,
+        value: &Bytes,
+        at: u64,
+    ) -> Result<(), DecodeError> {
         match item {
             SealItemType::R0 => self.receipt = Some(Receipt::decode(value, at)?),
             SealItemType::UNLOGGED => self.unlogged = empty(value, at)?,

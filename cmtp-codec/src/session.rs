@@ -7,7 +7,7 @@ mod messages;
 use cmtp_spec::{binding, limits, tags, uses};
 
 use crate::field::{Field, Name};
-use crate::hash::{Digest, Image, LONG};
+use crate::hash::{Digest, LONG, Preimage};
 use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::layer::Layer;
 
@@ -41,7 +41,7 @@ impl Transcript {
     #[must_use]
     pub fn then(self, message: &[u8]) -> Self {
         let step = self.step.saturating_add(1);
-        let mut image = Image::<LONG>::new(tags::TRANSCRIPT);
+        let mut image = Preimage::<LONG>::new(tags::TRANSCRIPT);
         image.bytes(&[step]);
         image.bytes(&self.hash.0);
         image.bytes(message);
@@ -156,21 +156,21 @@ pub fn granted_field(granted: &Granted) -> Field {
 
 /// The grant that the answer to a consent says.
 pub fn granted_of(layer: &Layer) -> Option<Granted> {
-    Granted::from_bytes(once(layer, binding::SESSION_GRANT)?).ok()
+    Granted::from_bytes(unique_private_field(layer, binding::SESSION_GRANT)?).ok()
 }
 
 /// The signature that a layer carries: among its private fields, once.
 pub fn signature_of(layer: &Layer) -> Option<Signature> {
-    Some(Signature(once(layer, binding::SESSION_SIGNATURE)?.try_into().ok()?))
+    Some(Signature(unique_private_field(layer, binding::SESSION_SIGNATURE)?.try_into().ok()?))
 }
 
 /// The cookie that a layer carries.
 pub fn cookie_of(layer: &Layer) -> Option<&[u8]> {
-    let cookie = once(layer, binding::SESSION_COOKIE)?;
+    let cookie = unique_private_field(layer, binding::SESSION_COOKIE)?;
     (1..=limits::SESSION_COOKIE_MAX).contains(&(cookie.len() as u64)).then_some(cookie)
 }
 
-fn once<'a>(layer: &'a Layer, name: &str) -> Option<&'a [u8]> {
+fn unique_private_field<'a>(layer: &'a Layer, name: &str) -> Option<&'a [u8]> {
     let mut named = layer.fields().filter(|field| field.name.as_str() == name);
     let field = named.next().filter(|_| named.next().is_none())?;
     let is_public = layer.public.iter().any(|it| it.name.as_str() == name);
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transcript_is_order_bytes_and_step() {
+    fn transcript_binds_order_bytes_and_step() {
         let first = Transcript::START.then(b"a").then(b"b");
         assert_ne!(first, Transcript::START.then(b"b").then(b"a"));
         assert_ne!(first.hash(), Transcript::START.then(b"ab").hash());
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_holds_for_one_connection_two_parties_and_one_step() {
+    fn signature_binds_connection_parties_and_step() {
         // [SES-9]
         let (node, persona) =
             (SigningKey::from_seed(&[1; 32]).unwrap(), SigningKey::from_seed(&[2; 32]).unwrap());

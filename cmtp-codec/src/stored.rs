@@ -19,23 +19,23 @@ impl Unverified<Message> {
     /// [`StoredError`], with the byte and the layer where reading ended.
     pub fn from_stored(file: impl Into<Bytes>) -> Result<Self, StoredError> {
         let file = file.into();
-        let nowhere = |error| StoredError { error, place: None };
+        let in_header = |error| StoredError { error, place: None };
         // [STO-4] A file above `stored-max` bytes MUST be refused.
         if file.len() as u64 > limits::STORED_MAX {
-            return Err(nowhere(Kind::LimitExceeded.at(0)));
+            return Err(in_header(Kind::LimitExceeded.at(0)));
         }
         let magic = binding::STORED_MAGIC;
         // [STO-10] A file that does not begin with the magic bytes MUST be refused.
-        let rest = file.strip_prefix(&magic).ok_or(nowhere(Kind::BadMagic.at(0)))?;
+        let rest = file.strip_prefix(&magic).ok_or(in_header(Kind::BadMagic.at(0)))?;
         let after_magic = magic.len() as u64;
         let header = match varint::read(rest) {
             varint::Read::Value(version, length) if version == u64::from(binding::VERSION) => {
                 magic.len() + length
             }
             // [STO-6] Another version MUST be refused with an error that names it.
-            varint::Read::Value(..) => return Err(nowhere(Kind::UnknownVersion.at(after_magic))),
-            varint::Read::Incomplete => return Err(nowhere(Kind::EndsEarly.at(after_magic))),
-            varint::Read::NotMinimal => return Err(nowhere(Kind::NotMinimal.at(after_magic))),
+            varint::Read::Value(..) => return Err(in_header(Kind::UnknownVersion.at(after_magic))),
+            varint::Read::Incomplete => return Err(in_header(Kind::EndsEarly.at(after_magic))),
+            varint::Read::NotMinimal => return Err(in_header(Kind::NotMinimal.at(after_magic))),
         };
         read_frames(file.slice(header..), header as u64).map(Self::new)
     }
@@ -74,7 +74,7 @@ impl Verified<Replay> {
 
 /// Bytes that are no stored message, and where reading ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{error}", Within(*place))]
+#[error("{}{error}", PlacePrefix(*place))]
 pub struct StoredError {
     /// What is wrong, and at which byte of the file.
     pub error: DecodeError,
@@ -82,9 +82,9 @@ pub struct StoredError {
     pub place: Option<Place>,
 }
 
-struct Within(Option<Place>);
+struct PlacePrefix(Option<Place>);
 
-impl std::fmt::Display for Within {
+impl std::fmt::Display for PlacePrefix {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Some(place) => write!(f, "{place}: "),
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_above_the_limit_is_refused_unread() {
+    fn oversized_file_is_rejected_before_parsing() {
         // [STO-4]
         let length = usize::try_from(limits::STORED_MAX + 1).unwrap_or(usize::MAX);
         let file = Unverified::<Message>::from_stored(vec![0; length]);

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_subject_is_refused() {
+    fn long_subject_is_rejected() {
         // [FQN-11] `cmtp.s.` and 505 bytes are 512.
         let longest = Fqmn::parse(&format!("0xS:{}", "a".repeat(505))).unwrap();
         assert_eq!(subject(&longest).unwrap().len(), 512);
@@ -199,7 +199,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn subjects_are_valid_and_lead_back(fqmn in targets()) {
+        fn subjects_are_valid_and_reversible(fqmn in targets()) {
             if let Ok(subject) = subject(&fqmn) {
                 prop_assert_eq!(check_subject(&subject), Ok(()));
                 prop_assert_eq!(target_of(&subject), fqmn.target());

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rfc_9000_examples_read_and_write() {
+    fn rfc_9000_examples_round_trip() {
         let table: [(&[u8], u64); 4] = [
             (&[0xc2, 0x19, 0x7c, 0x5e, 0xff, 0x14, 0xe8, 0x8c], 151_288_809_941_952_652),
             (&[0x9d, 0x7f, 0x3e, 0x7d], 494_878_333),
@@ -91,7 +91,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_value_reads_back(value in 0..=MAX) {
+        fn every_value_round_trips(value in 0..=MAX) {
             let mut out = Vec::new();
             write(value, &mut out);
             proptest::prop_assert_eq!(read(&out), Read::Value(value, out.len()));

@@ -24,7 +24,7 @@ use crate::receipt::KnownStatements;
 use crate::seal::Seal;
 use crate::session::SessionTarget;
 use crate::trust::Verified;
-use crate::verify::process::{Clock, Names};
+use crate::verify::process::{Clock, Resolutions};
 
 /// A message under verification: it takes layers and seals in their order, and each once.
 ///
@@ -57,19 +57,19 @@ pub struct Verifier {
     chain: Chain,
     /// [PRC-4] Carried along: to look for it under each seal would take time by the square of a stream's length.
     status: Status,
-    request: Option<Request>,
+    request: Option<OriginFields>,
     steps: Vec<StepTaken>,
     forwarded: bool,
     clocks: Vec<Clock>,
-    names: Names,
+    resolutions: Resolutions,
     known: Arc<KnownStatements>,
     policy: Option<Arc<Policy>>,
-    kept: Option<Kept>,
+    retained: Option<Retained>,
 }
 
 /// What is asked for, as the origin says it, where that is not withheld.
 #[derive(Clone, Copy, Debug)]
-struct Request {
+struct OriginFields {
     opcode: Opcode,
     message_id: Option<[u8; 16]>,
     audience: Option<PublicKey>,
@@ -77,7 +77,7 @@ struct Request {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Kept {
+struct Retained {
     links: Vec<Link>,
     heads: Vec<Digest>,
     interims: Vec<(u32, Seal)>,
@@ -98,7 +98,7 @@ pub struct Judgement {
     pub process: ProcessVerdict,
     /// The final seal.
     pub seal: Seal,
-    kept: Option<Kept>,
+    retained: Option<Retained>,
 }
 
 impl Verifier {
@@ -114,10 +114,10 @@ impl Verifier {
             steps: Vec::new(),
             forwarded: false,
             clocks: Vec::new(),
-            names: Names::default(),
+            resolutions: Resolutions::default(),
             known: Arc::default(),
             policy: None,
-            kept: None,
+            retained: None,
         };
         match keys {
             Some(keys) => verifier.with_keys(keys),
@@ -149,13 +149,13 @@ impl Verifier {
     /// Keeps all that is taken from here on, so that the judgement can become a [`Replay`]; for a new verifier.
     #[must_use]
     pub fn keeping(mut self) -> Self {
-        self.kept = Some(Kept::default());
+        self.retained = Some(Retained::default());
         self
     }
 
     /// Drops what was kept so far, and keeps no more.
     pub fn forget(&mut self) {
-        self.kept = None;
+        self.retained = None;
     }
 
     /// Does not verify a statement's signature again that is among `known`; for a new verifier.
@@ -188,9 +188,9 @@ impl Verifier {
     /// [`Invalid`]: the message is invalid, whatever follows.
     pub fn link(&mut self, link: Link) -> Result<Digest, Invalid> {
         let hash = self.check_link(&link)?;
-        if let Some(kept) = &mut self.kept {
-            kept.links.push(link);
-            kept.heads.push(hash);
+        if let Some(retained) = &mut self.retained {
+            retained.links.push(link);
+            retained.heads.push(hash);
         }
         Ok(hash)
     }
@@ -202,10 +202,10 @@ impl Verifier {
     pub fn after_own(mut self, origin: Layer, chain: &Chain) -> Self {
         let link = Link::Layer(origin);
         self.chain = *chain;
-        self.note(0, &link);
-        if let Some(kept) = &mut self.kept {
-            kept.links.push(link);
-            kept.heads.push(chain.head());
+        self.track(0, &link);
+        if let Some(retained) = &mut self.retained {
+            retained.links.push(link);
+            retained.heads.push(chain.head());
         }
         self
     }
@@ -216,8 +216,8 @@ impl Verifier {
     /// [`Invalid`]: the message is invalid, whatever follows.
     pub fn interim(&mut self, seal: Seal) -> Result<(), Invalid> {
         self.check_interim(&seal)?;
-        if let Some(kept) = &mut self.kept {
-            kept.interims.push((self.chain.length(), seal));
+        if let Some(retained) = &mut self.retained {
+            retained.interims.push((self.chain.length(), seal));
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Verifier {
     /// [`Invalid`]: the message is invalid.
     pub fn seal(self, seal: Seal) -> Result<Verified<Judgement>, Invalid> {
         let verdict = self.check_seal(&seal)?;
-        let standing = self.check_standing(&seal)?;
+        let standing = self.check_inclusion(&seal)?;
         Ok(Verified::new(Judgement {
             layers: self.chain.length(),
             status: self.status,
@@ -236,7 +236,7 @@ impl Verifier {
             standing,
             process: self.process(&seal),
             seal,
-            kept: self.kept,
+            retained: self.retained,
         }))
     }
 
@@ -246,25 +246,25 @@ impl Verifier {
             .chain
             .push(link)
             .map_err(|error| Invalid { place: Place::Layer(number), fault: Fault::Link(error) })?;
-        self.note(number, link);
+        self.track(number, link);
         Ok(hash)
     }
 
     /// Keeps of a layer what the seal is judged by.
-    fn note(&mut self, number: u32, link: &Link) {
-        let (step, status, place) = (link.step(), link.status(), self.steps.len());
+    fn track(&mut self, number: u32, link: &Link) {
+        let (step, status, position) = (link.step(), link.status(), self.steps.len());
         if status != Status::NONE {
             self.status = status;
         }
         self.steps.push(StepTaken::from(link));
         self.forwarded |= step == Step::FORWARD;
         if number == 0 {
-            self.request = link.layer().map(Request::read);
+            self.request = link.layer().map(OriginFields::read);
         } else if let Some(clock) = self.clocks.iter_mut().find(|clock| clock.key == link.actor()) {
-            clock.tick(place, link.time());
+            clock.tick(position, link.time());
         }
         if let (Step::RESOLVE, Some(layer)) = (step, link.layer()) {
-            self.names.take(place, layer);
+            self.resolutions.push(position, layer);
         }
     }
 
@@ -292,14 +292,14 @@ impl Verifier {
         }
         self.check_receipt(seal, false).map_err(at)?;
         let last = self.steps.last().ok_or(at(Fault::Empty))?;
-        let refused_with =
+        let rejected_with =
             |statuses: &[Status]| last.step == Step::ADMIT && statuses.contains(&last.status);
         // [RCP-10] `unlogged` is for a refusal by admit with status 401 or 511, and for the handshake, unless it had an effect;
         // where the origin is withheld nobody can tell.
-        let is_refused = last.step == Step::ADMIT && last.status >= Status::BAD_REQUEST;
-        let of_session = self.request.and_then(|request| request.session);
-        let may_be_unlogged = refused_with(&[Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED])
-            || of_session.is_some_and(|target| is_refused || !target.has_effect())
+        let is_rejected = last.step == Step::ADMIT && last.status >= Status::BAD_REQUEST;
+        let session_target = self.request.and_then(|request| request.session);
+        let may_be_unlogged = rejected_with(&[Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED])
+            || session_target.is_some_and(|target| is_rejected || !target.has_effect())
             || self.request.is_none();
         if seal.unlogged && !may_be_unlogged {
             return Err(at(Fault::Unlogged));
@@ -313,15 +313,15 @@ impl Verifier {
             None => return Err(at(Fault::NoKeyList)),
         }
         // [RCP-9] An origin that names another audience, unless it was forwarded, or refused for just that.
-        let excused = self.forwarded || refused_with(&[Status::WRONG_AUDIENCE]);
-        if self.request.is_some_and(|request| request.audience != Some(*root)) && !excused {
+        let is_exempt = self.forwarded || rejected_with(&[Status::WRONG_AUDIENCE]);
+        if self.request.is_some_and(|request| request.audience != Some(*root)) && !is_exempt {
             return Err(Invalid { place: Place::Layer(0), fault: Fault::OtherAudience });
         }
         // [RCP-16] Nor one by a marked key, unless its proof is under a mark.
-        let is_believed =
-            self.keys.as_ref().is_some_and(|keys| keys.believes(&seal.key, seal.proof.as_ref()));
+        let is_trusted =
+            self.keys.as_ref().is_some_and(|keys| keys.trusts_seal(&seal.key, seal.proof.as_ref()));
         // [RCP-7] Nor one with `unlogged`.
-        Ok(if seal.unlogged || !is_believed { Verdict::Consistent } else { Verdict::Authentic })
+        Ok(if seal.unlogged || !is_trusted { Verdict::Consistent } else { Verdict::Authentic })
     }
 
     /// Checks R0 of a seal over the layers so far.
@@ -338,8 +338,9 @@ impl Verifier {
 
     /// [RCP-4] Where the origin is not withheld, opcode and message id MUST be those of its fields.
     fn check_request(&self, opcode: Opcode, message_id: [u8; 16]) -> Result<(), Fault> {
-        let is_other =
-            |request: Request| request.opcode != opcode || request.message_id != Some(message_id);
+        let is_other = |request: OriginFields| {
+            request.opcode != opcode || request.message_id != Some(message_id)
+        };
         if self.request.is_some_and(is_other) { Err(Fault::OtherRequest) } else { Ok(()) }
     }
 }
@@ -347,14 +348,14 @@ impl Verifier {
 impl Verified<Judgement> {
     /// The whole message, where the verifier was told to keep it.
     pub fn into_replay(self) -> Option<Verified<Replay>> {
-        let Judgement { verdict, standing, process, seal, kept, .. } = self.into_inner();
-        let Kept { links, heads, interims } = kept?;
+        let Judgement { verdict, standing, process, seal, retained, .. } = self.into_inner();
+        let Retained { links, heads, interims } = retained?;
         let message = Message { links, interims, seal };
         Some(Verified::new(Replay { message, heads, verdict, standing, process }))
     }
 }
 
-impl Request {
+impl OriginFields {
     fn read(origin: &Layer) -> Self {
         Self {
             opcode: target_opcode(origin),

@@ -12,33 +12,39 @@ use crate::journal::{Expired, Expiry, Hidden, Record};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Erased {
     /// By F.
-    messages: BTreeMap<Digest, Message>,
+    messages: BTreeMap<Digest, ErasedMessage>,
     /// Those that are emptied, which may be nearly all.
     expired: Expired,
 }
 
 /// An erased message.
 #[derive(Clone, Copy, Debug)]
-struct Message {
+struct ErasedMessage {
     /// Index of the entry that ends it.
     index: u64,
     opcode: Opcode,
     message_id: [u8; 16],
-    cores_too: bool,
-    said: bool,
-    forgotten_said: bool,
+    cores_erased: bool,
+    has_note: bool,
+    has_forgotten_note: bool,
 }
 
 impl Erased {
     /// A message of which the content is erased, and the cores with `cores_too`; `end` is its last piece.
-    pub(crate) fn add(&mut self, index: u64, end: &Record, cores_too: bool) {
+    pub(crate) fn add(&mut self, index: u64, end: &Record, cores_erased: bool) {
         if end.hidden == Hidden::EMPTIED {
             return self.expired.emptied(index);
         }
         let end = &end.entry;
         let (opcode, message_id) = (end.opcode, end.message_id);
-        let message =
-            Message { index, opcode, message_id, cores_too, said: false, forgotten_said: false };
+        let message = ErasedMessage {
+            index,
+            opcode,
+            message_id,
+            cores_erased,
+            has_note: false,
+            has_forgotten_note: false,
+        };
         self.messages.insert(end.seal, message);
     }
 
@@ -48,7 +54,7 @@ impl Erased {
     }
 
     /// An entry that says that messages expired.
-    pub(crate) fn expire(&mut self, index: u64, note: &Record) -> Option<Finding> {
+    pub(crate) fn add_expiry_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
         let Some(expiry) = Expiry::read(index, note) else {
             return Some(Finding::at(index, What::BadExpiry));
         };
@@ -57,7 +63,7 @@ impl Erased {
     }
 
     /// An entry that says that a message was erased.
-    pub(crate) fn say(&mut self, index: u64, note: &Record) -> Option<Finding> {
+    pub(crate) fn add_erasure_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
         let entry = &note.entry;
         if !self.messages.contains_key(&entry.seal) && self.expired.note_erasure(note) {
             return None;
@@ -65,11 +71,11 @@ impl Erased {
         let forgotten = entry.entry_type == EntryType::FORGOTTEN;
         let message = self.messages.get_mut(&entry.seal);
         // [AUD-8] Such an entry MUST be for a message whose keys are gone …
-        let Some(message) = message.filter(|message| message.cores_too || !forgotten) else {
+        let Some(message) = message.filter(|message| message.cores_erased || !forgotten) else {
             return Some(Finding::at(index, What::NotErased));
         };
-        message.said = true;
-        message.forgotten_said |= forgotten;
+        message.has_note = true;
+        message.has_forgotten_note |= forgotten;
         let is_other = (message.opcode, message.message_id) != (entry.opcode, entry.message_id);
         is_other.then(|| Finding::at(index, What::OtherErased))
     }
@@ -81,8 +87,10 @@ impl Erased {
             let what = match message {
                 // [RET-5] An entry `expired` stands for an entry `forgotten` of each message that it names.
                 _ if self.expired.is_noted(message.index) => return None,
-                Message { cores_too: true, forgotten_said: false, .. } => What::ForgottenSilently,
-                Message { said: false, .. } => What::ErasedSilently,
+                ErasedMessage { cores_erased: true, has_forgotten_note: false, .. } => {
+                    What::ForgottenSilently
+                }
+                ErasedMessage { has_note: false, .. } => What::ErasedSilently,
                 _ => return None,
             };
             Some(Finding::at(message.index, what))

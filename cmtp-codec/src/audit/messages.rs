@@ -24,11 +24,11 @@ use crate::verify::Verifier;
 /// The messages that have begun and not ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Messages {
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenMessage>,
 }
 
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenMessage {
     entry_type: EntryType,
     opcode: Opcode,
     message_id: [u8; 16],
@@ -36,11 +36,11 @@ struct Open {
     content_erased: bool,
     cores_erased: bool,
     /// `None` where nothing more can be said of the message: no keys, or it was found to be wrong.
-    reading: Option<Reading>,
+    check: Option<MessageCheck>,
 }
 
 #[derive(Clone, Debug)]
-struct Reading {
+struct MessageCheck {
     verifier: Verifier,
     grades: Grades,
     clock_was_behind: bool,
@@ -48,7 +48,7 @@ struct Reading {
 
 /// Who seals, and what is known of the node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sealer<'a> {
+pub(crate) struct SealContext<'a> {
     pub(crate) key: PublicKey,
     pub(crate) root: PublicKey,
     pub(crate) keys: Option<&'a Arc<Verified<KeyList>>>,
@@ -60,12 +60,12 @@ pub(crate) struct Sealer<'a> {
 }
 
 /// A piece, where it stands, and its R0.
-pub(crate) struct Placed<'a> {
+pub(crate) struct LoggedRecord<'a> {
     pub(crate) index: u64,
     pub(crate) record: &'a Record,
     pub(crate) receipt: Receipt,
     /// Whether its entry was found to be another than the log's, so that nothing more is to be said of it.
-    pub(crate) is_foreign: bool,
+    pub(crate) is_mismatch: bool,
     /// Layers that are older than this may be much older than the entry, too.
     pub(crate) excused_before: u64,
     /// F of the `changes` entry that it follows.
@@ -73,31 +73,31 @@ pub(crate) struct Placed<'a> {
 }
 
 impl Messages {
-    pub(crate) fn take(
+    pub(crate) fn push(
         &mut self,
-        placed: &Placed<'_>,
-        sealer: Sealer<'_>,
+        logged: &LoggedRecord<'_>,
+        context: SealContext<'_>,
         erased: &mut Erased,
         summary: &mut Summary,
     ) -> Vec<Finding> {
-        let (index, entry, begin) = (placed.index, &placed.record.entry, placed.record.begin);
+        let (index, entry, begin) = (logged.index, &logged.record.entry, logged.record.begin);
         let mut open = match self.open.remove(&begin) {
             Some(open) => open,
-            None if begin == index => Open::new(entry, sealer),
-            None if placed.is_foreign => return Vec::new(),
+            None if begin == index => OpenMessage::new(entry, context),
+            None if logged.is_mismatch => return Vec::new(),
             None => return vec![Finding::at(index, What::NoBeginning)],
         };
-        let mut findings = open.check_place(placed);
-        if placed.is_foreign || !findings.is_empty() {
-            open.reading = None;
-        } else if sealer.reads_records {
-            findings.extend(open.read(placed, sealer));
+        let mut findings = open.check_entry(logged);
+        if logged.is_mismatch || !findings.is_empty() {
+            open.check = None;
+        } else if context.reads_records {
+            findings.extend(open.read(logged, context));
         }
         if !entry.ends_message() {
             self.open.insert(begin, open);
             return findings;
         }
-        let ended = open.end(placed, sealer, erased, summary);
+        let ended = open.end(logged, context, erased, summary);
         findings.extend(ended);
         findings
     }
@@ -105,7 +105,7 @@ impl Messages {
     /// Intents that are older than any write may be, now that the log is at `time`.
     pub(crate) fn overdue(&self, time: u64) -> impl Iterator<Item = Finding> {
         // [AUD-7] An intent that nothing closed within an id window of the log's last entry.
-        let is_overdue = move |open: &Open| {
+        let is_overdue = move |open: &OpenMessage| {
             open.entry_type == EntryType::INTENT
                 && open.time.saturating_add(limits::ID_WINDOW * SECOND) < time
         };
@@ -118,16 +118,19 @@ impl Messages {
     }
 }
 
-impl Open {
-    fn new(entry: &Entry, sealer: Sealer<'_>) -> Self {
-        let root = sealer.keys.map(|_| sealer.root);
+impl OpenMessage {
+    fn new(entry: &Entry, context: SealContext<'_>) -> Self {
+        let root = context.keys.map(|_| context.root);
         let verifier = || {
-            Verifier::new(root, sealer.keys.cloned())
-                .knowing(Arc::clone(sealer.known))
-                .sealed_by(sealer.key)
+            Verifier::new(root, context.keys.cloned())
+                .knowing(Arc::clone(context.known))
+                .sealed_by(context.key)
         };
-        let reading =
-            || Reading { verifier: verifier(), grades: Grades::default(), clock_was_behind: false };
+        let check = || MessageCheck {
+            verifier: verifier(),
+            grades: Grades::default(),
+            clock_was_behind: false,
+        };
         Self {
             entry_type: entry.entry_type,
             opcode: entry.opcode,
@@ -135,14 +138,14 @@ impl Open {
             time: entry.time,
             content_erased: false,
             cores_erased: false,
-            reading: sealer.reads_records.then(reading),
+            check: context.reads_records.then(check),
         }
     }
 
     /// What can be said without the record.
-    fn check_place(&self, placed: &Placed<'_>) -> Vec<Finding> {
-        let (index, entry) = (placed.index, &placed.record.entry);
-        let is_first = placed.record.begin == index;
+    fn check_entry(&self, logged: &LoggedRecord<'_>) -> Vec<Finding> {
+        let (index, entry) = (logged.index, &logged.record.entry);
+        let is_first = logged.record.begin == index;
         let mut findings = Vec::new();
         // [AUD-7] The pieces of a message MUST have one id and one opcode …
         if (self.opcode, self.message_id) != (entry.opcode, entry.message_id) {
@@ -158,41 +161,41 @@ impl Open {
     }
 
     /// Reads the piece's layers, and has them verified.
-    fn read(&mut self, placed: &Placed<'_>, sealer: Sealer<'_>) -> Option<Finding> {
-        let hidden = &placed.record.hidden;
+    fn read(&mut self, logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Option<Finding> {
+        let hidden = &logged.record.hidden;
         self.content_erased |= hidden.keys.content() == EncryptionKeys::DESTROYED;
         self.cores_erased |= hidden.keys.cores() == EncryptionKeys::DESTROYED;
         // What is forgotten can't be gone on with.
         if self.cores_erased && self.content_erased {
-            self.reading = None;
+            self.check = None;
         }
-        let reading = self.reading.as_mut()?;
-        let finding = reading.record(placed, sealer).err();
+        let check = self.check.as_mut()?;
+        let finding = check.record(logged, context).err();
         if finding.is_some() {
-            self.reading = None;
+            self.check = None;
         }
         finding
     }
 
     fn end(
         self,
-        placed: &Placed<'_>,
-        sealer: Sealer<'_>,
+        logged: &LoggedRecord<'_>,
+        context: SealContext<'_>,
         erased: &mut Erased,
         summary: &mut Summary,
     ) -> Option<Finding> {
         if self.content_erased || self.cores_erased {
-            erased.add(placed.index, placed.record, self.cores_erased);
+            erased.add(logged.index, logged.record, self.cores_erased);
         }
         summary.redacted += u64::from(self.content_erased && !self.cores_erased);
         summary.forgotten += u64::from(self.cores_erased);
-        let Some(reading) = self.reading else {
-            let is_unread = self.cores_erased || !sealer.reads_records;
+        let Some(check) = self.check else {
+            let is_unread = self.cores_erased || !context.reads_records;
             summary.not_checked += u64::from(is_unread);
             return None;
         };
-        let clock_was_behind = reading.clock_was_behind;
-        match reading.seal(placed, sealer) {
+        let clock_was_behind = check.clock_was_behind;
+        match check.seal(logged, context) {
             Ok(grades) => {
                 summary.clock_behind += u64::from(clock_was_behind);
                 summary.messages += 1;
@@ -204,61 +207,68 @@ impl Open {
     }
 }
 
-impl Reading {
-    fn record(&mut self, placed: &Placed<'_>, sealer: Sealer<'_>) -> Result<(), Finding> {
-        let (index, entry) = (placed.index, &placed.record.entry);
+impl MessageCheck {
+    fn record(
+        &mut self,
+        logged: &LoggedRecord<'_>,
+        context: SealContext<'_>,
+    ) -> Result<(), Finding> {
+        let (index, entry) = (logged.index, &logged.record.entry);
         // A message may go on under another key list than it began with.
-        if let Some(keys) = sealer.keys
+        if let Some(keys) = context.keys
             && !self.verifier.keys().is_some_and(|known| Arc::ptr_eq(known, keys))
         {
             self.verifier.renew(Arc::clone(keys));
         }
         let before = self.verifier.layers();
-        let (links, cores) = links(placed, before)?;
-        let unpaired = changes::check_named(index, placed.record, &links, placed.changes);
-        let more = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
-        for (place, link) in links.into_iter().enumerate() {
+        let (links, cores) = links(logged, before)?;
+        let unpaired = changes::check_named(index, logged.record, &links, logged.changes);
+        let has_extra_cores = cores.as_ref().is_some_and(|cores| cores.len() > links.len());
+        for (offset, link) in links.into_iter().enumerate() {
             let number = self.verifier.layers();
-            self.clock_was_behind |= check_time(placed, sealer, number, &link)?;
+            self.clock_was_behind |= check_time(logged, context, number, &link)?;
             let grade = match (link.is_signed(), number) {
                 (true, 0) => Grade::SignedByCaller,
                 (true, _) => Grade::SignedByService,
-                (false, _) if sealer.is_trusted => Grade::VouchedByNode,
+                (false, _) if context.is_trusted => Grade::VouchedByNode,
                 (false, _) => Grade::Unproved,
             };
-            self.verifier.check_link(&link).map_err(|invalid| blame(index, invalid))?;
+            self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
             self.grades.count(grade);
             // [AUD-5] The cores of a record MUST be those of its layers.
             let is_same = |cores: &Vec<Link>| {
-                cores.get(place) == Some(&redacted(self.verifier.chain(), &link))
+                cores.get(offset) == Some(&redacted(self.verifier.chain(), &link))
             };
             if !cores.as_ref().is_none_or(is_same) {
                 return Err(other_core(index, number));
             }
         }
-        if more {
+        if has_extra_cores {
             return Err(other_core(index, self.verifier.layers()));
         }
         if self.verifier.layers() == before {
             return Err(Finding::at(index, What::Record(RecordError::OtherSeal)));
         }
-        let place = |fault| blame(index, Invalid { place: Place::Seal, fault });
+        let at_seal = |fault| to_finding(index, Invalid { place: Place::Seal, fault });
         match entry.entry_type {
-            EntryType::INTENT => self.verifier.check_intent(entry).map_err(place),
-            EntryType::SEGMENT => {
-                self.verifier.interim(seal(placed, sealer)).map_err(|invalid| blame(index, invalid))
-            }
+            EntryType::INTENT => self.verifier.check_intent(entry).map_err(at_seal),
+            EntryType::SEGMENT => self
+                .verifier
+                .interim(seal(logged, context))
+                .map_err(|invalid| to_finding(index, invalid)),
             _ => Ok(()),
         }?;
         unpaired.map_or(Ok(()), Err)
     }
 
-    fn seal(self, placed: &Placed<'_>, sealer: Sealer<'_>) -> Result<Grades, Finding> {
-        let index = placed.index;
-        let judged =
-            self.verifier.seal(seal(placed, sealer)).map_err(|invalid| blame(index, invalid))?;
+    fn seal(self, logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Result<Grades, Finding> {
+        let index = logged.index;
+        let judgement = self
+            .verifier
+            .seal(seal(logged, context))
+            .map_err(|invalid| to_finding(index, invalid))?;
         // [AUD-6] The process of each message MUST be that of its opcode.
-        if let ProcessVerdict::Breaks(deviation) = &judged.process {
+        if let ProcessVerdict::Breaks(deviation) = &judgement.process {
             let layer = match deviation {
                 Deviation::Time { layer }
                 | Deviation::Unresolved { layer }
@@ -272,15 +282,18 @@ impl Reading {
     }
 }
 
-fn seal(placed: &Placed<'_>, sealer: Sealer<'_>) -> Seal {
-    let receipt = Some(placed.receipt.clone());
-    Seal { receipt, ..Seal::new(sealer.key, placed.record.entry.seal) }
+fn seal(logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Seal {
+    let receipt = Some(logged.receipt.clone());
+    Seal { receipt, ..Seal::new(context.key, logged.record.entry.seal) }
 }
 
 /// The layers of a piece, from its content where it is there, and the cores that then have to be theirs; else its cores alone.
-fn links(placed: &Placed<'_>, number: u32) -> Result<(Vec<Link>, Option<Vec<Link>>), Finding> {
-    let (index, record) = (placed.index, placed.record);
-    let reveal = |key: &[u8], plain: Option<Bytes>| match plain {
+fn links(
+    logged: &LoggedRecord<'_>,
+    number: u32,
+) -> Result<(Vec<Link>, Option<Vec<Link>>), Finding> {
+    let (index, record) = (logged.index, logged.record);
+    let parse = |key: &[u8], plain: Option<Bytes>| match plain {
         None if key == EncryptionKeys::DESTROYED => Ok(None),
         // [AUD-5] A record that its keys don't open MUST be reported.
         None => Err(Finding::at(index, What::OtherRecord)),
@@ -290,8 +303,8 @@ fn links(placed: &Placed<'_>, number: u32) -> Result<(Vec<Link>, Option<Vec<Link
         }
     };
     let hidden = &record.hidden;
-    let content = reveal(hidden.keys.content(), hidden.content(&record.entry.seal))?;
-    let cores = reveal(hidden.keys.cores(), hidden.cores(&record.entry.seal))?;
+    let content = parse(hidden.keys.content(), hidden.content(&record.entry.seal))?;
+    let cores = parse(hidden.keys.cores(), hidden.cores(&record.entry.seal))?;
     Ok(match content {
         Some(content) => (content, cores),
         // It was checked before that one of both is there.
@@ -306,22 +319,22 @@ const fn other_core(index: u64, layer: u32) -> Finding {
 /// [RCP-15] An auditor MUST report a node layer whose time is more than `clock-skew-max` from that of its first entry. Where the
 /// node's clock was behind its journal, or moved meanwhile, that is no fault; whether it was so is given back.
 fn check_time(
-    placed: &Placed<'_>,
-    sealer: Sealer<'_>,
+    logged: &LoggedRecord<'_>,
+    context: SealContext<'_>,
     number: u32,
     link: &Link,
 ) -> Result<bool, Finding> {
-    let seconds = link.time().abs_diff(placed.record.entry.time) / SECOND;
-    if number == 0 || link.actor() != sealer.key || seconds <= limits::CLOCK_SKEW_MAX {
+    let seconds = link.time().abs_diff(logged.record.entry.time) / SECOND;
+    if number == 0 || link.actor() != context.key || seconds <= limits::CLOCK_SKEW_MAX {
         return Ok(false);
     }
-    if link.time() < placed.excused_before {
+    if link.time() < logged.excused_before {
         return Ok(true);
     }
-    Err(Finding { index: Some(placed.index), layer: Some(number), what: What::Skew { seconds } })
+    Err(Finding { index: Some(logged.index), layer: Some(number), what: What::Skew { seconds } })
 }
 
-fn blame(index: u64, invalid: Invalid) -> Finding {
+fn to_finding(index: u64, invalid: Invalid) -> Finding {
     let layer = match invalid.place {
         Place::Layer(layer) => Some(layer),
         _ => None,

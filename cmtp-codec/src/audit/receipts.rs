@@ -12,32 +12,33 @@ use crate::trust::Verified;
 
 /// Receipts of callers, by the index that each names.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Promises {
-    due: BTreeMap<u64, Vec<Promise>>,
+pub(crate) struct CallerReceipts {
+    by_index: BTreeMap<u64, Vec<ExpectedEntry>>,
     /// Receipts of modes that promise no index.
     pub(crate) without_index: u64,
     /// Receipts that hold.
-    pub(crate) kept: u64,
+    pub(crate) matched: u64,
     /// Receipts whose merge delay is not over.
     pub(crate) pending: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Promise {
+struct ExpectedEntry {
     name: String,
     leaf: Digest,
     log_number: u32,
     /// Microseconds since 1970 at which the entry has to be there.
-    until: u64,
+    deadline: u64,
 }
 
-impl Promises {
+impl CallerReceipts {
     /// Adds what a message's receipts promise; `name` is what findings call it, `node` whose log it is, by its key list.
     pub(crate) fn add(
         &mut self,
         name: &str,
         message: &Verified<Replay>,
-        (node, keys): (&PublicKey, Option<&Verified<KeyList>>),
+        node: &PublicKey,
+        keys: Option<&Verified<KeyList>>,
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
         let message = &message.message;
@@ -45,8 +46,9 @@ impl Promises {
         let layers = u32::try_from(message.links.len()).unwrap_or(u32::MAX);
         for (layers, seal) in interims.chain([(layers, &message.seal)]) {
             // [AUD-13] One by a marked key without a proof under a mark MUST prove nothing against the node.
-            let is_believed = keys.is_none_or(|keys| keys.believes(&seal.key, seal.proof.as_ref()));
-            let Some(receipt) = seal.receipt.as_ref().filter(|_| is_believed) else {
+            let is_trusted =
+                keys.is_none_or(|keys| keys.trusts_seal(&seal.key, seal.proof.as_ref()));
+            let Some(receipt) = seal.receipt.as_ref().filter(|_| is_trusted) else {
                 self.without_index += 1;
                 continue;
             };
@@ -67,9 +69,9 @@ impl Promises {
             let status = crate::message_status(&steps);
             let leaf = receipt.entry(status, layers, seal.hash).leaf();
             let delay = u64::from(statement.merge_delay).saturating_mul(SECOND);
-            let until = statement.time.saturating_add(delay);
-            let promise = Promise { name: name.to_owned(), leaf, log_number, until };
-            let others = self.due.entry(index).or_default();
+            let deadline = statement.time.saturating_add(delay);
+            let expected = ExpectedEntry { name: name.to_owned(), leaf, log_number, deadline };
+            let others = self.by_index.entry(index).or_default();
             let other =
                 others.iter().find(|other| other.leaf != leaf && other.log_number == log_number);
             // [AUD-11] Two promises of different entries at one index of one log.
@@ -77,7 +79,7 @@ impl Promises {
                 let (first, second) = (other.name.clone(), name.to_owned());
                 findings.push(Finding::at(index, What::Equivocation { first, second }));
             }
-            others.push(promise);
+            others.push(expected);
         }
         findings
     }
@@ -89,17 +91,17 @@ impl Promises {
         log_number: u32,
         leaf: impl FnOnce() -> Digest,
     ) -> Vec<Finding> {
-        if self.due.first_key_value().is_none_or(|(first, _)| *first > index) {
+        if self.by_index.first_key_value().is_none_or(|(first, _)| *first > index) {
             return Vec::new();
         }
         let leaf = leaf();
         let mut findings = Vec::new();
-        for promise in self.due.remove(&index).unwrap_or_default() {
-            let receipt = promise.name;
+        for expected in self.by_index.remove(&index).unwrap_or_default() {
+            let receipt = expected.name;
             // [AUD-10] That leaf has to be there; what a restored backup lost is an omission, and no second story.
-            if promise.leaf == leaf {
-                self.kept += 1;
-            } else if promise.log_number < log_number {
+            if expected.leaf == leaf {
+                self.matched += 1;
+            } else if expected.log_number < log_number {
                 findings.push(Finding::at(index, What::Omitted { receipt }));
             } else {
                 findings.push(Finding::at(index, What::OtherPromised { receipt }));
@@ -111,10 +113,10 @@ impl Promises {
     /// What the log does not reach; `now` is the auditor's clock, microseconds since 1970.
     pub(crate) fn finish(&mut self, now: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (index, promises) in std::mem::take(&mut self.due) {
-            for promise in promises {
-                if promise.until < now {
-                    let receipt = promise.name;
+        for (index, entries) in std::mem::take(&mut self.by_index) {
+            for expected in entries {
+                if expected.deadline < now {
+                    let receipt = expected.name;
                     findings.push(Finding::at(index, What::Omitted { receipt }));
                 } else {
                     self.pending += 1;

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_its_auditors_and_unchanged() {
+    fn report_verifies_only_if_unchanged() {
         // [AUD-12]
         let key = SigningKey::from_seed(&[5; 32]).unwrap();
         let note = sign_report("verdict sound\nentries 5\n", &key).unwrap();

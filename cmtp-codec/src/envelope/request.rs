@@ -132,18 +132,18 @@ impl Unverified<BusRequest> {
 
 fn check_layers(envelope: &Envelope, layers: &[Layer], heads: &[Digest]) -> Result<(), Kind> {
     // [NAT-11] An origin, an admit layer, any number of resolve layers and a dispatch layer, in this order.
-    let [_origin, admit, resolves @ .., dispatch] = layers else { return Err(BROKEN) };
+    let [_origin, admit, resolves @ .., dispatch] = layers else { return Err(MALFORMED) };
     let in_order = admit.step == Step::ADMIT
         && resolves.iter().all(|layer| layer.step == Step::RESOLVE)
         && dispatch.step == Step::DISPATCH;
     // [NAT-11] No field that does not count in its layer.
     if layers.iter().any(|layer| layer.misplaced().is_some()) {
-        return Err(BROKEN);
+        return Err(MALFORMED);
     }
     // [NAT-11] No status of 400 or more. Every layer but the origin MUST be the sender's.
     let by_sender = |layer: &Layer| layer.actor == envelope.sender && !layer.refuses();
     if !in_order || !layers[1..].iter().all(by_sender) {
-        return Err(BROKEN);
+        return Err(MALFORMED);
     }
     // [NAT-11] The dispatch layer MUST carry `subject`, `deadline`, `head` (the hash of the layer before it) and `bus-auth`.
     let before = heads.iter().rev().nth(1).copied();
@@ -151,7 +151,7 @@ fn check_layers(envelope: &Envelope, layers: &[Layer], heads: &[Digest]) -> Resu
         && dispatch.value(FieldIndex::DEADLINE).is_some()
         && dispatch.digest(FieldIndex::HEAD) == before
         && dispatch.octet(FieldIndex::BUS_AUTH) == Some(envelope.scheme().0);
-    if complete { Ok(()) } else { Err(BROKEN) }
+    if complete { Ok(()) } else { Err(MALFORMED) }
 }
 
-const BROKEN: Kind = Kind::EnvelopeLayers;
+const MALFORMED: Kind = Kind::EnvelopeLayers;

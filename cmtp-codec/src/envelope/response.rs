@@ -32,17 +32,17 @@ impl BusAnswer {
         if envelope.kind != BusKind::ANSWER {
             return Err(Kind::EnvelopeKind.at(1));
         }
-        let broken = Kind::EnvelopeLayers.at(envelope.offset() as u64);
+        let malformed = Kind::EnvelopeLayers.at(envelope.offset() as u64);
         // Any layer but the first: what is checked by number is the same for all of them.
         let layers = envelope.layers(1, body_max)?;
         // [NAT-12] Exactly one layer: step `serve`, status 200 or more, actor the sender's key, nothing withheld, and no field
         // that does not count there.
-        let [layer] = <[Layer; 1]>::try_from(layers).map_err(|_other_count| broken)?;
-        let serves = layer.step == Step::SERVE
+        let [layer] = <[Layer; 1]>::try_from(layers).map_err(|_other_count| malformed)?;
+        let is_valid = layer.step == Step::SERVE
             && layer.status >= Status::OK
             && layer.actor == envelope.sender
             && layer.misplaced().is_none();
-        if serves { Ok(Unverified::new(Self { envelope, layer })) } else { Err(broken) }
+        if is_valid { Ok(Unverified::new(Self { envelope, layer })) } else { Err(malformed) }
     }
 
     /// The envelope.
@@ -74,9 +74,9 @@ impl Unverified<BusAnswer> {
         proof: Proof<'_>,
     ) -> Result<(Verified<BusAnswer>, Chain), EnvelopeError> {
         let number = chain.length();
-        let answer = self.into_untrusted();
-        answer.envelope.check_tag(chain.head(), proof)?;
-        let link = Link::Layer(answer.layer);
+        let response = self.into_untrusted();
+        response.envelope.check_tag(chain.head(), proof)?;
+        let link = Link::Layer(response.layer);
         // [NAT-12] Its hash has the dispatch layer's as `prev`; if it is signed, that is over this hash.
         chain.push(&link).map_err(|error| EnvelopeError::Layer {
             number,
@@ -88,6 +88,6 @@ impl Unverified<BusAnswer> {
         let Link::Layer(layer) = link else {
             return Err(EnvelopeError::Layer { number, error: SignatureError::Mismatch });
         };
-        Ok((Verified::new(BusAnswer { envelope: answer.envelope, layer }), chain))
+        Ok((Verified::new(BusAnswer { envelope: response.envelope, layer }), chain))
     }
 }

@@ -15,7 +15,7 @@ use super::{FqmnError, FqmnErrorKind as Kind, OPCODE_PREFIX, read_form};
 
 /// Parts a text before its arguments, which begin at the first element whose first byte is `[`, and says where.
 pub(super) fn split_args(text: &str) -> (&str, Option<(usize, &str)>) {
-    match text.split_once(ARGS_BEGIN) {
+    match text.split_once(ARGS_START) {
         Some((target, _)) => {
             let at = target.len() + 1;
             (target, text.get(at..).map(|args| (at, args)))
@@ -27,13 +27,13 @@ pub(super) fn split_args(text: &str) -> (&str, Option<(usize, &str)>) {
 /// Checks a target, whose first opcode it returns.
 pub(super) fn target(text: &str) -> Result<Opcode, FqmnError> {
     check_length(text)?;
-    check_structure(&separate(text, segment)?)
+    check_structure(&split_elements(text, segment)?)
 }
 
 /// As [`target`], where elements may be wildcards.
 pub(crate) fn pattern(text: &str) -> Result<Opcode, FqmnError> {
     check_length(text)?;
-    check_structure(&separate(text, alt((wildcard, segment)))?)
+    check_structure(&split_elements(text, alt((wildcard, segment)))?)
 }
 
 /// Checks arguments.
@@ -74,12 +74,12 @@ fn check_length(text: &str) -> Result<(), FqmnError> {
 }
 
 /// A fault at the beginning of `rest`.
-struct Fault<'a> {
+struct SyntaxError<'a> {
     kind: Kind,
     rest: &'a str,
 }
 
-impl<'a> ParseError<&'a str> for Fault<'a> {
+impl<'a> ParseError<&'a str> for SyntaxError<'a> {
     fn from_error_kind(rest: &'a str, _: ErrorKind) -> Self {
         // Every parser here takes what is not reserved, so a reserved byte or the end is what stopped it.
         let kind = match rest.bytes().next() {
@@ -94,19 +94,19 @@ impl<'a> ParseError<&'a str> for Fault<'a> {
     }
 }
 
-type Parsed<'a> = IResult<&'a str, &'a str, Fault<'a>>;
+type Parsed<'a> = IResult<&'a str, &'a str, SyntaxError<'a>>;
 
 /// All elements of `text`, each as its text.
-fn separate<'a>(
+fn split_elements<'a>(
     text: &'a str,
-    element: impl Parser<&'a str, Output = &'a str, Error = Fault<'a>>,
+    element: impl Parser<&'a str, Output = &'a str, Error = SyntaxError<'a>>,
 ) -> Result<Vec<&'a str>, FqmnError> {
     // [FQN-2] A parser MUST refuse an empty segment: after a colon there is no way back.
     let parsed = terminated(separated_list1(char(':'), cut(element)), eof).parse(text);
     match parsed {
         Ok((_, elements)) => Ok(elements),
-        Err(Err::Error(fault) | Err::Failure(fault)) => {
-            Err(fault.kind.at(text.len() - fault.rest.len()))
+        Err(Err::Error(error) | Err::Failure(error)) => {
+            Err(error.kind.at(text.len() - error.rest.len()))
         }
         Err(Err::Incomplete(_)) => Err(Kind::EmptySegment.at(text.len())),
     }
@@ -120,7 +120,7 @@ fn segment(input: &str) -> Parsed<'_> {
 
 fn encoded(input: &str) -> Parsed<'_> {
     let (digits, _) = char('%').parse(input)?;
-    let fail = |kind| Err(Err::Failure(Fault { kind, rest: input }));
+    let fail = |kind| Err(Err::Failure(SyntaxError { kind, rest: input }));
     let parsed: Parsed<'_> = take_while_m_n(2, 2, |c: char| c.is_ascii_hexdigit()).parse(digits);
     let Ok((rest, digits)) = parsed else { return fail(Kind::BrokenEncoding) };
     let Ok(byte) = u8::from_str_radix(digits, 16) else { return fail(Kind::BrokenEncoding) };
@@ -223,7 +223,7 @@ fn check_depth(args: &str) -> Result<(), FqmnError> {
 }
 
 /// Begins the arguments: no element begins with `[`.
-const ARGS_BEGIN: &str = ":[";
+const ARGS_START: &str = ":[";
 
 /// Stands for one element of a pattern.
 pub(crate) const ANY_ELEMENT: &str = "*";

@@ -58,16 +58,16 @@ impl Commit {
     pub fn sign(&mut self, log_origin: &str, key: &SigningKey) -> Vec<Receipt> {
         let (statement, tree) = self.statement(log_origin);
         self.signature = statement.sign(key);
-        self.receipts_under(&statement, &tree)
+        self.receipts_for(&statement, &tree)
     }
 
     /// R0 of each record.
     pub fn receipts(&self, log_origin: &str) -> Vec<Receipt> {
         let (statement, tree) = self.statement(log_origin);
-        self.receipts_under(&statement, &tree)
+        self.receipts_for(&statement, &tree)
     }
 
-    fn receipts_under(&self, statement: &Statement, tree: &Tree) -> Vec<Receipt> {
+    fn receipts_for(&self, statement: &Statement, tree: &Tree) -> Vec<Receipt> {
         let receipt = |(offset, record): (usize, &Record)| {
             receipt(statement, self.signature, tree, offset, &record.entry)
         };
@@ -137,7 +137,7 @@ impl Commit {
         let (mut commit, count) = Self::decode_head(&mut reader)?;
         let entries = reader.take(count.checked_mul(Entry::LENGTH)?)?;
         let keys = reader.take(count.checked_mul(EncryptionKeys::LENGTH)?)?;
-        commit.decode_pieces(&mut reader, count, &entries, &keys)?;
+        commit.decode_records(&mut reader, count, &entries, &keys)?;
         Some(commit)
     }
 
@@ -145,7 +145,7 @@ impl Commit {
     pub fn decode_record(body: Bytes, entries: &[u8], keys: &[u8]) -> Option<Self> {
         let mut reader = Reader(body);
         let (mut commit, count) = Self::decode_head(&mut reader)?;
-        commit.decode_pieces(&mut reader, count, entries, keys)?;
+        commit.decode_records(&mut reader, count, entries, keys)?;
         Some(commit)
     }
 
@@ -170,7 +170,7 @@ impl Commit {
         ))
     }
 
-    fn decode_pieces(
+    fn decode_records(
         &mut self,
         reader: &mut Reader,
         count: usize,
@@ -207,8 +207,8 @@ pub fn framed(file: &[u8], at: usize) -> Option<Range<usize>> {
     let (crc, _) = prefix.strip_prefix(&binding::COMMIT_MAGIC)?.split_first_chunk::<4>()?;
     let start = at + PREFIX;
     let end = start.checked_add(usize::try_from(body_length(prefix)?).ok()?)?;
-    let sums = crc32fast::hash(file.get(start - 4..end)?) == u32::from_be_bytes(*crc);
-    sums.then_some(start..end)
+    let crc_matches = crc32fast::hash(file.get(start - 4..end)?) == u32::from_be_bytes(*crc);
+    crc_matches.then_some(start..end)
 }
 
 /// Bytes of the body behind this beginning of a commit; nothing of it was checked.

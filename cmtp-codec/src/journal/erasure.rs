@@ -62,20 +62,20 @@ impl Erasure {
         // Writing to a string does not fail.
         let mut text = "pieces".to_owned();
         for index in &self.pieces {
-            let _always = write!(text, " {index}");
+            let _infallible = write!(text, " {index}");
         }
         text.push('\n');
         if let Some((id, bytes)) = &self.write {
-            let _always = writeln!(text, "write {id} {bytes}");
+            let _infallible = writeln!(text, "write {id} {bytes}");
         }
         for (key, version) in &self.state {
-            let _always = writeln!(text, "state {key} {version}");
+            let _infallible = writeln!(text, "state {key} {version}");
         }
         for index in &self.void {
-            let _always = writeln!(text, "void {index}");
+            let _infallible = writeln!(text, "void {index}");
         }
-        if let Some((group, not_before, made)) = &self.group {
-            let _always = writeln!(text, "group {group} {not_before} {made}");
+        if let Some((group, not_before, response)) = &self.group {
+            let _infallible = writeln!(text, "group {group} {not_before} {response}");
         }
         text
     }
@@ -97,8 +97,8 @@ impl Erasure {
                 ("state", key, version, None) => {
                     erasure.state.push((digest(key)?, version.parse().ok()?));
                 }
-                ("group", group, time, Some(made)) if words.next().is_none() => {
-                    erasure.group = Some((digest(group)?, time.parse().ok()?, made.to_owned()));
+                ("group", group, time, Some(response)) if words.next().is_none() => {
+                    erasure.group = Some((digest(group)?, time.parse().ok()?, response.to_owned()));
                 }
                 _ => return None,
             }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_erasure_is_read_as_it_was_written() {
+    fn erasure_round_trips() {
         let write = Some((Digest([1; 32]), Digest([2; 32])));
         let state = [(Digest([3; 32]), 9), (Digest([4; 32]), 1)];
         for (write, state) in

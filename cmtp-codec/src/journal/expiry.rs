@@ -77,8 +77,8 @@ impl fmt::Display for Expiry {
 /// Emptied messages against the notes that account for them, for who reads a journal in its order: two bits an entry.
 #[derive(Clone, Debug, Default)]
 pub struct Expired {
-    emptied: Bits,
-    noted: Bits,
+    emptied: BitSet,
+    noted: BitSet,
 }
 
 impl Expired {
@@ -116,9 +116,9 @@ impl Expired {
 
 /// A set of entries that were read.
 #[derive(Clone, Debug, Default)]
-struct Bits(Vec<u64>);
+struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     fn insert(&mut self, range: RangeInclusive<u64>) {
         let (first, last) = range.into_inner();
         let (from, to) = ((first / WORD) as usize, (last / WORD) as usize);
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_read_as_it_is_written() {
+    fn expiry_round_trips() {
         // [RET-1]
         let key = Digest([3; 32]);
         let expiry = Expiry {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_emptied_without_a_note_is_left() {
+    fn emptied_messages_without_a_note_are_reported() {
         // [RET-5]
         let mut expired = Expired::default();
         (0..=200).for_each(|index| expired.emptied(index));

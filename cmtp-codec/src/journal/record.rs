@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_hidden_comes_back_with_its_key_and_its_seal_only() {
+    fn decryption_needs_the_right_key_and_seal() {
         let seal = Digest([7; 32]);
         let mut hidden =
             Hidden::hide(EncryptionKeys([5; 64]), b"cores", b"content", &seal).unwrap();

@@ -115,7 +115,7 @@ impl SignedCheckpoint {
     /// # Errors
     /// [`CheckpointError::Malformed`] where it is no checkpoint in one spelling, or longer than `checkpoint-max` bytes.
     pub fn parse(note: &str) -> Result<Self, CheckpointError> {
-        Self::parse_by(note, Checkpoint::parse).ok_or(CheckpointError::Malformed)
+        Self::parse_with(note, Checkpoint::parse).ok_or(CheckpointError::Malformed)
     }
 
     /// Reads the note of any log as others serve or send it: C2SP tlog-checkpoint. Signature lines that are longer than those of
@@ -131,7 +131,7 @@ impl SignedCheckpoint {
             }
             let known: String =
                 lines.split_inclusive('\n').filter(|line| line.len() <= LINE_MAX).collect();
-            Self::parse_by(&format!("{text}\n\n{known}"), Checkpoint::parse_any)
+            Self::parse_with(&format!("{text}\n\n{known}"), Checkpoint::parse_any)
         };
         parse().ok_or(CheckpointError::Malformed)
     }
@@ -139,14 +139,14 @@ impl SignedCheckpoint {
     /// Bytes of a note of others: C2SP signed-note has everybody take 16 signatures of nearly 5 kB.
     pub const FOREIGN_MAX: usize = 1 << 17;
 
-    fn parse_by(note: &str, read: fn(&str) -> Option<Checkpoint>) -> Option<Self> {
+    fn parse_with(note: &str, read: fn(&str) -> Option<Checkpoint>) -> Option<Self> {
         if note.len() as u64 > limits::CHECKPOINT_MAX {
             return None;
         }
         let parsed = Note::from_bytes(note.as_bytes()).ok()?;
         let checkpoint = read(std::str::from_utf8(parsed.text()).ok()?)?;
-        let is_its = parsed.to_bytes() == note.as_bytes();
-        is_its.then(|| Self { checkpoint, note: note.to_owned() })
+        let matches = parsed.to_bytes() == note.as_bytes();
+        matches.then(|| Self { checkpoint, note: note.to_owned() })
     }
 
     /// What is signed: the checkpoint's text, and what a log of others may have behind it.
@@ -225,7 +225,7 @@ impl SignedCheckpoint {
     pub fn with_signatures(&self, lines: &str) -> Result<Self, CheckpointError> {
         // The text was judged when it was read.
         let read = if self.is_bare() { Checkpoint::parse } else { Checkpoint::parse_any };
-        Self::parse_by(&format!("{}{lines}", self.note), read).ok_or(CheckpointError::Malformed)
+        Self::parse_with(&format!("{}{lines}", self.note), read).ok_or(CheckpointError::Malformed)
     }
 }
 

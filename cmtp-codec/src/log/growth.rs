@@ -27,7 +27,7 @@ impl Growth {
     /// # Errors
     /// [`GrowthError::Malformed`] where it is none in its one spelling.
     pub fn parse(text: &str) -> Result<Self, GrowthError> {
-        Self::parse_by(text, SignedCheckpoint::parse)
+        Self::parse_with(text, SignedCheckpoint::parse)
     }
 
     /// Reads that of any log, as a witness is sent it.
@@ -35,10 +35,10 @@ impl Growth {
     /// # Errors
     /// As [`Growth::parse`].
     pub fn parse_foreign(text: &str) -> Result<Self, GrowthError> {
-        Self::parse_by(text, SignedCheckpoint::parse_foreign)
+        Self::parse_with(text, SignedCheckpoint::parse_foreign)
     }
 
-    fn parse_by(
+    fn parse_with(
         text: &str,
         read: fn(&str) -> Result<SignedCheckpoint, CheckpointError>,
     ) -> Result<Self, GrowthError> {
@@ -74,10 +74,10 @@ impl Growth {
             return Err(GrowthError::OtherSize { known: known.size, old: self.old });
         }
         let same = known.size == checkpoint.size && known.root == checkpoint.root;
-        let is_from_nothing = known.size == 0 && tlog_hash(&known.root) == EMPTY_HASH;
+        let was_empty = known.size == 0 && tlog_hash(&known.root) == EMPTY_HASH;
         // A tree without leaves has one root.
-        let from_nothing = is_from_nothing && checkpoint.size > 0;
-        let is_consistent = if same || from_nothing {
+        let grew_from_empty = was_empty && checkpoint.size > 0;
+        let is_consistent = if same || grew_from_empty {
             self.path.is_empty()
         } else if known.size == 0 || known.size == checkpoint.size {
             false

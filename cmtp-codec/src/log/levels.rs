@@ -21,12 +21,12 @@ impl Tile {
 
     /// Where it stands below its log: C2SP tlog-tiles.
     pub fn path(self) -> String {
-        tile_path(&self.named(false))
+        tile_path(&self.to_tlog_tile(false))
     }
 
     /// Where the entries of a tile of leaves stand, beside it.
     pub fn bundle_path(self) -> String {
-        tile_path(&self.named(true))
+        tile_path(&self.to_tlog_tile(true))
     }
 
     /// The full tile, of which a narrower one is the beginning.
@@ -43,7 +43,7 @@ impl Tile {
         Self { level: 0, number, width }
     }
 
-    fn named(self, is_data: bool) -> tlog_tiles::Tile {
+    fn to_tlog_tile(self, is_data: bool) -> tlog_tiles::Tile {
         let width = u32::try_from(self.width.clamp(1, Self::FULL)).unwrap_or(1);
         let level = if is_data { 0 } else { self.level };
         tlog_tiles::Tile::new(HEIGHT, level, self.number, width, is_data)
@@ -77,9 +77,9 @@ impl Levels {
     /// The edge of a tree of `size` leaves, by the hashes of each level's last tile; `None` where such a tree has others.
     pub fn restore(size: u64, levels: Vec<Vec<Digest>>) -> Option<Self> {
         let width = |level: u32| size.checked_shr(level * BITS).unwrap_or(0) % Tile::FULL as u64;
-        let is_its = (0..).zip(&levels).all(|(level, it)| it.len() as u64 == width(level));
+        let matches = (0..).zip(&levels).all(|(level, it)| it.len() as u64 == width(level));
         let above = u32::try_from(levels.len()).unwrap_or(u32::MAX).saturating_mul(BITS);
-        (is_its && size.checked_shr(above).unwrap_or(0) == 0).then_some(Self { size, levels })
+        (matches && size.checked_shr(above).unwrap_or(0) == 0).then_some(Self { size, levels })
     }
 
     /// Adds a leaf hash; `full` sees each tile that it fills, the lowest level first.
@@ -146,7 +146,7 @@ mod tests {
     use crate::merkle::leaf;
 
     #[test]
-    fn the_edge_has_the_root_of_the_tree() {
+    fn right_edge_gives_the_tree_root() {
         let leaves: Vec<_> = (0..1_000_u32).map(|n| leaf(&n.to_be_bytes())).collect();
         let (mut levels, mut tiles) = (Levels::default(), 0);
         assert_eq!(levels.root(), Tree::new(Vec::new()).root());

@@ -39,7 +39,7 @@ struct Witness {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Group {
-    least: usize,
+    threshold: usize,
     members: Vec<String>,
 }
 
@@ -67,10 +67,11 @@ impl Policy {
             witnesses.extend(signed.flatten().map(|time| (name.clone(), time)));
         }
         let signed = |name: &str| witnesses.iter().any(|(witness, _)| witness == name);
-        let is_quorum = self.quorum.as_ref().is_none_or(|quorum| self.holds(quorum, &signed));
+        let is_quorum =
+            self.quorum.as_ref().is_none_or(|quorum| self.is_satisfied(quorum, &signed));
         // [LOG-14] A policy that names logs asks that one of them signed.
-        let names_none = self.logs.is_empty() && !self.has_unchecked_log;
-        let is_log = checkpoint.is_signed_by_any(&self.logs)? || names_none;
+        let lists_no_log = self.logs.is_empty() && !self.has_unchecked_log;
+        let is_log = checkpoint.is_signed_by_any(&self.logs)? || lists_no_log;
         Ok(Cosigned { witnesses, is_quorum, is_log })
     }
 
@@ -87,16 +88,17 @@ impl Policy {
     }
 
     /// Members stand above their group, so that this ends.
-    fn holds(&self, name: &str, signed: &impl Fn(&str) -> bool) -> bool {
+    fn is_satisfied(&self, name: &str, signed: &impl Fn(&str) -> bool) -> bool {
         match self.groups.get(name) {
             None => signed(name),
-            Some(Group { least, members }) => {
-                members.iter().filter(|member| self.holds(member, signed)).count() >= *least
+            Some(Group { threshold, members }) => {
+                members.iter().filter(|member| self.is_satisfied(member, signed)).count()
+                    >= *threshold
             }
         }
     }
 
-    fn take(&mut self, words: &[&str]) -> Result<(), PolicyErrorKind> {
+    fn parse_line(&mut self, words: &[&str]) -> Result<(), PolicyErrorKind> {
         match *words {
             ["log", key] | ["log", key, _] => {
                 let Some(key) = self.read_key(key)? else {
@@ -127,14 +129,14 @@ impl Policy {
                 let url = words.get(3).map(|&url| url.to_owned());
                 self.witnesses.insert(name.to_owned(), Witness { key, url });
             }
-            ["group", name, least, ref members @ ..] if !members.is_empty() => {
+            ["group", name, threshold, ref members @ ..] if !members.is_empty() => {
                 // [LOG-12] A name MUST be given above where it is used, and once; a member is one of one group.
                 self.check_new(name)?;
                 if members.len() > MEMBERS_MAX {
                     return Err(PolicyErrorKind::TooMany);
                 }
                 for (number, member) in members.iter().enumerate() {
-                    if !self.knows(member) {
+                    if !self.is_defined(member) {
                         return Err(PolicyErrorKind::Unknown);
                     }
                     let elsewhere = |group: &Group| group.members.iter().any(|it| it == member);
@@ -142,18 +144,18 @@ impl Policy {
                         return Err(PolicyErrorKind::Twice);
                     }
                 }
-                let least = match least {
+                let threshold = match threshold {
                     "any" => 1,
                     "all" => members.len(),
                     number => read_number(number)
                         .and_then(|number| usize::try_from(number).ok())
                         .ok_or(PolicyErrorKind::Threshold)?,
                 };
-                if !(1..=members.len()).contains(&least) {
+                if !(1..=members.len()).contains(&threshold) {
                     return Err(PolicyErrorKind::Threshold);
                 }
                 let members = members.iter().map(|&member| member.to_owned()).collect();
-                self.groups.insert(name.to_owned(), Group { least, members });
+                self.groups.insert(name.to_owned(), Group { threshold, members });
             }
             _ => return Err(PolicyErrorKind::Line),
         }
@@ -178,10 +180,10 @@ impl Policy {
     }
 
     fn check_new(&self, name: &str) -> Result<(), PolicyErrorKind> {
-        if name == NONE || self.knows(name) { Err(PolicyErrorKind::Twice) } else { Ok(()) }
+        if name == NONE || self.is_defined(name) { Err(PolicyErrorKind::Twice) } else { Ok(()) }
     }
 
-    fn knows(&self, name: &str) -> bool {
+    fn is_defined(&self, name: &str) -> bool {
         self.witnesses.contains_key(name) || self.groups.contains_key(name)
     }
 }
@@ -203,7 +205,7 @@ impl FromStr for Policy {
             let words = text.split([' ', '\t']).filter(|word| !word.is_empty());
             // A line longer than any that is needed is none of the four kinds.
             let words: Vec<&str> = words.take(MEMBERS_MAX + 4).collect();
-            let taken = match words[..] {
+            let result = match words[..] {
                 // A tab is all that may stand there of such characters, in comments, too.
                 _ if text.bytes().any(|byte| byte.is_ascii_control() && byte != b'\t') => {
                     Err(PolicyErrorKind::Control)
@@ -212,14 +214,14 @@ impl FromStr for Policy {
                 [first, ..] if first.starts_with('#') => Ok(()),
                 _ if line > LINES_MAX => Err(PolicyErrorKind::TooMany),
                 ["quorum", _] if quorum.is_some() => Err(PolicyErrorKind::Twice),
-                ["quorum", name] if name == NONE || policy.knows(name) => {
+                ["quorum", name] if name == NONE || policy.is_defined(name) => {
                     quorum = Some(name.to_owned());
                     Ok(())
                 }
                 ["quorum", _] => Err(PolicyErrorKind::Unknown),
-                _ => policy.take(&words),
+                _ => policy.parse_line(&words),
             };
-            taken.map_err(|kind| PolicyError { line, kind })?;
+            result.map_err(|kind| PolicyError { line, kind })?;
         }
         // [LOG-12] A policy that says nothing of a quorum is no policy: silence would be "none".
         let quorum = quorum.ok_or(PolicyError { line: 0, kind: PolicyErrorKind::NoQuorum })?;

@@ -49,12 +49,12 @@ impl LogProof {
         leaf: Digest,
         log: &VerifierKey,
     ) -> Result<Verified<Checkpoint>, LogProofError> {
-        self.leads_from(leaf)?;
+        self.verify_path(leaf)?;
         Ok(self.checkpoint.verify(log)?)
     }
 
     /// Checks that the path leads from the leaf to the root of the checkpoint, whoever signed that.
-    pub(crate) fn leads_from(&self, leaf: Digest) -> Result<(), LogProofError> {
+    pub(crate) fn verify_path(&self, leaf: Digest) -> Result<(), LogProofError> {
         let checkpoint = self.checkpoint.untrusted();
         let path = self.path.iter().map(tlog_hash).collect();
         let (size, root) = (checkpoint.size, tlog_hash(&checkpoint.root));

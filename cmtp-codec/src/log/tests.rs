@@ -21,7 +21,7 @@ fn checkpoint(origin: &str, count: usize) -> Checkpoint {
 
 /// The example of Go's `golang.org/x/mod/sumdb/note`.
 #[test]
-fn a_note_of_others_verifies() {
+fn third_party_note_verifies() {
     let key: VerifierKey =
         "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW".parse().unwrap();
     let text = "If you think cryptography is the answer to your problem,\n\
@@ -35,7 +35,7 @@ fn a_note_of_others_verifies() {
 }
 
 #[test]
-fn a_checkpoint_is_of_its_log_and_has_one_spelling() {
+fn checkpoint_is_bound_to_its_log_and_canonical() {
     // [LOG-3] [LOG-4]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     let signed = checkpoint("cmtp/x/0", 5).sign(&log);
@@ -59,7 +59,7 @@ fn a_checkpoint_is_of_its_log_and_has_one_spelling() {
 }
 
 #[test]
-fn a_proof_holds_for_its_entry_and_no_other() {
+fn proof_verifies_only_for_its_entry() {
     // [LOG-9] [LOG-11]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     for count in 1..20 {
@@ -85,7 +85,7 @@ fn a_proof_holds_for_its_entry_and_no_other() {
 }
 
 #[test]
-fn a_log_that_grew_is_told_from_one_that_was_cut_or_rewritten() {
+fn truncated_or_rewritten_log_is_detected() {
     // [LOG-7]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     let known = checkpoint("cmtp/x/0", 4);
@@ -112,7 +112,7 @@ fn a_log_that_grew_is_told_from_one_that_was_cut_or_rewritten() {
 }
 
 #[test]
-fn a_tree_without_leaves_has_one_root() {
+fn empty_tree_has_one_root() {
     // [LOG-24]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     let nothing = Checkpoint { origin: "cmtp/x/0".into(), size: 0, root: Digest::of(&[]) };
@@ -155,7 +155,7 @@ fn a_policy_counts_witnesses_once_each() {
 }
 
 #[test]
-fn origins_are_spelled_one_way() {
+fn origins_are_canonical() {
     // [LOG-1]
     let node = SigningKey::from_seed(&[7; 32]).unwrap().public();
     assert_eq!(parse_log_origin(&log_origin(&node, 3)), Some((node, 3)));
@@ -172,7 +172,7 @@ fn long_line(name: &str) -> String {
 }
 
 #[test]
-fn signatures_of_kinds_that_are_not_known_here_are_passed_over() {
+fn unknown_signature_types_are_skipped() {
     // [LOG-15] [LOG-26]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     let witness = signer("w1.example", NoteKind::Cosignature, 2);
@@ -199,7 +199,7 @@ fn signatures_of_kinds_that_are_not_known_here_are_passed_over() {
 }
 
 #[test]
-fn a_checkpoint_of_another_log_may_say_more_than_one_of_a_node() {
+fn foreign_checkpoint_may_have_extension_lines() {
     let key = SigningKey::from_seed(&[1; 32]).unwrap();
     let log = signer("b\u{fc}cher.example/log", NoteKind::Ed25519, 1);
     let tree = checkpoint(log.public().name(), 5);

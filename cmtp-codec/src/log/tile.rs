@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_those_of_tlog_tiles_and_have_one_spelling() {
+    fn paths_follow_tlog_tiles_and_are_canonical() {
         // [LOG-6]
         for (tile, path) in [
             (Tile::new(8, 0, 0, 256, false), "tile/0/000"),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_reads_back() {
+    fn bundle_round_trips() {
         // [LOG-6]
         let entries: Vec<_> = (0..=255).map(|number| [number; Entry::LENGTH]).collect();
         let full = bundle(&entries);

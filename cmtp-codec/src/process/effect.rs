@@ -35,16 +35,19 @@ pub(super) fn check_effect(opcode: Opcode, steps: &[StepTaken]) -> Result<(), Pr
         return Ok(());
     }
     let last = steps.len().saturating_sub(1);
-    for (layer, taken) in steps.iter().enumerate() {
+    for (layer, current) in steps.iter().enumerate() {
         // [PRC-6] What a withheld layer carries is not checked. [FLD-7] What an origin says of the effect is no statement.
-        let Some(effect) = taken.effect.filter(|_| taken.step != Step::ORIGIN) else { continue };
-        let demand = if layer == last { Demand::on_last(opcode, steps) } else { Demand::Neither };
-        match (demand, effect.outcome_unknown, effect.no_effect) {
-            (Demand::One, false, false) => return Err(ProcessError::EffectUnsaid { layer }),
-            (Demand::One | Demand::AtMostOne, true, true) => {
+        let Some(effect) = current.effect.filter(|_| current.step != Step::ORIGIN) else {
+            continue;
+        };
+        let requirement =
+            if layer == last { Requirement::on_last(opcode, steps) } else { Requirement::Neither };
+        match (requirement, effect.outcome_unknown, effect.no_effect) {
+            (Requirement::One, false, false) => return Err(ProcessError::EffectUnsaid { layer }),
+            (Requirement::One | Requirement::AtMostOne, true, true) => {
                 return Err(ProcessError::EffectTwice { layer });
             }
-            (Demand::Neither, true, _) | (Demand::Neither, _, true) => {
+            (Requirement::Neither, true, _) | (Requirement::Neither, _, true) => {
                 return Err(ProcessError::EffectMisplaced { layer });
             }
             _ => {}
@@ -55,20 +58,20 @@ pub(super) fn check_effect(opcode: Opcode, steps: &[StepTaken]) -> Result<(), Pr
 
 /// How many of the two fields a layer carries.
 #[derive(Clone, Copy)]
-enum Demand {
+enum Requirement {
     Neither,
     AtMostOne,
     One,
 }
 
-impl Demand {
+impl Requirement {
     fn on_last(opcode: Opcode, steps: &[StepTaken]) -> Self {
         let is_early = |step| matches!(step, Step::ORIGIN | Step::ADMIT | Step::RESOLVE);
         match steps.last() {
             // [PRC-6] A write that stopped at a dispatch layer or later MUST carry exactly one of the fields; one that
             // stopped without a dispatch layer, later than at admit and resolve, MAY carry one of the two.
-            Some(last) if is_write(opcode) && last.refuses() && !is_early(last.step) => {
-                let is_dispatched = steps.iter().any(|taken| taken.step == Step::DISPATCH);
+            Some(last) if is_write(opcode) && last.is_error() && !is_early(last.step) => {
+                let is_dispatched = steps.iter().any(|current| current.step == Step::DISPATCH);
                 if is_dispatched { Self::One } else { Self::AtMostOne }
             }
             _ => Self::Neither,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::hash::Digest;
 use crate::key::PublicKey;
-use crate::object::{Object, given, given_object, object, objects};
+use crate::object::{Object, non_null, non_null_object, object, objects};
 use crate::pattern::{Pattern, PatternError, Scope, TooManyPatterns};
 use crate::session::Transcript;
 
@@ -109,10 +109,14 @@ pub struct Ask {
 #[serde(deny_unknown_fields)]
 pub struct Answer {
     /// What is wanted at most; without it all that the node offers.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given_object")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "non_null_object"
+    )]
     pub scope: Option<ScopeTexts>,
     /// The commitment to a recovery key.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "non_null")]
     pub recovery: Option<Random>,
     /// Tokens of outside issuers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -129,7 +133,7 @@ pub struct Confirm {
     /// The groups that policies see.
     pub groups: Vec<String>,
     /// The attributes that policies see.
-    #[serde(deserialize_with = "once")]
+    #[serde(deserialize_with = "unique_keys")]
     pub attributes: BTreeMap<String, String>,
     /// How long the grant will last.
     pub grant_seconds: u64,
@@ -150,10 +154,10 @@ pub struct Granted {
     /// The groups that policies see.
     pub groups: Vec<String>,
     /// The attributes that policies see.
-    #[serde(deserialize_with = "once")]
+    #[serde(deserialize_with = "unique_keys")]
     pub attributes: BTreeMap<String, String>,
     /// The commitment to a recovery key.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "non_null")]
     pub recovery: Option<Random>,
     /// Its first second, since 1970.
     pub begun: u64,
@@ -209,7 +213,7 @@ impl Message for Hello {
     fn check(&self) -> Result<(), &'static str> {
         let ascends = self.versions.windows(2).all(|pair| pair[0] < pair[1]);
         match self.versions.len() {
-            1..=VERSIONS_MAX if ascends => exact(&self.versions),
+            1..=VERSIONS_MAX if ascends => check_safe_integers(&self.versions),
             _ => Err("versions: expected 1 to 16 numbers, ascending"),
         }
     }
@@ -218,7 +222,7 @@ impl Message for Hello {
 impl Message for Call {
     fn check(&self) -> Result<(), &'static str> {
         match self.asks.len() as u64 {
-            0..=limits::SESSION_ASKS_MAX => exact(&[self.version]),
+            0..=limits::SESSION_ASKS_MAX => check_safe_integers(&[self.version]),
             _ => Err("asks: too many"),
         }
     }
@@ -241,19 +245,19 @@ impl Message for Consent {
 
 impl Message for Confirm {
     fn check(&self) -> Result<(), &'static str> {
-        exact(&[self.grant_seconds, self.token_seconds])
+        check_safe_integers(&[self.grant_seconds, self.token_seconds])
     }
 }
 
 impl Message for Granted {
     fn check(&self) -> Result<(), &'static str> {
-        exact(&[self.begun, self.ends, self.token_seconds])
+        check_safe_integers(&[self.begun, self.ends, self.token_seconds])
     }
 }
 
 impl Message for Issued {
     fn check(&self) -> Result<(), &'static str> {
-        exact(&[self.ends])
+        check_safe_integers(&[self.ends])
     }
 }
 
@@ -278,8 +282,8 @@ impl ScopeTexts {
 
 impl From<&Scope> for ScopeTexts {
     fn from(scope: &Scope) -> Self {
-        let spell = |patterns: &[Pattern]| patterns.iter().map(Pattern::to_string).collect();
-        Self { read: spell(scope.read()), write: spell(scope.write()) }
+        let to_strings = |patterns: &[Pattern]| patterns.iter().map(Pattern::to_string).collect();
+        Self { read: to_strings(scope.read()), write: to_strings(scope.write()) }
     }
 }
 
@@ -382,10 +386,10 @@ mod did {
 }
 
 /// [SES-6] A map that has no name twice.
-fn once<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
-    struct Once;
+fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    struct UniqueKeys;
 
-    impl<'de> Visitor<'de> for Once {
+    impl<'de> Visitor<'de> for UniqueKeys {
         type Value = BTreeMap<String, String>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -403,11 +407,11 @@ fn once<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, 
         }
     }
 
-    from.deserialize_map(Once)
+    from.deserialize_map(UniqueKeys)
 }
 
 /// Numbers that every reader of JSON has exactly.
-fn exact(numbers: &[u64]) -> Result<(), &'static str> {
+fn check_safe_integers(numbers: &[u64]) -> Result<(), &'static str> {
     let is_exact = numbers.iter().all(|&number| number < NUMBER_END);
     if is_exact { Ok(()) } else { Err("expected numbers below 2^53") }
 }
@@ -426,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_read_as_it_was_written() {
+    fn messages_round_trip() {
         let hello = Hello { versions: vec![0], persona: persona(), nonce: Random([1; 32]) };
         assert_eq!(Hello::from_bytes(&hello.to_bytes()).unwrap(), hello);
         assert_eq!(Answer::from_bytes(b"{}").unwrap(), Answer::default());
@@ -434,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_object_is_refused() {
+    fn malformed_messages_are_rejected() {
         // [SES-6]
         let did = persona();
         let nonce = "A".repeat(43);

@@ -6,7 +6,7 @@ use crate::journal::{EncryptionKeys, Piece, PieceError, PieceKeys, Record, Recor
 use crate::{LogInclusion, Standing};
 
 #[test]
-fn a_former_name_makes_and_matches_the_same_values() {
+fn deprecated_aliases_construct_and_match_the_same_values() {
     let logged = LogInclusion::Logged { index: 1, size: 2 };
     assert!(matches!(logged, Standing::Logged { index: 1, size: 2 }));
     assert_eq!(Standing::Promised, LogInclusion::Promised);

@@ -90,14 +90,14 @@ files! {
 
 #[test]
 fn every_file_is_run() {
-    let mut found: Vec<_> = std::fs::read_dir(folder())
+    let mut found: Vec<_> = std::fs::read_dir(vectors_dir())
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
         .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
         .collect();
     found.sort();
-    let mut run = [FILES, ELSEWHERE].concat();
+    let mut run = [FILES, OTHER_CRATES].concat();
     run.sort_unstable();
     assert_eq!(found, run);
 }
@@ -282,7 +282,7 @@ impl Case {
 
 /// Runs one file and fails with all of its cases that failed.
 fn run(name: &str) {
-    let text = std::fs::read_to_string(folder().join(name).with_extension("json")).unwrap();
+    let text = std::fs::read_to_string(vectors_dir().join(name).with_extension("json")).unwrap();
     let file: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(file["algorithm"], format!("cmtp/{name}"));
     assert_eq!(file["schema"], "v1");
@@ -425,13 +425,13 @@ fn close_code(kind: &str) -> CloseCode {
     }
 }
 
-fn folder() -> PathBuf {
+fn vectors_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../cmtp-spec/vectors")
 }
 
 fn shortened(text: &str) -> String {
-    if text.len() > SHOWN {
-        format!("{}…", text.get(..SHOWN).unwrap_or(text))
+    if text.len() > DISPLAY_MAX {
+        format!("{}…", text.get(..DISPLAY_MAX).unwrap_or(text))
     } else {
         text.into()
     }
@@ -481,10 +481,10 @@ fn to_salt(value: &Value) -> Salt {
 }
 
 /// Files that are no matter of the codec's: the crate that has what they are for reads them.
-const ELSEWHERE: &[&str] = &["caller", "contract", "http-signature", "revoked", "token"];
+const OTHER_CRATES: &[&str] = &["caller", "contract", "http-signature", "revoked", "token"];
 
 /// Keys that every case has, or may have.
 const COMMON: [&str; 7] = ["tcId", "comment", "flags", "result", "rule", "kind", "assumes"];
 
 /// Characters of a value that a failure shows.
-const SHOWN: usize = 400;
+const DISPLAY_MAX: usize = 400;

@@ -10,7 +10,7 @@ use crate::crypto::portable;
 use crate::key::{PublicKey, Signature};
 
 #[test]
-fn each_case_is_accepted_or_refused_as_it_says() {
+fn ed25519_cases_give_the_expected_result() {
     // [SIG-1] [SIG-4] The set has no case for which chapter 5 is stricter: none is merely `acceptable`, and a key of small
     // order (SIG-3) or in a second encoding (SIG-2), for which others differ, stands in none; signature.json has those.
     let set = TestSet::load(TestName::Ed25519).unwrap();

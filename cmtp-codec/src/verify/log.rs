@@ -9,7 +9,7 @@ use crate::seal::Seal;
 
 impl Verifier {
     /// [LOG-18] Says what is known of the entry in the log, and checks the proof that the seal carries, where it does.
-    pub(crate) fn check_standing(&self, seal: &Seal) -> Result<LogInclusion, Invalid> {
+    pub(crate) fn check_inclusion(&self, seal: &Seal) -> Result<LogInclusion, Invalid> {
         let at = |fault| Invalid { place: Place::Seal, fault };
         let proof_fault = |error: LogProofError| at(Fault::Proof(error));
         let (receipt, proof) = match (&seal.receipt, &seal.proof) {
@@ -34,7 +34,7 @@ impl Verifier {
             return Err(at(Fault::OtherProof));
         }
         let leaf = receipt.entry(self.status, self.chain.length(), seal.hash).leaf();
-        proof.leads_from(leaf).map_err(proof_fault)?;
+        proof.verify_path(leaf).map_err(proof_fault)?;
         let Some(logs) = self.log_keys(&origin) else { return Ok(LogInclusion::NotChecked) };
         if !proof.checkpoint.is_signed_by_any(&logs).map_err(|error| proof_fault(error.into()))? {
             return Err(proof_fault(CheckpointError::NotSigned.into()));

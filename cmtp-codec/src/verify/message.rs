@@ -67,7 +67,7 @@ impl Unverified<Message> {
         if let Some(error) = forged {
             return Err(Invalid { place: Place::Seal, fault: Fault::KeyList(error) });
         }
-        let standing = verifier.check_standing(&message.seal)?;
+        let standing = verifier.check_inclusion(&message.seal)?;
         let process = verifier.process(&message.seal);
         Ok(Verified::new(Replay { message, heads, verdict, standing, process }))
     }

@@ -21,7 +21,7 @@ pub(super) struct Clock {
 
 /// The first layers that resolved a name badly, or to a write.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Names {
+pub(super) struct Resolutions {
     unresolved: Option<usize>,
     to_write: Option<usize>,
 }
@@ -29,13 +29,13 @@ pub(super) struct Names {
 impl Verifier {
     /// Whether the layers are those that the opcode demands: the target's, or R0's where the origin is withheld.
     pub(crate) fn process(&self, seal: &Seal) -> ProcessVerdict {
-        let promised = || seal.receipt.as_ref().map(|receipt| receipt.opcode);
-        let opcode = self.request.map(|request| request.opcode).or_else(promised);
+        let receipt_opcode = || seal.receipt.as_ref().map(|receipt| receipt.opcode);
+        let opcode = self.request.map(|request| request.opcode).or_else(receipt_opcode);
         let Some(opcode) = opcode else { return ProcessVerdict::NotChecked };
         let checked = process::check_process(opcode, &self.steps).map_err(Deviation::Steps);
         let checked = checked
             .and_then(|()| self.check_order(&seal.key))
-            .and_then(|()| self.names.check(opcode));
+            .and_then(|()| self.resolutions.check(opcode));
         match checked {
             Ok(()) => ProcessVerdict::Follows,
             Err(deviation) => ProcessVerdict::Breaks(deviation),
@@ -65,8 +65,8 @@ impl Clock {
     }
 }
 
-impl Names {
-    pub(super) fn take(&mut self, layer: usize, resolve: &Layer) {
+impl Resolutions {
+    pub(super) fn push(&mut self, layer: usize, resolve: &Layer) {
         if resolve.refuses() {
             return;
         }

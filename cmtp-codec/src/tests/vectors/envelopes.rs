@@ -30,13 +30,13 @@ pub(super) fn envelope(case: &Case) -> Outcome {
 }
 
 pub(super) fn request(case: &Case) -> Outcome {
-    let demand = Demand::of(case);
+    let requirement = Requirement::of(case);
     let request = BusRequest::decode(decode(case, "input")?, BODY_MAX)?;
-    let request = request.verify(demand.proof())?;
+    let request = request.verify(requirement.proof())?;
     let audience = request.audience().unwrap();
     let payload = BusRequest::payload(request.layers());
     assert_eq!(payload, request.envelope().payload, "CNV-5");
-    let made = demand.make(BusKind::REQUEST, request.envelope(), &request.chain());
+    let made = requirement.make(BusKind::REQUEST, request.envelope(), &request.chain());
     assert!(made.is_none_or(|made| made == *request.envelope()), "made from its parts");
     Ok(json!({
         "head": hex(request.head().0), "layers": request.layers().len(),
@@ -46,10 +46,10 @@ pub(super) fn request(case: &Case) -> Outcome {
 }
 
 pub(super) fn answer(case: &Case) -> Outcome {
-    let (demand, chain) = (Demand::of(case), requested(case));
+    let (requirement, chain) = (Requirement::of(case), requested(case));
     let answer = BusAnswer::decode(decode(case, "input")?, BODY_MAX)?;
-    let (answer, appended) = answer.verify(chain, demand.proof())?;
-    let made = demand.make(BusKind::ANSWER, answer.envelope(), &chain);
+    let (answer, appended) = answer.verify(chain, requirement.proof())?;
+    let made = requirement.make(BusKind::ANSWER, answer.envelope(), &chain);
     assert!(made.is_none_or(|made| made == *answer.envelope()), "made from its parts");
     let layer = answer.layer();
     Ok(json!({
@@ -59,10 +59,10 @@ pub(super) fn answer(case: &Case) -> Outcome {
 }
 
 pub(super) fn cancel(case: &Case) -> Outcome {
-    let demand = Demand::of(case);
+    let requirement = Requirement::of(case);
     let envelope = decode(case, "input")?;
     let head = envelope.untrusted().cancelled()?;
-    let verified = envelope.verify(head, demand.proof())?;
+    let verified = envelope.verify(head, requirement.proof())?;
     if verified.kind != BusKind::CANCEL {
         return Err(Stop::invalid("NAT-10"));
     }
@@ -96,12 +96,12 @@ pub(super) fn keys(case: &Case) -> Outcome {
 }
 
 /// What the receiver of a case demands.
-struct Demand {
+struct Requirement {
     scheme: BusAuth,
     key: MacKey,
 }
 
-impl Demand {
+impl Requirement {
     fn of(case: &Case) -> Self {
         let key = case.value("macKey");
         let bytes = if key.is_null() { [0; 32] } else { to_array(key) };
@@ -117,13 +117,13 @@ impl Demand {
     }
 
     /// The same envelope made here, where that takes no secret key.
-    fn make(&self, kind: BusKind, came: &Envelope, chain: &Chain) -> Option<Envelope> {
-        let payload = came.payload.clone();
+    fn make(&self, kind: BusKind, received: &Envelope, chain: &Chain) -> Option<Envelope> {
+        let payload = received.payload.clone();
         match self.scheme {
-            BusAuth::NONE => Some(Envelope::open(kind, came.sender, payload)),
+            BusAuth::NONE => Some(Envelope::open(kind, received.sender, payload)),
             BusAuth::MAC => {
-                let (id, head) = (came.key_id, chain.head());
-                Some(Envelope::mac(kind, id, came.sender, head, payload, &self.key))
+                let (id, head) = (received.key_id, chain.head());
+                Some(Envelope::mac(kind, id, received.sender, head, payload, &self.key))
             }
             _ => None,
         }
@@ -152,7 +152,7 @@ fn decode(case: &Case, key: &str) -> Result<Unverified<Envelope>, Stop> {
 const BODY_MAX: u64 = limits::BODY_MAX;
 
 #[test]
-fn what_is_too_long_is_refused_before_it_is_read() {
+fn oversized_envelope_is_rejected_before_parsing() {
     // [NAT-10] More bytes than the tag's, 51, its `body-max` and `envelope-overhead-max`.
     let longest = usize::try_from(limits::ENVELOPE_OVERHEAD_MAX + 10).unwrap();
     let envelope = |length| {

@@ -63,14 +63,14 @@ pub(super) fn frame(case: &Case) -> Outcome {
     }
     let frame = first.unwrap();
     assert_eq!((frame.frame_type(), reader.offset()), (frame_type, used as u64));
-    place(&frame, stream, layer, signed)?;
+    check_placement(&frame, stream, layer, signed)?;
 
     let decoded = decoded(&frame);
     let skipped = matches!(&frame, Frame::Seal(seal) | Frame::Interim(seal) if seal.skipped);
     if !skipped {
         assert_eq!(encoded(&frame), input[..used], "CNV-5");
-        if let Some(made) = made(&frame, &decoded) {
-            assert_eq!(encoded(&made), input[..used], "made from its parts");
+        if let Some(rebuilt) = rebuilt(&frame, &decoded) {
+            assert_eq!(encoded(&rebuilt), input[..used], "made from its parts");
         }
     }
     Ok(found(frame_type.name().unwrap(), decoded))
@@ -235,7 +235,12 @@ fn header(input: &[u8]) -> (FrameType, usize, usize) {
 }
 
 /// Gives the frame to an assembler that is where the case says.
-fn place(frame: &Frame, stream: &str, layer: Option<u32>, signed: bool) -> Result<(), Stop> {
+fn check_placement(
+    frame: &Frame,
+    stream: &str,
+    layer: Option<u32>,
+    signed: bool,
+) -> Result<(), Stop> {
     let mut assembler = match (stream, frame) {
         // Control streams are the transport's to read: it takes these four and nothing else (FRM-5).
         (
@@ -293,7 +298,7 @@ fn decoded(frame: &Frame) -> Value {
 }
 
 /// The frame made anew from what the case expects of it; `None` where that is not all of it.
-fn made(frame: &Frame, decoded: &Value) -> Option<Frame> {
+fn rebuilt(frame: &Frame, decoded: &Value) -> Option<Frame> {
     Some(match frame {
         // `layer.json` and `core` of `layers.rs` make the first two; signatures are not among what is expected of the third.
         Frame::Layer(_) | Frame::Core(_) | Frame::Checkpoint(_) => return None,

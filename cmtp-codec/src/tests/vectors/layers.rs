@@ -70,11 +70,11 @@ pub(super) fn body_frames(case: &Case) -> Outcome {
 }
 
 pub(super) fn layer(case: &Case) -> Outcome {
-    let (place, prev) = (case.number("number"), case.digest("prev"));
+    let (position, prev) = (case.number("number"), case.digest("prev"));
     let (stream, input) = (case.text("stream"), case.bytes("input"));
-    let mut assembler = assembler_at(frames::source(stream, place), place, LayerFlags(0));
+    let mut assembler = assembler_at(frames::source(stream, position), position, LayerFlags(0));
     let link = one_link(&mut assembler, &input)?;
-    let core = core_at(&link, place, prev)?;
+    let core = core_at(&link, position, prev)?;
     let mut found = core_json(&core);
     let (form, signature) = match &link {
         Link::Layer(layer) => ("full", &layer.signature),
@@ -87,23 +87,23 @@ pub(super) fn layer(case: &Case) -> Outcome {
     }
     let expected: Value = case.expected().into();
     if expected == found {
-        let made = made(&expected, place, prev);
-        assert_eq!(made, link, "made from its parts");
-        assert_eq!(encoded(&made), input, "made from its parts");
+        let rebuilt = rebuilt(&expected, position, prev);
+        assert_eq!(rebuilt, link, "made from its parts");
+        assert_eq!(encoded(&rebuilt), input, "made from its parts");
     }
     Ok(found)
 }
 
 pub(super) fn chain(case: &Case) -> Outcome {
     let mut assembler = Assembler::new(Source::Stored, cmtp_spec::limits::STORED_MAX);
-    let (mut read, mut made, mut hashes) = (Chain::default(), Chain::default(), Vec::new());
-    for (place, input) in case.list("layers").iter().enumerate() {
-        let at = |stop: Stop| stop.with(json!({ "badLayer": place }));
+    let (mut read, mut rebuilt, mut hashes) = (Chain::default(), Chain::default(), Vec::new());
+    for (position, input) in case.list("layers").iter().enumerate() {
+        let at = |stop: Stop| stop.with(json!({ "badLayer": position }));
         let link = one_link(&mut assembler, &to_bytes(input)).map_err(at)?;
         let hash = read.push(&link).map_err(|error| at(error.into()))?;
         match &link {
-            Link::Layer(layer) if !link.is_signed() => assert_eq!(made.append(layer), Ok(hash)),
-            signed_or_core => assert_eq!(made.push(signed_or_core), Ok(hash)),
+            Link::Layer(layer) if !link.is_signed() => assert_eq!(rebuilt.append(layer), Ok(hash)),
+            signed_or_core => assert_eq!(rebuilt.push(signed_or_core), Ok(hash)),
         }
         hashes.push(hex(hash.0));
     }
@@ -126,10 +126,10 @@ pub(super) fn one_link(assembler: &mut Assembler, input: &[u8]) -> Result<Link, 
 /// The core of a link, whose place in a chain and whose signature are checked.
 ///
 /// As [`Chain::push`], which can't begin in the middle of a chain; `chain.json` and `stored.json` go through it.
-fn core_at(link: &Link, place: u32, prev: Digest) -> Result<Core, Stop> {
+fn core_at(link: &Link, position: u32, prev: Digest) -> Result<Core, Stop> {
     let (core, signature) = match link {
-        Link::Layer(layer) => (layer.core(place, prev), layer.signature),
-        Link::Core(redacted) if (redacted.core.number, redacted.core.prev) != (place, prev) => {
+        Link::Layer(layer) => (layer.core(position, prev), layer.signature),
+        Link::Core(redacted) if (redacted.core.number, redacted.core.prev) != (position, prev) => {
             return Err(LinkError::ForeignCore.into());
         }
         Link::Core(redacted) => {
@@ -140,7 +140,7 @@ fn core_at(link: &Link, place: u32, prev: Digest) -> Result<Core, Stop> {
     if link.is_signed() {
         core.actor.verify(uses::LAYER, &core.hash().0, &signature.unwrap())?;
     }
-    if place == 0 {
+    if position == 0 {
         assert_eq!(Chain::default().push(link), Ok(core.hash()));
     }
     Ok(core)
@@ -177,7 +177,7 @@ fn add_parts(layer: &Layer, found: &mut Value) {
 }
 
 /// The link made from the values that a case expects.
-fn made(parts: &Value, place: u32, prev: Digest) -> Link {
+fn rebuilt(parts: &Value, position: u32, prev: Digest) -> Link {
     let (step, actor) = (Step(to_number(&parts["step"])), PublicKey(to_array(&parts["actor"])));
     let flags = LayerFlags(to_number(&parts["layerFlags"]));
     let status = Status(to_number(&parts["status"]));
@@ -188,7 +188,7 @@ fn made(parts: &Value, place: u32, prev: Digest) -> Link {
             step,
             flags,
             status,
-            number: place,
+            number: position,
             public_count: to_number(&parts["publicCount"]),
             private_count: to_number(&parts["privateCount"]),
             time,
@@ -218,7 +218,7 @@ fn made(parts: &Value, place: u32, prev: Digest) -> Link {
         (None, None) => {}
     }
     layer.signature = signature;
-    assert_eq!(layer.check(place), Ok(()));
+    assert_eq!(layer.check(position), Ok(()));
     layer.into()
 }
 

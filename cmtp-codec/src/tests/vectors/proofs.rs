@@ -82,7 +82,7 @@ pub(super) fn receipt(case: &Case) -> Outcome {
         "offset": receipt.offset, "path": path,
         "entry": hex(entry.to_bytes()), "leafHash": hex(entry.leaf().0),
     });
-    assert_eq!(made(&found, receipt.signature).to_bytes(), input, "made from its parts");
+    assert_eq!(rebuilt(&found, receipt.signature).to_bytes(), input, "made from its parts");
     Ok(found)
 }
 
@@ -175,7 +175,7 @@ pub(super) fn to_list(value: &Value) -> KeyList {
     }
 }
 
-fn made(parts: &Value, signature: Signature) -> Receipt {
+fn rebuilt(parts: &Value, signature: Signature) -> Receipt {
     let first_index = to_number(&parts["firstIndex"]);
     let path = parts["path"].as_array().unwrap();
     Receipt {

@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn where_a_stream_is_cut_does_not_matter(
+    fn chunk_boundaries_do_not_matter(
         bytes in frame_like(),
         sample in samples(),
         cuts in vec(1..200_usize, 1..40),
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_is_written_again(sample in samples(), edits in vec(edits(), 0..3)) {
+    fn decoded_files_encode_to_the_same_bytes(sample in samples(), edits in vec(edits(), 0..3)) {
         // [CNV-5]
         let mut file = sample.message.to_stored().to_vec();
         for edit in &edits {
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn a_message_that_was_made_is_authentic(sample in samples()) {
+    fn generated_messages_are_authentic(sample in samples()) {
         let file = sample.message.to_stored();
         let read = Unverified::from_stored(file).unwrap();
         prop_assert_eq!(read.untrusted(), &sample.message);
@@ -107,7 +107,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_is_seen(
+    fn flipped_byte_is_detected(
         sample in samples(),
         parts in vec(parts(), 0..4),
         flips in vec((any::<Index>(), 1..=u8::MAX), 16),
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_withheld_changes_no_hash(sample in samples(), parts in vec(parts(), 0..8)) {
+    fn withholding_changes_no_hash(sample in samples(), parts in vec(parts(), 0..8)) {
         // [STO-8]
         let replay = Unverified::new(sample.message).verify(Some(&sample.root)).unwrap();
         let redacted = replay.withhold(&parts);
@@ -137,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn a_core_fits_its_place_only(sample in samples(), at in any::<Index>(), prev: [u8; 32]) {
+    fn core_is_valid_only_at_its_position(sample in samples(), at in any::<Index>(), prev: [u8; 32]) {
         // [FRM-11]
         let replay = Unverified::new(sample.message).verify(None).unwrap();
         let place = at.index(replay.heads.len());
@@ -158,7 +158,7 @@ proptest! {
 }
 
 #[test]
-fn every_flipped_bit_of_a_small_message_is_seen() {
+fn every_flipped_bit_of_a_small_message_is_detected() {
     // [FRM-15] Item types are covered by nothing: with one bit `heads` would be a `proof`, but for what that holds.
     let sample = small();
     let file = sample.message.to_stored();

@@ -41,7 +41,7 @@ pub(super) fn parts() -> impl Strategy<Value = Withheld> {
 
 /// What a generator adds to a layer.
 #[derive(Clone, Debug, Default)]
-struct More {
+struct Extras {
     public: Vec<(Name, Vec<u8>)>,
     private: Vec<(Name, Vec<u8>)>,
     body: Option<Vec<u8>>,
@@ -49,7 +49,7 @@ struct More {
     interim: bool,
 }
 
-fn more() -> impl Strategy<Value = More> {
+fn extras() -> impl Strategy<Value = Extras> {
     let header = (1..=26_u64).prop_map(|index| Name::from(FieldIndex(index)));
     let literal = "[a-z0-9!#$%&'*+.^_`|~-]{1,12}".prop_filter_map("in the table", |name| {
         Name::new(&name).ok().filter(|name| name.index().is_none())
@@ -59,21 +59,27 @@ fn more() -> impl Strategy<Value = More> {
     let size = prop_oneof![60 => 0..40_usize, 1 => Just(16_384), 1 => Just(16_385)];
     let body = (size, any::<u8>()).prop_map(|(size, byte)| vec![byte; size]);
     (fields.clone(), fields, prop::option::of(body), any::<bool>(), any::<bool>()).prop_map(
-        |(public, private, body, signed, interim)| More { public, private, body, signed, interim },
+        |(public, private, body, signed, interim)| Extras {
+            public,
+            private,
+            body,
+            signed,
+            interim,
+        },
     )
 }
 
 pub(super) fn samples() -> impl Strategy<Value = Sample> {
     let way = select(&[Step::SERVE, Step::DISPATCH, Step::ASSEMBLE][..]);
-    let layers = vec(more(), 5 + 2 + 3);
+    let layers = vec(extras(), 5 + 2 + 3);
     let counts = (0..3_usize, 0..4_usize);
     let commit = (1..9_u32).prop_flat_map(|count| (Just(count), 0..count));
     (any::<bool>(), way, counts, layers, commit, any::<bool>()).prop_map(
-        |(write, way, (resolves, segments), more, (count, offset), heads)| {
-            let mut more = more.into_iter();
-            let mut next = || more.next().unwrap();
-            let mut work = Work::new(write);
-            work.begin(next());
+        |(write, way, (resolves, segments), extras, (count, offset), heads)| {
+            let mut extras = extras.into_iter();
+            let mut next = || extras.next().unwrap();
+            let mut work = MessageBuilder::new(write);
+            work.add_origin(next());
             work.append_with(work.admit(), next());
             for _ in 0..resolves {
                 let name = Field::bytes(FieldIndex::RESOLVED, "0xS:0x001:hello");
@@ -87,9 +93,9 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
             let segments = if way == Step::ASSEMBLE { 0 } else { segments };
             for number in 1..=segments {
                 let last = if number == segments { LayerFlags::COMPLETE } else { LayerFlags(0) };
-                let more = next();
-                let interim = more.interim;
-                work.append_with(work.node_layer(Step::SEGMENT).with_flag(last), more);
+                let extras = next();
+                let interim = extras.interim;
+                work.append_with(work.node_layer(Step::SEGMENT).with_flag(last), extras);
                 if interim {
                     work.interim();
                 }
@@ -108,8 +114,8 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
 
 /// A read that was answered, as it is saved.
 pub(super) fn small() -> Sample {
-    let mut work = Work::new(false);
-    work.begin(More::default());
+    let mut work = MessageBuilder::new(false);
+    work.add_origin(Extras::default());
     work.append(work.admit());
     work.append(
         work.node_layer(Step::SERVE).with_status(Status::OK).with_body(Salt([3; 16]), "hi"),
@@ -120,8 +126,8 @@ pub(super) fn small() -> Sample {
 }
 
 /// A message while it is made.
-struct Work {
-    keys: Keys,
+struct MessageBuilder {
+    keys: SampleKeys,
     write: bool,
     chain: Chain,
     links: Vec<Link>,
@@ -130,19 +136,19 @@ struct Work {
     salts: u8,
 }
 
-struct Keys {
+struct SampleKeys {
     root: SigningKey,
     node: SigningKey,
     caller: SigningKey,
     service: SigningKey,
 }
 
-impl Work {
+impl MessageBuilder {
     fn new(write: bool) -> Self {
         let [root, node, caller, service] =
             [1, 2, 3, 4].map(|seed| SigningKey::from_seed(&[seed; 32]).unwrap());
         Self {
-            keys: Keys { root, node, caller, service },
+            keys: SampleKeys { root, node, caller, service },
             write,
             chain: Chain::default(),
             links: Vec::new(),
@@ -152,7 +158,7 @@ impl Work {
         }
     }
 
-    fn begin(&mut self, more: More) {
+    fn add_origin(&mut self, extras: Extras) {
         let target = if self.write { "0xSW:0x001:echo" } else { "0xS:0x001:echo" };
         let caller = self.keys.caller.public();
         let origin = Layer::new(Step::ORIGIN, caller, TIME, self.salt())
@@ -162,8 +168,8 @@ impl Work {
             .with_public(Field::number(FieldIndex::NOT_AFTER, TIME + 1))
             .with_private(self.salt(), Field::bytes(FieldIndex::ARGS, r#"["Dexter"]"#));
         // [PRC-1] The process of a write demands a signature.
-        let signed = more.signed || self.write;
-        self.append_with(origin, More { signed, ..more });
+        let signed = extras.signed || self.write;
+        self.append_with(origin, Extras { signed, ..extras });
     }
 
     fn admit(&self) -> Layer {
@@ -186,18 +192,18 @@ impl Work {
         self.links.push(layer.into());
     }
 
-    fn append_with(&mut self, mut layer: Layer, more: More) {
+    fn append_with(&mut self, mut layer: Layer, extras: Extras) {
         let field = |(name, value): (Name, Vec<u8>)| Field { name, value: value.into() };
-        for public in more.public {
+        for public in extras.public {
             layer = layer.with_public(field(public));
         }
-        for private in more.private {
+        for private in extras.private {
             layer = layer.with_private(self.salt(), field(private));
         }
-        if let Some(body) = more.body {
+        if let Some(body) = extras.body {
             layer = layer.with_body(self.salt(), Bytes::from(body));
         }
-        if !more.signed {
+        if !extras.signed {
             return self.append(layer);
         }
         let key = match layer.step {
