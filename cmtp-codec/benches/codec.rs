@@ -1,12 +1,12 @@
-//! What the codec costs, each beside a yardstick in the same group: read ratios, not times.
+//! Codec benchmarks. Each group includes a baseline, so compare ratios and not absolute times.
 //!
 //! `cargo bench -p cmtp-codec --profile dist --bench codec`
 //!
-//! - `decode` and `encode`: a LAYER of twelve fields. The yardsticks are httparse on a request head with the same names and
-//!   values, alone (slices of the input, nothing kept) and with a handle on each value so that it outlives the input, as
-//!   the codec's do; and writing that head.
-//! - `verify`: the hashes of a chain of five layers and its seal; the yardsticks are SHA-256 over the same pre-images, one
-//!   by one, and over as many bytes in one piece.
+//! - `decode` and `encode` use a LAYER with twelve fields. The baselines parse and write an HTTP
+//!   request head with the same names and values. httparse is measured twice: returning borrowed
+//!   slices, and with an owned handle to each value, as the codec returns.
+//! - `verify` hashes a chain of five layers and its seal. The baselines are SHA-256 over the same
+//!   pre-images one by one, and over the same number of bytes in one call.
 #![expect(clippy::unwrap_used, reason = "a benchmark that panics has failed")]
 
 use std::hint::black_box;
@@ -47,7 +47,7 @@ fn encode(criterion: &mut Criterion) {
             black_box(&frame).encode(&mut out);
         });
     });
-    // What a node does with a layer of its own: it checks it before it writes it.
+    // A node validates its own layers before it writes them.
     let layer = layer();
     group.bench_function("cmtp-checked", |bencher| {
         bencher.iter(|| {
@@ -64,7 +64,7 @@ fn verify(criterion: &mut Criterion) {
     let key = PublicKey([4; 32]);
     let images = pre_images(&links, &key);
     let long = images.concat();
-    // The yardstick measures what the chain hashes, and nothing else.
+    // The baseline must hash exactly what the chain hashes.
     assert_eq!(Sha256::digest(images.last().unwrap())[..], seal(&links, &key).0);
     let mut group = criterion.benchmark_group("verify");
     group.throughput(Throughput::Bytes(long.len() as u64));
@@ -141,7 +141,7 @@ fn write_http(fields: &[(&str, &str)], out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A read over NATS as it comes to a client: nothing is signed, 256 bytes each way.
+/// Builds a read over NATS as a client receives it: unsigned, with 256 bytes each way.
 fn five_layers() -> Vec<Link> {
     let new =
         |step, actor| Layer::new(step, PublicKey([actor; 32]), TIME, Salt([step.0 as u8; 16]));
@@ -187,7 +187,7 @@ fn seal(links: &[Link], key: &PublicKey) -> cmtp_codec::Digest {
     chain.seal(key)
 }
 
-/// Everything that a verifier hashes, in the order of `cmtp-spec/spec/04-hashing.md`.
+/// Returns all inputs that a verifier hashes, in the order of `cmtp-spec/spec/04-hashing.md`.
 fn pre_images(links: &[Link], key: &PublicKey) -> Vec<Vec<u8>> {
     let mut images: Vec<Vec<u8>> = Vec::new();
     let mut hash = |parts: &[&[u8]]| {
@@ -229,7 +229,7 @@ fn pre_images(links: &[Link], key: &PublicKey) -> Vec<Vec<u8>> {
 
 const TIME: u64 = 1_790_000_000_000_000;
 
-/// Ten names of the static table and two others.
+/// Ten names from the static table and two literal names.
 const FIELDS: [(&str, &str); 12] = [
     ("accept", "application/json, text/plain;q=0.9, */*;q=0.8"),
     ("accept-encoding", "gzip, deflate, br, zstd"),

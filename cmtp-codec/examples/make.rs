@@ -1,9 +1,11 @@
-//! A whole exchange made by hand: the caller's origin, the node's layers, the seal and its receipt. Good to read beside
-//! chapters 3 to 5 of the specification, and to make files that a peer of yours has to take.
+//! Builds a complete exchange by hand: the caller's origin, the node's layers, the seal and its
+//! receipt. Read it alongside chapters 3 to 5 of the specification, or use it to generate files
+//! that your implementation must accept.
 //!
 //!     cargo run --example make -- made.cmtp
 //!
-//! Keys, salts, id and times are fixed here, so that each run makes the same bytes; a peer takes salts and ids at random.
+//! Keys, salts, the message ID and times are fixed, so every run produces the same bytes. A real
+//! peer must choose salts and IDs at random.
 
 use std::{env, fs};
 
@@ -24,7 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (caller, node) = (SigningKey::from_seed(&[1; 32])?, SigningKey::from_seed(&[2; 32])?);
     let mut chain = Chain::default();
 
-    // What the caller signs binds id, node, target and deadline; arguments and body have salts of their own.
+    // The signature binds ID, node, target and deadline. Private parts are salted separately.
     let mut origin = Layer::new(Step::ORIGIN, caller.public(), NOW, Salt([1; 16]))
         .with_public(Field::bytes(FieldIndex::MESSAGE_ID, MESSAGE_ID.to_vec()))
         .with_public(Field::key(FieldIndex::AUDIENCE, node.public()))
@@ -34,7 +36,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .with_body(Salt([3; 16]), "hello");
     let mut heads = vec![chain.append_signed(&mut origin, &caller)?];
 
-    // The node binds the connection on which it came. Each layer goes on from the hash before.
+    // The admit layer binds the request to its connection. Each layer chains to the previous hash.
     let admit = Layer::new(Step::ADMIT, node.public(), NOW + 1, Salt([4; 16]))
         .with_public(Field::octet(FieldIndex::CONNECTION_KIND, ConnectionKind::DIRECT.0))
         .with_public(Field::digest(FieldIndex::EXPORTER_DIGEST, Digest::of(b"TLS exporter value")))
@@ -52,9 +54,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     heads.iter().enumerate().for_each(|(number, head)| println!("L{number} {head}"));
     println!("F  {}", seal.hash);
     seal.receipt = Some(receipt(&node, chain.length(), seal.hash));
-    // Who has only the file can tell which layer was changed.
+    // With `heads`, an offline verifier can identify an altered layer.
     seal.heads = Some(heads);
-    // Ties the seal's key to the node's DID, for whoever has only the file.
+    // The key list lets an offline verifier tie the seal's key to the node's DID.
     seal.keys = Some(KeyList::sign_single(&node));
 
     let links = vec![Link::Layer(origin), Link::Layer(admit), Link::Layer(serve)];
@@ -64,7 +66,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// R0, the promise: a commit of one entry. A journal signs once for many, and each receipt then has a path to the root.
+/// Builds R0 for a commit of one entry. A real journal signs many entries at once, and each receipt
+/// then has a path to the root.
 fn receipt(node: &SigningKey, layers: u32, seal: Digest) -> Receipt {
     let entry = Entry {
         entry_type: EntryType::EXCHANGE,

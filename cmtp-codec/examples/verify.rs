@@ -1,8 +1,9 @@
-//! An auditor's whole tool: judges a stored exchange with the codec alone. No network, no clock, no client library.
+//! Verifies a stored exchange using only the codec: no network, clock or client library.
 //!
-//!     cargo run --example verify -- answer.cmtp did:key:z6Mk…
+//!     cargo run --example verify -- response.cmtp did:key:z6Mk…
 //!
-//! Ends with 0 where that node promised the message and nothing was changed since, else with 1 and the reason.
+//! Exits 0 if that node signed the message and it is unaltered. Otherwise prints the reason and
+//! exits 1.
 
 use std::process::ExitCode;
 use std::{env, fs};
@@ -13,7 +14,7 @@ fn main() -> ExitCode {
     match verify(env::args().skip(1).collect()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{fault}");
+            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
@@ -24,7 +25,7 @@ fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
     let node: PublicKey = node.parse()?;
     let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
 
-    // Every hash, signature and the receipt anew; the error names the first place that does not hold.
+    // Recomputes all hashes and verifies all signatures. An error locates the first failure.
     let replay = Unverified::from_stored(bytes)?.verify(Some(&node))?;
     for (number, link) in replay.message.links.iter().enumerate() {
         let grade = replay.grade(number).as_str();
@@ -32,11 +33,11 @@ fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
     }
     println!("seal {}", replay.message.seal.hash);
 
-    // Hashes that agree prove nothing by themselves: anybody can make such a chain.
+    // Matching hashes alone prove nothing, because anyone can build such a chain.
     if replay.verdict != Verdict::Authentic {
         return Err("consistent, and nothing ties it to that node".into());
     }
-    // Nor do they prove that no step was left out.
+    // They also do not prove that no step was skipped.
     match &replay.process {
         ProcessVerdict::Follows => {}
         ProcessVerdict::NotChecked => {

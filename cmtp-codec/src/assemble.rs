@@ -1,5 +1,7 @@
-//! Puts frames together into layers and seals, and refuses frames that have no place:
-//! `cmtp-spec/spec/02-frames.md`, `cmtp-spec/spec/09-quic.md`, `cmtp-spec/spec/12-stored.md`.
+//! Assembly of frames into layers and seals, with checks on frame order.
+//!
+//! See `cmtp-spec/spec/02-frames.md`, `cmtp-spec/spec/09-quic.md` and
+//! `cmtp-spec/spec/12-stored.md`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,22 +16,24 @@ use crate::frame::{Auth, Frame};
 use crate::layer::Layer;
 use crate::seal::Seal;
 
-/// Where frames come from, which decides what may stand among them. Closed: the wire has these three.
+/// The source of a frame sequence, which determines the frames allowed in it.
+///
+/// Exhaustive, because the protocol defines exactly these three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// A request stream, from the client: perhaps AUTH, then the origin.
+    /// The client's side of a request stream: an optional AUTH, then the origin.
     Request,
-    /// A request stream, from the node: what it appends to the origin, then SEAL.
+    /// The node's side of a request stream: the layers after the origin, then SEAL.
     Answer,
     /// A stored file: the whole exchange.
     Stored,
 }
 
-/// What a frame completed.
+/// A complete part of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Part {
-    /// AUTH.
+    /// An AUTH frame.
     Auth(Auth),
     /// A layer, with its body.
     Link(Box<Link>),
@@ -59,7 +63,7 @@ struct OpenLayer {
     data: Chunks,
 }
 
-/// Body bytes as they came: one chunk is kept as it is, several are joined.
+/// A body buffer that avoids copying if the body arrives in a single chunk.
 #[derive(Debug, Default)]
 struct Chunks {
     first: Bytes,
@@ -68,7 +72,7 @@ struct Chunks {
 }
 
 impl Assembler {
-    /// Begins a message whose bodies may be up to `body_max` bytes each.
+    /// Creates an assembler that accepts bodies of up to `body_max` bytes each.
     pub const fn new(source: Source, body_max: u64) -> Self {
         Self {
             source,
@@ -77,7 +81,7 @@ impl Assembler {
             authenticated: false,
             unread: false,
             sealed: false,
-            // The answer goes on where the request ended; the origin is not repeated.
+            // The response does not repeat the origin.
             number: match source {
                 Source::Request | Source::Stored => 0,
                 Source::Answer => 1,
@@ -87,17 +91,17 @@ impl Assembler {
         }
     }
 
-    /// Goes on with a message of which `number` layers were read before.
+    /// Resumes a message after its first `number` layers.
     #[must_use]
     pub const fn after(mut self, number: u32) -> Self {
         self.number = number;
         self
     }
 
-    /// Takes the next frame; `None` where it completes nothing yet.
+    /// Processes the next frame and returns the part that it completes, if any.
     ///
     /// # Errors
-    /// The rule that the frame breaks, here or by itself.
+    /// Returns the violated rule if the frame is invalid or out of order.
     pub fn take(&mut self, frame: Frame) -> Result<Option<Part>, Kind> {
         // [QUI-19] [STO-1] A frame after SEAL, or after the origin's end, MUST be treated as an error.
         if self.sealed {
@@ -118,32 +122,32 @@ impl Assembler {
         }
     }
 
-    /// The layer whose body is still coming.
+    /// Returns the layer whose body is still being received.
     pub fn open_layer(&self) -> Option<&Layer> {
         self.open.as_ref().map(|open| open.layer.as_ref())
     }
 
-    /// The number of the layer that is being read, or that would come next.
+    /// Returns the number of the layer being read, or of the next layer.
     pub const fn number(&self) -> u32 {
         self.number
     }
 
-    /// To be called where the bytes end.
+    /// Checks that the message is complete. Call this at the end of the input.
     ///
     /// # Errors
-    /// [`Kind::EndsEarly`] where the message is not complete.
+    /// Returns [`Kind::EndsEarly`] if the message is incomplete.
     pub const fn finish(&self) -> Result<(), Kind> {
         let complete = match self.source {
             Source::Request => self.number > 0 && self.open.is_none(),
             Source::Answer | Source::Stored => self.sealed,
         };
-        // [QUI-18] [STO-1] A stream or file that ends before MUST be treated as malformed.
+        // [QUI-18] [STO-1] A truncated stream or file MUST be treated as malformed.
         if complete { Ok(()) } else { Err(Kind::EndsEarly) }
     }
 
     fn on_auth(&mut self, auth: Auth) -> Result<Part, Kind> {
         let started = self.authenticated || self.number > 0 || self.open.is_some();
-        // [QUI-9] AUTH MUST be the first frame of a request stream and stand there once.
+        // [QUI-9] AUTH MUST be the first frame of a request stream and appear only once.
         if self.source != Source::Request || started {
             return Err(Kind::Unexpected);
         }
@@ -156,7 +160,7 @@ impl Assembler {
         check_flags(layer.flags, layer.step, self.number)?;
         check_position(layer.step, layer.status, self.number)?;
         if self.source != Source::Stored {
-            // [FRM-6] Form 1 MUST NOT stand on a request stream.
+            // [FRM-6] Form 1 MUST NOT appear on a request stream.
             if layer.private.iter().any(|field| matches!(field, Private::Withheld(_))) {
                 return Err(Kind::WithheldOnStream);
             }
@@ -180,11 +184,11 @@ impl Assembler {
         // [FRM-8] BODY and END MUST NOT come when no layer with a body is open.
         let open = self.open.as_mut().ok_or(Kind::Unexpected)?;
         let length = open.data.len() as u64 + data.len() as u64;
-        // [LIM-1] Each limit is checked before room is made.
+        // [LIM-1] Limits are checked before allocating.
         if length > self.body_max {
             return Err(Kind::LimitExceeded);
         }
-        // [STO-3] BODY frames of `body-frame-max` bytes each, but for the last.
+        // [STO-3] Every BODY frame except the last has `body-frame-max` bytes.
         if self.source == Source::Stored && !open.data.is_empty() && !open.data.last_is_full {
             return Err(Kind::BodyCuts);
         }
@@ -196,7 +200,7 @@ impl Assembler {
         let OpenLayer { mut layer, data } = self.open.take().ok_or(Kind::Unexpected)?;
         layer.body = match end.body {
             Body::Present { salt, .. } => Body::Present { salt, data: data.into_bytes() },
-            // [FRM-9] Form 1 MUST NOT stand on a request stream and MUST NOT follow a BODY frame.
+            // [FRM-9] Form 1 MUST NOT appear on a request stream and MUST NOT follow a BODY frame.
             Body::Withheld(_) if self.source != Source::Stored => {
                 return Err(Kind::WithheldOnStream);
             }
@@ -216,7 +220,7 @@ impl Assembler {
             return Err(Kind::Unexpected);
         }
         let core = &redacted.core;
-        // [FRM-11] What its core must have is the chain's to check: else the chain is broken at this layer.
+        // [FRM-11] `Chain` validates the core, and reports a broken chain at this layer.
         self.admit_link(core.step)?;
         if self.number == 0 {
             self.unread = core.flags.0 & LayerFlags::BODY_UNREAD.0 != 0;
@@ -231,11 +235,11 @@ impl Assembler {
 
     fn on_seal(&mut self, seal: Box<Seal>) -> Result<Part, Kind> {
         self.check_seal_position(&seal)?;
-        // [FRM-16] `heads` and `keys` MUST NOT stand in a SEAL on a request stream.
+        // [FRM-16] `heads` and `keys` MUST NOT appear in a SEAL on a request stream.
         if self.source == Source::Answer && (seal.heads.is_some() || seal.keys.is_some()) {
             return Err(Kind::ItemPlace);
         }
-        // [FRM-15] `heads` MUST hold as many hashes as there are layers.
+        // [FRM-15] `heads` MUST contain one hash per layer.
         if seal.heads.as_ref().is_some_and(|heads| heads.len() as u64 != u64::from(self.number)) {
             return Err(Kind::ItemPayload);
         }
@@ -252,14 +256,14 @@ impl Assembler {
         if self.source == Source::Request || self.open.is_some() || self.number == 0 {
             return Err(Kind::Unexpected);
         }
-        // [STO-2] A stored message MUST NOT hold unknown SEAL items.
+        // [STO-2] A stored message MUST NOT contain unknown SEAL items.
         if self.source == Source::Stored && seal.skipped {
             return Err(Kind::ItemPlace);
         }
         Ok(())
     }
 
-    /// What holds for a layer and for a core alike.
+    /// Applies the checks that LAYER and CORE frames share, and counts the layer.
     fn admit_link(&mut self, step: Step) -> Result<(), Kind> {
         // [FRM-7] A LAYER or CORE frame MUST NOT come while a layer with a body is open.
         // [QUI-15] A client MUST NOT send a layer other than the origin.
@@ -270,7 +274,7 @@ impl Assembler {
             Step::SEGMENT => (&mut self.segments, limits::SEGMENTS_MAX),
             _ => (&mut self.layers, limits::LAYERS_MAX),
         };
-        // [LAY-7] Not more than `layers-max` layers that are not segments, nor `segments-max` segments.
+        // [LAY-7] At most `segments-max` segments and `layers-max` other layers.
         if *count >= limit {
             return Err(Kind::LimitExceeded);
         }

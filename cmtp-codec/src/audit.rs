@@ -1,10 +1,12 @@
-//! An auditor of a node's log and journal: `cmtp-spec/spec/20-audit.md`.
+//! Auditing of a node's log and journal (`cmtp-spec/spec/20-audit.md`).
 //!
-//! It takes what a node left behind, in order and once, and says what does not hold, with the first index that is wrong. It
-//! needs neither the node nor its good will. It opens no file, and what it keeps does not grow with the log: the log's right
-//! edge, the messages that have begun and not ended, one small record for each erased message, and two bits an entry where messages expired.
+//! The auditor reads the node's data once, in order, and reports each violation with the first
+//! affected index. It needs no cooperation from the node and performs no I/O.
 //!
-//! Start from [`Auditor`].
+//! The log is not held in memory. The auditor stores only the tree's right edge, the open messages,
+//! one small record per erased message, and two bits per entry if messages have expired.
+//!
+//! Start with [`Auditor`].
 
 mod changes;
 mod erased;
@@ -39,14 +41,14 @@ use crate::message::Replay;
 use crate::receipt::{Entry, KnownStatements, Statement};
 use crate::trust::Verified;
 
-/// Checks a log and a journal as they are read.
+/// A streaming verifier for a node's log and journal.
 ///
 /// ```
 /// use cmtp_codec::audit::Auditor;
 /// use cmtp_codec::journal::Commit;
 /// use cmtp_codec::PublicKey;
 ///
-/// /// What was promised, without a log and without anybody's receipts.
+/// /// Audits the journal alone, without the log or callers' receipts.
 /// fn audit(node: PublicKey, commits: &[Commit], now: u64) -> bool {
 ///     let mut auditor = Auditor::new(node);
 ///     for commit in commits {
@@ -61,7 +63,7 @@ pub struct Auditor {
     node: PublicKey,
     is_trusted: bool,
     keys: Option<Arc<Verified<KeyList>>>,
-    /// What the key list that was given has for a digest.
+    /// Digest of the key list passed to [`Auditor::key_list`].
     given_keys: Option<Digest>,
     logged_keys: Option<(u64, Digest)>,
     reads_records: bool,
@@ -69,7 +71,7 @@ pub struct Auditor {
     sealer: PublicKey,
     next: u64,
     last_time: u64,
-    /// Where the log's time went on by more than clocks may differ from one commit to the next: from when, and to when.
+    /// Start and end of the last gap between two commits that exceeded `clock-skew-max`.
     time_jump: Option<(u64, u64)>,
     tree: TreeCheck,
     messages: Messages,
@@ -79,14 +81,14 @@ pub struct Auditor {
     summary: Summary,
     findings: Vec<Finding>,
     unchecked: Vec<Unchecked>,
-    /// Whether the journal's files could not be read to their end.
+    /// Whether reading the journal files stopped before their end.
     is_broken: bool,
-    /// Whether they were set aside once.
+    /// Whether the input is a copy that may be older than the live log.
     is_copy: bool,
 }
 
 impl Auditor {
-    /// Begins with the log of the node with this root key.
+    /// Creates an auditor for the node with this root key.
     pub fn new(node: PublicKey) -> Self {
         Self {
             node,
@@ -113,30 +115,30 @@ impl Auditor {
         }
     }
 
-    /// The auditor knows by other means that the root key is the node's.
+    /// Marks the root key as trusted: the caller has confirmed out of band that it is the node's.
     #[must_use]
     pub const fn trusted(mut self) -> Self {
         self.is_trusted = true;
         self
     }
 
-    /// The keys of the records are not there: only what needs none is checked.
+    /// Skips all checks that need the records' encryption keys.
     #[must_use]
     pub const fn without_record_keys(mut self) -> Self {
         self.reads_records = false;
         self
     }
 
-    /// The node's key list, as it is served: the latest that the log notes has to be this one.
+    /// Sets the key list that the node serves. It must match the last list recorded in the log.
     pub fn key_list(&mut self, keys: Verified<KeyList>) {
         self.given_keys = Some(Digest::of(&keys.to_bytes()));
         self.begin_with_keys(keys);
     }
 
-    /// A key list to begin with, until the log notes one.
+    /// Sets the key list to use until the log records one.
     pub fn begin_with_keys(&mut self, keys: Verified<KeyList>) {
         if keys.root == self.node {
-            // [AUD-13] The log MUST be found to have had, at each mark's size, the mark's tree hash.
+            // [AUD-13] The log's tree hash at each mark's size MUST equal the mark's hash.
             for Mark { size, root } in keys.marks() {
                 self.tree.add_mark(TreeHead { size, root });
             }
@@ -146,23 +148,26 @@ impl Auditor {
         }
     }
 
-    /// The key list that is in force now.
+    /// Returns the key list currently in force.
     pub fn keys(&self) -> Option<&Verified<KeyList>> {
         self.keys.as_deref()
     }
 
-    /// What is audited was set aside once: it may end before what is known of the log, which is then counted and not found.
+    /// Marks the input as a copy, such as an archive.
+    ///
+    /// A copy may end before the log's known size. That is reported in [`Summary::known`] and is
+    /// not a finding.
     #[must_use]
     pub const fn of_copy(mut self) -> Self {
         self.is_copy = true;
         self
     }
 
-    /// What the checkpoint of the log `number` says, once its signature was verified.
+    /// Sets the current checkpoint of log `number`. The caller must have verified its signature.
     pub fn log(&mut self, number: u32, head: TreeHead) {
         self.summary.logged = head.size;
         let Some(kept) = self.tree.set_checkpoint(number, head) else { return };
-        // [AUD-9] A log that has fewer entries than it had MUST be reported, unless it is a copy of before.
+        // [AUD-9] A log that has shrunk MUST be reported, unless it is an older copy.
         if self.is_copy {
             self.summary.known = kept;
         } else {
@@ -170,23 +175,25 @@ impl Auditor {
         }
     }
 
-    /// What a checkpoint of the log `number` said that was seen before; before [`Auditor::log`].
+    /// Adds a previously seen checkpoint of log `number`. Call this before [`Auditor::log`].
     pub fn kept(&mut self, number: u32, head: TreeHead) {
         self.tree.add_known(number, head);
     }
 
-    /// What a caller was promised; `name` is how findings call it.
+    /// Adds the receipts of a caller's message. Findings refer to the message as `name`.
     pub fn promise(&mut self, name: &str, message: &Verified<Replay>) {
         let findings = self.receipts.add(name, message, &self.node, self.keys.as_deref());
         self.findings.extend(findings);
     }
 
-    /// Something that who reads the files found.
+    /// Records a finding made outside the auditor, for example while reading files.
     pub fn find(&mut self, finding: Finding) {
         self.findings.push(finding);
     }
 
-    /// Who knows policies or services, as the codec does not, judged so many decisions again, and so many not.
+    /// Adds to the counts of decisions that were and were not re-evaluated.
+    ///
+    /// The caller does the evaluation, because this crate knows neither policies nor services.
     pub const fn decided(&mut self, judged: u64, not_judged: u64) {
         self.summary.decisions += judged;
         self.summary.decisions_not_checked += not_judged;
@@ -204,41 +211,46 @@ impl Auditor {
         self.unchecked.push(Unchecked { index, reason });
     }
 
-    /// Takes the writes that were skipped since the last call.
+    /// Drains the writes that were skipped since the last call.
     pub fn unchecked(&mut self) -> Vec<Unchecked> {
         std::mem::take(&mut self.unchecked)
     }
 
-    /// Whether something is found at the entry `index` that was not asked for yet: what follows from it is not told again.
+    /// Returns whether an undrained finding concerns entry `index`. Use this to avoid reporting
+    /// follow-on errors.
     pub fn blames(&self, index: u64) -> bool {
         self.findings.iter().any(|finding| finding.index == Some(index))
     }
 
-    /// The journal's files can't be read beyond the entry `index`; nothing more of them is to come.
+    /// Records that the journal files are unreadable beyond entry `index`. No more journal data may
+    /// follow.
     pub fn broken(&mut self, index: u64, what: What) {
         self.is_broken = true;
         self.findings.push(Finding::at(index, what));
     }
 
-    /// The index of the next entry.
+    /// Returns the index of the next entry.
     pub const fn next_index(&self) -> u64 {
         self.next
     }
 
-    /// The tile that has to be handed in before the entries below `through`; ask until there is none.
+    /// Returns the next tile needed to check the entries below `through`. Call this and
+    /// [`Auditor::tile`] until it returns `None`.
     ///
-    /// Who asks for some more than come next lets a commit that was cut be told from one that was forged.
+    /// A `through` somewhat past the next commit lets the auditor distinguish a truncated commit
+    /// from a forged one.
     pub fn wanted(&self, through: u64) -> Option<Tile> {
         self.tree.wanted(through)
     }
 
-    /// The tile that was wanted; `None` where it can't be read.
+    /// Supplies the tile requested by [`Auditor::wanted`]. `hashes` is `None` if the tile is
+    /// unreadable.
     pub fn tile(&mut self, tile: Tile, hashes: Option<&[Digest]>) {
         let finding = self.tree.tile(tile, hashes);
         self.findings.extend(finding);
     }
 
-    /// Takes entries without their commits, as a log alone has them.
+    /// Checks entries without their commits, for auditing a log without its journal.
     pub fn entries(&mut self, entries: &[[u8; Entry::LENGTH]]) {
         for bytes in entries {
             let leaf = merkle::leaf(bytes);
@@ -253,7 +265,7 @@ impl Auditor {
         }
     }
 
-    /// Takes the next commit: its entries, its signature, its records.
+    /// Checks the next commit: its entries, signature and records.
     pub fn commit(&mut self, commit: &Commit) {
         if commit.first != self.next {
             self.findings.push(Finding::at(
@@ -282,20 +294,20 @@ impl Auditor {
             mismatches.push(!self.check_entry(entry, leaf));
         }
         self.summary.commits += 1;
-        // [NKY-5] The list in force is the one that the last `keys` entry up to the commit's end notes.
+        // [NKY-5] The last `keys` entry up to the commit's end determines the list in force.
         let own = commit.pieces.iter().zip(&mismatches).filter(|(_, is_mismatch)| !**is_mismatch);
         let noted = own.rev().find_map(|(record, _)| noted_list(record, &self.node));
         if let Some(keys) = noted.filter(|_| self.reads_records) {
             self.keys = Some(Arc::new(keys));
         }
-        // What changes an entry changes its commit: that is said once, and where it is exact.
+        // A changed entry also breaks the commit signature. Report only the precise finding.
         if self.findings.len() == found {
             let finding = self.check_statement(first, commit, &statement, tree.leaves());
             self.findings.extend(finding);
         }
-        // It was judged here: its messages need not say again what was found.
+        // Cache the statement, so that the commit's messages do not repeat a signature finding.
         self.statements.add(self.sealer, commit.signature, &statement);
-        // If an entry is not the log's, or the commit is not the node's, its neighbours prove nothing.
+        // Neighbouring entries prove nothing if an entry or the commit signature is invalid.
         let is_intact = self.findings.len() == found && !mismatches.contains(&true);
         for (offset, (record, is_mismatch)) in commit.pieces.iter().zip(mismatches).enumerate() {
             let index = first + offset as u64;
@@ -319,8 +331,10 @@ impl Auditor {
         }
     }
 
-    /// [RCP-15] Layers before this time may be much older than the entry, of `time`, that covers them: the clock was behind the log,
-    /// or has moved since.
+    /// [RCP-15] Returns the time before which layers are exempt from the skew check in a commit
+    /// made at `time`.
+    ///
+    /// The exemption applies if the node's clock lagged the log or has recently jumped forward.
     fn excused_before(&mut self, time: u64) -> u64 {
         if self.next == 0 {
             return 0;
@@ -335,25 +349,27 @@ impl Auditor {
         recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX))
     }
 
-    /// What was found since this was last asked.
+    /// Drains the findings made since the last call.
     pub fn findings(&mut self) -> Vec<Finding> {
         self.summary.findings += self.findings.len() as u64;
         std::mem::take(&mut self.findings)
     }
 
-    /// Ends the audit; `now` is the auditor's clock, microseconds since 1970. What was not asked for yet comes with the counts.
+    /// Finishes the audit and returns the summary with all undrained findings.
+    ///
+    /// `now` is the auditor's clock, in microseconds since 1970.
     pub fn finish(mut self, now: u64) -> (Summary, Vec<Finding>) {
         let size = self.tree.size();
-        // [AUD-3] Entries under the checkpoint that are not there.
+        // [AUD-3] Entries that the checkpoint covers are missing.
         if self.next < size && !self.is_broken {
             self.findings.push(Finding::at(self.next, What::Missing { size }));
         }
         self.findings.extend(self.messages.overdue(self.last_time));
         self.findings.extend(self.erased.finish());
-        // [AUD-10] What was set aside before an entry was due does not show that it is missing.
+        // [AUD-10] A copy made before an entry was due does not prove that the entry is missing.
         let until = if self.is_copy { now.min(self.last_time) } else { now };
         self.findings.extend(self.receipts.finish(until));
-        // [AUD-4] The key list that was given MUST be the latest that the log notes.
+        // [AUD-4] The supplied key list MUST be the last one recorded in the log.
         if let (Some(given), Some((index, noted))) = (self.given_keys, self.logged_keys)
             && given != noted
         {
@@ -370,7 +386,8 @@ impl Auditor {
         (self.summary, findings)
     }
 
-    /// [AUD-1] A log that follows a restored backup begins with an entry `opened` of its own, which has its number.
+    /// [AUD-1] Switches to the next log if `entry` opens one. After a restore from backup, the new
+    /// log starts with an `opened` entry that carries its number.
     fn switch_log(&mut self, entry: &Entry) {
         if entry.entry_type != EntryType::OPENED || self.next == 0 {
             return;
@@ -383,7 +400,7 @@ impl Auditor {
         self.tree.opened(number);
     }
 
-    /// Takes the next entry into the tree; whether it is the log's.
+    /// Appends the next entry to the tree, and returns whether it matches the log's leaf.
     fn check_entry(&mut self, entry: &Entry, leaf: Digest) -> bool {
         let index = self.next;
         self.next += 1;
@@ -392,7 +409,7 @@ impl Auditor {
             self.findings.push(Finding::at(index, What::TimeWentBack));
         }
         self.last_time = self.last_time.max(entry.time);
-        // [AUD-1] The log MUST begin with `opened`, with the digest of its origin.
+        // [AUD-1] The log MUST start with an `opened` entry that has the digest of its origin.
         if index == 0 && !self.opens_log(entry) {
             self.findings.push(Finding::at(0, What::NotOpened));
         }
@@ -401,7 +418,7 @@ impl Auditor {
         }
         let receipt_findings = self.receipts.check(index, self.log_number, || leaf);
         self.findings.extend(receipt_findings);
-        // [AUD-3] Each entry under the checkpoint MUST be the leaf that the tiles have there.
+        // [AUD-3] Each entry under the checkpoint MUST match its leaf in the tiles.
         let is_same = self.tree.leaf(leaf, &mut self.findings);
         if !is_same {
             self.findings.push(Finding::at(index, What::OtherLeaf));
@@ -417,7 +434,7 @@ impl Auditor {
         log_origin(&self.node, self.log_number)
     }
 
-    /// [AUD-2] Each commit MUST be signed by a layer key of the node that was valid then.
+    /// [AUD-2] Checks that the commit is signed by a layer key that was valid at its time.
     fn check_statement(
         &mut self,
         first: u64,
@@ -429,7 +446,7 @@ impl Auditor {
         if let Some(keys) = &self.keys {
             let layer = keys.keys.iter().filter(|listed| listed.key_use == KeyUse::LAYER);
             candidates.extend(layer.map(|listed| listed.key));
-            // What a list says of a key's end holds from where the log notes that list.
+            // A key's expiry applies only from the entry that records its list.
             let is_later = self.given_keys.is_some_and(|given| {
                 !self.reads_records && self.logged_keys.is_none_or(|(_, noted)| noted != given)
             });
@@ -455,7 +472,7 @@ impl Auditor {
         Some(Finding::at(first, failed))
     }
 
-    /// Whether the commit was signed over these entries and some that the log has behind them.
+    /// Returns whether the signature covers these entries plus some that follow them in the log.
     fn is_truncated(
         &self,
         keys: &[PublicKey],
@@ -488,10 +505,10 @@ impl Auditor {
         self.findings.extend(findings);
     }
 
-    /// Takes an entry that stands for no message of its own.
+    /// Checks a note: an entry that the node wrote about itself and that is not part of a message.
     fn check_note(&mut self, index: u64, record: &Record) {
         let entry = &record.entry;
-        // [AUD-4] [ERA-8] What the node noted of itself nobody may erase: its configuration, whom it revoked, what was erased.
+        // [AUD-4] [ERA-8] Notes (configuration, revocations, erasures) must not be erased.
         let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
         if self.reads_records && is_erased && entry.entry_type == EntryType::CHANGES {
             self.erased.lost_changes(index);
@@ -523,5 +540,5 @@ impl Auditor {
     }
 }
 
-/// In microseconds.
+/// `clock-skew-max` in microseconds.
 const CLOCK_SKEW_MAX: u64 = limits::CLOCK_SKEW_MAX * 1_000_000;

@@ -31,11 +31,11 @@ pub struct BatchWrite {
     pub if_state_version: Option<u64>,
 }
 
-/// Why a body is not a batch.
+/// An error from parsing a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// It is not a JSON array of at most 1,000 objects with known members.
+    /// The body is not a JSON array of at most 1,000 objects with known members.
     #[error("the batch can't be read: {0}")]
     Json(String),
     /// The array is empty.
@@ -47,7 +47,7 @@ pub enum BatchError {
     /// One write is invalid.
     #[error("the batch's key {key:?}: {reason}")]
     Write {
-        /// The key, as the body spells it.
+        /// The key as it appears in the body.
         key: String,
         /// The problem with the write.
         reason: String,
@@ -72,7 +72,7 @@ pub fn parse_recorded(target: &Fqmn, body: &[u8]) -> Result<Vec<BatchWrite>, Bat
     writes(target, items::<Item>(body)?.into_iter())
 }
 
-/// An element of the body. Journals hold arrays in this order, so the fields must not move.
+/// An element of the body. Journals contain arrays in this order, so the fields must not move.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Item {
@@ -163,5 +163,5 @@ fn writes(parent: &Fqmn, items: impl Iterator<Item = Item>) -> Result<Vec<BatchW
     writes.collect()
 }
 
-/// Journals hold batches of this size, so it may only grow.
+/// Maximum number of keys in a batch. Journals contain batches of this size, so it may only grow.
 const KEYS_MAX: usize = 1_000;

@@ -1,4 +1,4 @@
-//! The body of a layer, which travels in frames of its own: `cmtp-spec/spec/02-frames.md`.
+//! Layer bodies, which are sent in separate frames (`cmtp-spec/spec/02-frames.md`).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,25 +14,25 @@ use crate::key::Signature;
 /// A layer's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// There is none.
+    /// The layer has no body.
     Absent,
-    /// There is one, perhaps empty.
+    /// The layer has a body, which may be empty.
     Present {
-        /// What hides it once it is withheld.
+        /// The salt that blinds the hash if the body is withheld.
         salt: Salt,
-        /// Its bytes.
+        /// The content.
         data: Bytes,
     },
-    /// Only its hash is there.
+    /// The body is withheld, and only its hash remains.
     Withheld(Digest),
 }
 
-/// Closes a layer that has a body.
+/// The payload of an END frame, which closes a layer that has a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
-    /// The salt (with empty data: the data came in BODY frames) or the hash of a withheld body.
+    /// The salt, or the hash of a withheld body. `data` is empty, because BODY frames carry it.
     pub body: Body,
-    /// The signature over the layer hash, where the layer has `signed`.
+    /// The signature over the layer hash, if the layer has the `signed` flag.
     pub signature: Option<Signature>,
 }
 
@@ -51,7 +51,7 @@ impl End {
         Ok(Self { body, signature })
     }
 
-    /// Writes the frame.
+    /// Writes an END frame.
     pub(crate) fn write(body: &Body, signature: Option<&Signature>, out: &mut BytesMut) {
         let (form, salt_or_hash): (u8, &[u8]) = match body {
             Body::Present { salt, .. } => (0, &salt.0),
@@ -69,5 +69,5 @@ impl End {
     }
 }
 
-/// Bytes of a full BODY frame.
+/// Payload size of a full BODY frame, in bytes.
 pub(crate) const BODY_CHUNK: usize = limits::BODY_FRAME_MAX as usize;

@@ -12,17 +12,17 @@ use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::layer::Layer;
 use crate::seal;
 
-/// One place of a chain: a layer, or its core where the layer is withheld.
+/// An element of a chain: a layer, or its core if the layer is withheld.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// The layer, perhaps with parts withheld.
+    /// A layer, whose private fields and body may be withheld.
     Layer(Layer),
-    /// The core alone.
+    /// The core of a withheld layer.
     Core(RedactedLayer),
 }
 
 impl Link {
-    /// The layer, where it is not withheld as a whole.
+    /// Returns the layer, unless it is withheld entirely.
     pub const fn layer(&self) -> Option<&Layer> {
         match self {
             Self::Layer(layer) => Some(layer),
@@ -30,7 +30,7 @@ impl Link {
         }
     }
 
-    /// The kind of step.
+    /// Returns the step.
     pub const fn step(&self) -> Step {
         match self {
             Self::Layer(layer) => layer.step,
@@ -38,7 +38,7 @@ impl Link {
         }
     }
 
-    /// The status.
+    /// Returns the status.
     pub const fn status(&self) -> Status {
         match self {
             Self::Layer(layer) => layer.status,
@@ -46,7 +46,7 @@ impl Link {
         }
     }
 
-    /// The flags.
+    /// Returns the flags.
     pub const fn flags(&self) -> LayerFlags {
         match self {
             Self::Layer(layer) => layer.flags,
@@ -54,7 +54,7 @@ impl Link {
         }
     }
 
-    /// Who added it.
+    /// Returns the key of the party that added the layer.
     pub const fn actor(&self) -> PublicKey {
         match self {
             Self::Layer(layer) => layer.actor,
@@ -62,7 +62,7 @@ impl Link {
         }
     }
 
-    /// The actor's clock, microseconds since 1970.
+    /// Returns the actor's timestamp, in microseconds since 1970.
     pub const fn time(&self) -> u64 {
         match self {
             Self::Layer(layer) => layer.time,
@@ -70,7 +70,7 @@ impl Link {
         }
     }
 
-    /// Whether the layer is signed; [`Chain::push`] accepts it only if the signature holds.
+    /// Returns whether the `signed` flag is set. [`Chain::push`] verifies the signature.
     pub const fn is_signed(&self) -> bool {
         self.flags().0 & LayerFlags::SIGNED.0 != 0
     }
@@ -101,7 +101,7 @@ impl From<Layer> for Link {
 ///
 /// let mut chain = Chain::default();
 /// let layer = Layer::new(Step::ADMIT, PublicKey([7; 32]), 1, Salt([0; 16]));
-/// assert!(chain.append(&layer).is_err()); // layer 0 is an origin
+/// assert!(chain.append(&layer).is_err()); // layer 0 must be an origin
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chain {
@@ -117,35 +117,36 @@ impl Default for Chain {
 }
 
 impl Chain {
-    /// No layer yet.
+    /// A chain without layers.
     pub const EMPTY: Self = Self { head: Digest::ZERO, length: 0, last: None };
 
-    /// The chain whose last layer has this core, which is taken as it is: nothing before it is looked at. For who keeps it, and goes
-    /// on with it.
+    /// Resumes a chain from the stored core of its last layer.
+    ///
+    /// Neither the core nor the earlier layers are verified.
     pub fn ending_with(core: Core) -> Self {
         // As in `advance`.
         Self { head: core.hash(), length: core.number.saturating_add(1), last: Some(core) }
     }
 
-    /// The hash of the last layer; zero where there is none.
+    /// Returns the hash of the last layer, or zero if the chain is empty.
     pub const fn head(&self) -> Digest {
         self.head
     }
 
-    /// The number of layers.
+    /// Returns the number of layers.
     pub const fn length(&self) -> u32 {
         self.length
     }
 
-    /// The core of the last layer: what is left of the layer when it is withheld.
+    /// Returns the core of the last layer.
     pub const fn core(&self) -> Option<&Core> {
         self.last.as_ref()
     }
 
-    /// Adds a layer that was read, and checks its signature or its core.
+    /// Verifies the signature or core of a received layer, appends it, and returns its hash.
     ///
     /// # Errors
-    /// [`LinkError`]; the chain is as before.
+    /// Returns [`LinkError`] and leaves the chain unchanged.
     pub fn push(&mut self, link: &Link) -> Result<Digest, LinkError> {
         match link {
             Link::Layer(layer) => self.push_layer(layer),
@@ -153,10 +154,10 @@ impl Chain {
         }
     }
 
-    /// As [`Chain::push`], for a layer that is not withheld as a whole.
+    /// Like [`Chain::push`], but for a [`Layer`].
     ///
     /// # Errors
-    /// [`LinkError`]; the chain is as before.
+    /// Returns [`LinkError`] and leaves the chain unchanged.
     pub fn push_layer(&mut self, layer: &Layer) -> Result<Digest, LinkError> {
         self.push_core(layer.core(self.length, self.head), layer.signature.as_ref())
     }
@@ -175,20 +176,20 @@ impl Chain {
         Ok(self.advance(core, hash))
     }
 
-    /// Adds a layer that was made here and is not signed.
+    /// Appends a locally built, unsigned layer and returns its hash.
     ///
     /// # Errors
-    /// The rule that a reader would find broken; the chain is as before.
+    /// Returns the error that a decoder would report for the layer. The chain is unchanged.
     pub fn append(&mut self, layer: &Layer) -> Result<Digest, DecodeErrorKind> {
         layer.check(self.length)?;
         let core = layer.core(self.length, self.head);
         Ok(self.advance(core, core.hash()))
     }
 
-    /// Signs a layer that was made here, and adds it.
+    /// Signs and appends a locally built layer, and returns its hash.
     ///
     /// # Errors
-    /// The rule that a reader would find broken; the chain is as before.
+    /// Returns the error that a decoder would report for the layer. The chain is unchanged.
     pub fn append_signed(
         &mut self,
         layer: &mut Layer,
@@ -202,23 +203,23 @@ impl Chain {
         Ok(self.advance(core, hash))
     }
 
-    /// F, as the node with `key` seals the chain.
+    /// Returns the final seal hash F for the sealing key `key`.
     pub fn seal(&self, key: &PublicKey) -> Digest {
         seal::final_hash(key, self.length, self.head)
     }
 
-    /// The interim seal over the chain so far.
+    /// Returns the interim seal hash over the layers so far.
     pub fn interim_seal(&self, key: &PublicKey) -> Digest {
         seal::interim_hash(key, self.length, self.head)
     }
 
     fn check_core(&self, core: &Core) -> Result<Core, LinkError> {
-        // [FRM-11] The number of its place, and the previous layer's hash as `prev`.
+        // [FRM-11] `number` must be the core's position, and `prev` the previous layer's hash.
         if core.number != self.length || core.prev != self.head {
             return Err(LinkError::ForeignCore);
         }
         core.check()?;
-        // [HSH-3] A layer that travels as CORE MUST be hashed as that core.
+        // [HSH-3] A layer sent as CORE MUST be hashed as that core.
         Ok(*core)
     }
 
@@ -231,20 +232,20 @@ impl Chain {
     }
 }
 
-/// Why a layer does not continue a chain.
+/// An error from appending a layer to a [`Chain`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// The flag says signed and there is no signature.
+    /// The `signed` flag is set, but the signature is missing.
     #[error("the layer says that it is signed and carries no signature")]
     Unsigned,
-    /// The signature does not hold.
+    /// The signature is invalid.
     #[error("the layer's signature: {0}")]
     Signature(#[from] SignatureError),
-    /// A redacted layer whose core belongs elsewhere.
+    /// The core of a withheld layer belongs to another position or chain.
     #[error("the core names another number or another previous layer")]
     ForeignCore,
-    /// A redacted layer whose core breaks a rule.
+    /// The core of a withheld layer is malformed.
     #[error("the core: {0}")]
     Core(#[from] DecodeErrorKind),
 }

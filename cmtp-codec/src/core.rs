@@ -10,60 +10,60 @@ use crate::hash::Digest;
 use crate::key::{PublicKey, Signature};
 use crate::varint;
 
-/// A layer as it is hashed. It travels in place of a layer that is withheld as a whole.
+/// The hashed form of a layer. It is sent in place of a layer that is withheld entirely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Core {
-    /// The kind of step.
+    /// The layer's step.
     pub step: Step,
     /// The layer's flags.
     pub flags: LayerFlags,
     /// The layer's status.
     pub status: Status,
-    /// Its place in the chain.
+    /// The layer's position in the chain.
     pub number: u32,
-    /// How many public fields it has.
+    /// Number of public fields.
     pub public_count: u16,
-    /// How many private fields it has.
+    /// Number of private fields.
     pub private_count: u16,
-    /// The actor's clock, microseconds since 1970.
+    /// The actor's timestamp, in microseconds since 1970.
     pub time: u64,
-    /// Who added it.
+    /// The key of the party that added the layer.
     pub actor: PublicKey,
-    /// R.
+    /// R, the root hash of the fields.
     pub fields_root: Digest,
-    /// B.
+    /// B, the hash of the body.
     pub body: Digest,
-    /// The hash of the layer before it.
+    /// The hash of the previous layer.
     pub prev: Digest,
 }
 
 impl Core {
-    /// Bytes of the struct.
+    /// Encoded size in bytes.
     pub const LENGTH: usize = 152;
 
-    /// Checks what a core says, its place in a chain apart.
+    /// Validates the core, except for its link to the chain.
     pub(crate) fn check(&self) -> Result<(), Kind> {
-        // [FRM-11] Step, flags, status and time as chapter 3 allows …
+        // [FRM-11] Step, flags, status and time must be valid according to chapter 3.
         check_flags(self.flags, self.step, self.number)?;
         check_position(self.step, self.status, self.number)?;
         if self.time > varint::MAX {
             return Err(Kind::TimeTooLarge);
         }
-        // [FRM-11] … and B zero where the flag `body` is not set.
+        // [FRM-11] B must be zero if the `body` flag is not set.
         if self.flags.0 & LayerFlags::BODY.0 == 0 && self.body != Digest::ZERO {
             return Err(Kind::FlagsDisagree);
         }
         Ok(())
     }
 
-    /// The struct's bytes.
+    /// Encodes the core.
     pub fn to_bytes(&self) -> [u8; Self::LENGTH] {
         let mut bytes = [0; Self::LENGTH];
         self.put(&mut bytes.as_mut_slice());
         bytes
     }
 
-    /// L: the layer hash.
+    /// Returns the layer hash L.
     pub fn hash(&self) -> Digest {
         let mut image = [0; 8 + Self::LENGTH];
         let mut out = image.as_mut_slice();
@@ -91,16 +91,16 @@ impl Core {
 /// The payload of a CORE frame: a layer redacted to its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RedactedLayer {
-    /// The core as it travels.
+    /// The layer's core.
     pub core: Core,
-    /// The actor's signature over its hash.
+    /// The actor's signature over the layer hash.
     pub signature: Option<Signature>,
 }
 
 impl RedactedLayer {
     pub(crate) fn decode(payload: &Bytes, base: u64) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(payload, base);
-        // [FRM-11] A CORE MUST have the version 0.
+        // [FRM-11] A CORE MUST have version 0.
         if cursor.u16()? != binding::VERSION {
             return Err(Kind::UnknownVersion.at(base));
         }
@@ -123,7 +123,7 @@ impl RedactedLayer {
         Ok(Self { core, signature })
     }
 
-    /// Bytes that [`RedactedLayer::encode`] writes.
+    /// Returns the number of bytes that [`RedactedLayer::encode`] writes.
     pub(crate) fn encoded_length(&self) -> usize {
         Core::LENGTH + self.signature.map_or(0, |signature| signature.0.len())
     }
@@ -136,27 +136,27 @@ impl RedactedLayer {
     }
 }
 
-/// Refuses flag bits that version 0 does not have.
+/// Rejects flag bits that version 0 does not define.
 pub(crate) fn check_known(flags: LayerFlags) -> Result<(), Kind> {
     let known = LayerFlags::ALL.iter().fold(0, |bits, flag| bits | flag.0);
     // [LAY-1] Flag bits that are not listed MUST be zero.
     if flags.0 & !known == 0 { Ok(()) } else { Err(Kind::UnknownFlags) }
 }
 
-/// Refuses flags that don't go with this layer or with each other.
+/// Rejects flags that conflict with each other or with the layer's step or position.
 pub(crate) fn check_flags(flags: LayerFlags, step: Step, number: u32) -> Result<(), Kind> {
     check_known(flags)?;
     let has = |flag: LayerFlags| flags.0 & flag.0 != 0;
-    // [LAY-2] `body-unread` MUST stand on layer 0 only, and not together with `body` or `signed`.
+    // [LAY-2] `body-unread` MUST appear only on layer 0, and never with `body` or `signed`.
     let unread = has(LayerFlags::BODY_UNREAD)
         && (number > 0 || has(LayerFlags::BODY) || has(LayerFlags::SIGNED));
-    // [LAY-3] `complete` and `cut` MUST stand on layers of step `segment` only, and not together.
+    // [LAY-3] `complete` and `cut` MUST appear only on `segment` layers, and never together.
     let (complete, cut) = (has(LayerFlags::COMPLETE), has(LayerFlags::CUT));
     let ends = complete && cut || (complete || cut) && step != Step::SEGMENT;
     if unread || ends { Err(Kind::FlagsDisagree) } else { Ok(()) }
 }
 
-/// Refuses a status or an origin where none may stand.
+/// Rejects an out-of-range status, and a step or status that is invalid at position `number`.
 pub(crate) fn check_position(step: Step, status: Status, number: u32) -> Result<(), Kind> {
     // [LAY-5] A status MUST be at most `status-max`.
     if u64::from(status.0) > limits::STATUS_MAX {

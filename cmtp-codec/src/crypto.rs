@@ -1,4 +1,4 @@
-//! SHA-256 and Ed25519: all that verification needs, from the library that the target has.
+//! SHA-256 and Ed25519, with a backend selected by compilation target.
 
 #[cfg(not(target_arch = "wasm32"))]
 mod native;

@@ -1,18 +1,18 @@
-//! Reads a frame's payload from front to back, without copying.
+//! A zero-copy reader for frame payloads.
 
 use bytes::Bytes;
 
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::varint;
 
-/// A position in a payload that is there as a whole.
+/// A read position in a complete payload.
 pub(crate) struct Cursor<'a> {
     payload: &'a Bytes,
     position: usize,
     base: u64,
 }
 
-/// Bytes that a cursor went past.
+/// A range of bytes that a cursor has consumed.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
     start: usize,
@@ -20,7 +20,7 @@ pub(crate) struct Span {
 }
 
 impl<'a> Cursor<'a> {
-    /// Starts at the front of `payload`, whose first byte is byte `base` of the stream.
+    /// Creates a cursor over `payload`, which starts at stream offset `base`.
     pub(crate) fn new(payload: &'a Bytes, base: u64) -> Self {
         Self { payload, position: 0, base }
     }
@@ -29,7 +29,7 @@ impl<'a> Cursor<'a> {
         self.payload.len() - self.position
     }
 
-    /// An error at the current byte.
+    /// Returns an error located at the current offset.
     pub(crate) fn error(&self, kind: Kind) -> DecodeError {
         kind.at(self.base + self.position as u64)
     }
@@ -46,7 +46,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A varint that counts or measures something: at most `limit`, checked before anything is made of it.
+    /// Reads a length or count, and rejects it if it exceeds `limit`.
     #[inline]
     pub(crate) fn bounded(&mut self, limit: u64) -> Result<usize, DecodeError> {
         let at = self.position;
@@ -64,20 +64,20 @@ impl<'a> Cursor<'a> {
         Ok(self.slice(span))
     }
 
-    /// A length of at most `limit`, and as many bytes.
+    /// Reads a length-prefixed byte string of at most `limit` bytes.
     #[inline]
     pub(crate) fn sized(&mut self, limit: u64) -> Result<Span, DecodeError> {
         let length = self.bounded(limit)?;
         self.skip(length)
     }
 
-    /// The bytes of `span`.
+    /// Borrows the bytes of `span`.
     #[inline]
     pub(crate) fn bytes(&self, span: Span) -> &'a [u8] {
         &self.payload[span.start..span.end]
     }
 
-    /// The bytes of `span`, with a handle of their own.
+    /// Returns the bytes of `span` as a reference-counted slice.
     #[inline]
     pub(crate) fn slice(&self, span: Span) -> Bytes {
         self.payload.slice(span.start..span.end)
@@ -85,7 +85,7 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     fn skip(&mut self, length: usize) -> Result<Span, DecodeError> {
-        // [FRM-1] A payload MUST be used up exactly.
+        // [FRM-1] A payload MUST be consumed exactly.
         if length > self.remaining() {
             return Err(self.error(Kind::PayloadTooShort));
         }
@@ -119,7 +119,7 @@ impl<'a> Cursor<'a> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    /// A u64 that is a time.
+    /// Reads a 64-bit timestamp.
     pub(crate) fn time(&mut self) -> Result<u64, DecodeError> {
         let time = self.u64()?;
         // [CNV-2] A time MUST be below 2^62.
@@ -133,7 +133,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn finish(self) -> Result<(), DecodeError> {
-        // [FRM-1] Bytes left over are malformed.
+        // [FRM-1] Trailing bytes are malformed.
         if self.remaining() == 0 { Ok(()) } else { Err(self.error(Kind::PayloadTooLong)) }
     }
 }

@@ -1,4 +1,6 @@
-//! Bus envelopes: how a node and a layered service talk over NATS. `cmtp-spec/spec/11-nats.md`, section Layered services.
+//! Envelopes: the NATS messages between a node and a layered service.
+//!
+//! See `cmtp-spec/spec/11-nats.md`, section Layered services.
 
 use std::fmt;
 
@@ -32,66 +34,71 @@ mod response;
 /// use cmtp_codec::{Digest, Envelope, KeyId, MacKey, Proof, PublicKey};
 /// use cmtp_spec::BusKind;
 ///
-/// let (key, head) = (MacKey::new([7; 32]), Digest::of(b"what was asked"));
+/// let (key, head) = (MacKey::new([7; 32]), Digest::of(b"request"));
 /// let sender = PublicKey([1; 32]);
 /// let payload = head.0.to_vec();
-/// let made = Envelope::mac(BusKind::CANCEL, KeyId([2; 16]), sender, head, payload, &key);
-/// let came = Envelope::decode(made.to_bytes(), 16_777_216)?;
-/// let verified = came.verify(head, Proof::Mac(&key))?;
+/// let sent = Envelope::mac(BusKind::CANCEL, KeyId([2; 16]), sender, head, payload, &key);
+/// let received = Envelope::decode(sent.to_bytes(), 16_777_216)?;
+/// let verified = received.verify(head, Proof::Mac(&key))?;
 /// assert_eq!(verified.cancelled()?, head);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// What the payload is.
+    /// The type of the payload.
     pub kind: BusKind,
-    /// Names the keys of the tag; zero where there are none.
+    /// Identifies the keys used for the tag. Zero if there are none.
     pub key_id: KeyId,
-    /// Who made it, as it says.
+    /// The claimed sender.
     pub sender: PublicKey,
-    /// The authentication.
+    /// The authentication tag.
     pub tag: Tag,
-    /// By the kind: layers, a head, an ask, keys.
+    /// Layers, a head, a key request or sealed keys, depending on `kind`.
     pub payload: Bytes,
 }
 
-/// What authenticates an envelope. Closed: these are the schemes that an envelope can have.
+/// The authentication tag of an envelope.
+///
+/// Exhaustive, because an envelope can have only these schemes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tag {
-    /// Nothing does.
+    /// No authentication.
     None,
     /// HMAC-SHA-256.
     Mac([u8; 32]),
-    /// By the sender, use `bus`.
+    /// The sender's signature, with use `bus`.
     Signature(Signature),
 }
 
-/// Names the keys of a route, or an instance of a service.
+/// The identifier of a route's keys or of a service instance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub [u8; 16]);
 
-/// A key of scheme `mac`.
+/// A key for the `mac` scheme.
 #[derive(Clone)]
 pub struct MacKey(hmac::Key);
 
-/// What a receiver demands of an envelope. Closed: one for each scheme.
+/// The authentication that a receiver requires of an envelope.
+///
+/// Exhaustive, because there is one variant per scheme.
 #[derive(Clone, Copy, Debug)]
 pub enum Proof<'a> {
-    /// Scheme `none`: anybody may have made it. Only where the operator asked for that (`[NAT-9]`).
+    /// Scheme `none`, which anyone can forge. Use it only if the operator opted in (`[NAT-9]`).
     NoneWanted,
-    /// Scheme `mac` under this key.
+    /// Scheme `mac` with this key.
     Mac(&'a MacKey),
-    /// Scheme `signature` by the sender that the envelope names; who may be that is the caller's to check.
+    /// Scheme `signature` by the envelope's sender. The caller must check that the sender is
+    /// authorized.
     Signature,
 }
 
 impl Envelope {
-    /// An envelope of scheme `none`.
+    /// Creates an envelope with scheme `none`.
     pub fn open(kind: BusKind, sender: PublicKey, payload: impl Into<Bytes>) -> Self {
         Self { kind, key_id: KeyId::ZERO, sender, tag: Tag::None, payload: payload.into() }
     }
 
-    /// An envelope of scheme `mac`.
+    /// Creates an envelope with scheme `mac`.
     pub fn mac(
         kind: BusKind,
         key_id: KeyId,
@@ -106,7 +113,7 @@ impl Envelope {
         envelope
     }
 
-    /// An envelope of scheme `signature`.
+    /// Creates an envelope with scheme `signature`.
     pub fn sign(
         kind: BusKind,
         key_id: KeyId,
@@ -120,20 +127,21 @@ impl Envelope {
         envelope
     }
 
-    /// How it is authenticated.
+    /// Returns the authentication scheme.
     pub const fn scheme(&self) -> BusAuth {
         self.tag.scheme()
     }
 
-    /// Reads an envelope whose layers' bodies may be up to `body_max` bytes; the payload is not read yet.
+    /// Decodes an envelope without parsing its payload. `body_max` is the size limit for a layer's
+    /// body, in bytes.
     ///
     /// # Errors
-    /// The first thing that breaks `[NAT-10]`. A bus gives payloads as a whole, so that one which ends early is broken.
+    /// Returns the first violation of `[NAT-10]`. NATS delivers complete messages, so truncated
+    /// input is an error.
     pub fn decode(bytes: impl Into<Bytes>, body_max: u64) -> Result<Unverified<Self>, DecodeError> {
         let bytes = bytes.into();
         let mut cursor = Cursor::new(&bytes, 0);
-        // [NAT-10] A receiver MUST refuse as malformed an envelope of another version, with a kind or scheme that is not of
-        // these, …
+        // [NAT-10] A receiver MUST reject an unknown version, kind or scheme as malformed.
         if cursor.u8()? != VERSION {
             return Err(Kind::EnvelopeVersion.at(0));
         }
@@ -142,7 +150,7 @@ impl Envelope {
             return Err(Kind::EnvelopeKind.at(1));
         }
         let scheme = BusAuth(cursor.u8()?);
-        // [NAT-10] … an ask or keys of another scheme than `signature`, …
+        // [NAT-10] Kinds `ask` and `keys` require scheme `signature`.
         if is_key_exchange(kind) && scheme != BusAuth::SIGNATURE {
             return Err(Kind::EnvelopeScheme.at(2));
         }
@@ -157,14 +165,14 @@ impl Envelope {
             BusAuth::SIGNATURE => Tag::Signature(Signature(cursor.array()?)),
             _ => return Err(Kind::EnvelopeScheme.at(2)),
         };
-        // [NAT-10] … or more bytes than the tag's, 51, its `body-max` and `envelope-overhead-max`.
+        // [NAT-10] The payload is limited to `body-max` plus `envelope-overhead-max`.
         if cursor.remaining() as u64 > body_max.saturating_add(limits::ENVELOPE_OVERHEAD_MAX) {
             return Err(cursor.error(Kind::LimitExceeded));
         }
         Ok(Unverified::new(Self { kind, key_id, sender, tag, payload: cursor.rest() }))
     }
 
-    /// The bytes that travel.
+    /// Encodes the envelope.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.offset() + self.payload.len());
         bytes.put_slice(&self.header());
@@ -177,24 +185,25 @@ impl Envelope {
         bytes.freeze()
     }
 
-    /// SHA-256 of the bytes that travel: what keys name their ask by.
+    /// Returns the SHA-256 hash of the encoded envelope, by which [`SealedKeys`] refer to their
+    /// request.
     pub fn hash(&self) -> Digest {
         Digest::of(&self.to_bytes())
     }
 
-    /// The head that an envelope of kind `cancel` names.
+    /// Returns the head of the request that a `cancel` envelope refers to.
     ///
     /// # Errors
-    /// Where the payload is no head.
+    /// Fails if the payload is not exactly one hash.
     pub fn cancelled(&self) -> Result<Digest, DecodeError> {
         let mut cursor = Cursor::new(&self.payload, self.offset() as u64);
         let head = Digest(cursor.array()?);
-        // [NAT-10] Bytes missing or left over.
+        // [NAT-10] The payload must be consumed exactly.
         cursor.finish()?;
         Ok(head)
     }
 
-    /// Where the payload begins.
+    /// Returns the offset of the payload.
     const fn offset(&self) -> usize {
         let tag = match self.tag {
             Tag::None => 0,
@@ -212,12 +221,12 @@ impl Envelope {
         header
     }
 
-    /// What the tag is over.
+    /// Returns the bytes that the tag covers.
     fn tag_input(&self, head: Digest) -> Vec<u8> {
         [&self.header()[..], &head.0, &self.payload].concat()
     }
 
-    /// The MAC of the same bytes, without putting them together.
+    /// Computes the MAC of [`Self::tag_input`] without concatenating its parts.
     fn computed_mac(&self, head: Digest, key: &MacKey) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&key.0);
         context.update(&self.header());
@@ -243,7 +252,7 @@ impl Envelope {
         }
     }
 
-    /// The layers of the payload, `number` of which came before.
+    /// Decodes the layers in the payload. `number` is the position of the first one.
     pub(crate) fn layers(&self, number: u32, body_max: u64) -> Result<Vec<Layer>, DecodeError> {
         let mut reader = FrameReader::new(self.offset() as u64);
         reader.push_bytes(self.payload.clone());
@@ -259,25 +268,26 @@ impl Envelope {
                     Link::Layer(layer) => layers.push(layer),
                     Link::Core(_) => return Err(Kind::EnvelopeLayers.at(at)),
                 },
-                // A seal is the node's last word, and no layer follows it on the bus.
+                // Only the node seals, and no layer follows a seal over NATS.
                 Some(_) => return Err(Kind::EnvelopeLayers.at(at)),
             }
         }
         if reader.is_within_frame() || assembler.open_layer().is_some() {
             return Err(Kind::EndsEarly.at(at));
         }
-        // [NAT-11] [NAT-12] The frames LAYER, BODY and END: unknown ones have no place either.
+        // [NAT-11] [NAT-12] Only LAYER, BODY and END are allowed, so unknown frames are errors.
         if reader.skipped() > 0 { Err(Kind::EnvelopeLayers.at(at)) } else { Ok(layers) }
     }
 }
 
 impl Unverified<Envelope> {
-    /// Checks the tag, for `head` and as `proof` demands.
+    /// Verifies the tag over `head`, using the scheme that `proof` requires.
     ///
-    /// A request and an answer are checked by [`BusRequest`] and [`BusAnswer`], which know their heads.
+    /// Use [`BusRequest`] and [`BusAnswer`] for requests and responses, which determine their own
+    /// head.
     ///
     /// # Errors
-    /// [`EnvelopeError`] where the envelope is of another scheme, or its tag is wrong.
+    /// Returns [`EnvelopeError`] if the scheme differs or the tag is invalid.
     pub fn verify(
         self,
         head: Digest,
@@ -288,31 +298,31 @@ impl Unverified<Envelope> {
     }
 }
 
-/// Why an envelope is not what it says, though its bytes can be read.
+/// An authentication failure of a well-formed envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnvelopeError {
-    /// It is authenticated in another way than the receiver demands, or not at all.
+    /// The scheme is not the one that the receiver requires.
     #[error("an envelope of another scheme than agreed: {0}")]
     Scheme(BusAuth),
-    /// The MAC is wrong.
+    /// The MAC is invalid.
     #[error("the envelope's tag is wrong")]
     Mac,
-    /// The signature is wrong.
+    /// The envelope's signature is invalid.
     #[error("the envelope's signature: {0}")]
     Signature(SignatureError),
-    /// A signature within it is wrong.
+    /// A layer's signature is invalid.
     #[error("layer {number}: {error}")]
     Layer {
         /// The layer's number.
         number: u32,
-        /// What is wrong.
+        /// The cause.
         error: SignatureError,
     },
 }
 
 impl Tag {
-    /// The scheme by which it authenticates.
+    /// Returns the authentication scheme.
     pub const fn scheme(&self) -> BusAuth {
         match self {
             Self::None => BusAuth::NONE,
@@ -329,7 +339,7 @@ impl fmt::Debug for Tag {
 }
 
 impl KeyId {
-    /// Names nothing.
+    /// The ID that refers to no key.
     pub const ZERO: Self = Self([0; 16]);
 }
 
@@ -346,7 +356,7 @@ impl fmt::Debug for KeyId {
 }
 
 impl MacKey {
-    /// The key with these bytes.
+    /// Creates a key from raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
     }
@@ -362,7 +372,7 @@ fn is_key_exchange(kind: BusKind) -> bool {
     kind == BusKind::ASK || kind == BusKind::KEYS
 }
 
-/// [NAT-10] A key id that is not zero where it has to be.
+/// [NAT-10] Returns whether the key ID may be nonzero for this kind and scheme.
 fn may_have_key_id(kind: BusKind, scheme: BusAuth) -> bool {
     match scheme {
         BusAuth::MAC => true,
@@ -372,5 +382,5 @@ fn may_have_key_id(kind: BusKind, scheme: BusAuth) -> bool {
 }
 
 const VERSION: u8 = 0;
-/// Version, kind, scheme, key id and sender.
+/// Header size: version, kind, scheme, key ID and sender.
 const HEADER: usize = 51;

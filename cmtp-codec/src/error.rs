@@ -1,176 +1,177 @@
-//! Why bytes are not CMTP.
+//! Decoding errors.
 
 use cmtp_spec::CloseCode;
 
-/// What is wrong with the bytes, and where.
+/// A decoding error and its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset}: {kind}")]
 pub struct DecodeError {
-    /// What is wrong.
+    /// The kind of error.
     pub kind: DecodeErrorKind,
-    /// Bytes from the beginning of the stream or file.
+    /// Byte offset from the start of the stream or file.
     pub offset: u64,
 }
 
-/// What is wrong with bytes. Each names the rule of `cmtp-spec/` that they break.
+/// The kind of a [`DecodeError`]. Each variant cites the violated rules of `cmtp-spec/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeErrorKind {
-    /// CNV-1.
+    /// A varint is not minimally encoded (CNV-1).
     #[error("a varint is not in its shortest form")]
     NotMinimal,
-    /// CNV-2.
+    /// A timestamp is 2^62 or more (CNV-2).
     #[error("a time is not below 2^62 microseconds")]
     TimeTooLarge,
-    /// FRM-1: the payload ends too early.
+    /// The payload is truncated (FRM-1).
     #[error("the frame's payload ends too early")]
     PayloadTooShort,
-    /// FRM-1: bytes are left over.
+    /// The payload has trailing bytes (FRM-1).
     #[error("bytes are left over in the frame's payload")]
     PayloadTooLong,
-    /// FRM-3.
+    /// A frame has an unknown critical type (FRM-3).
     #[error("an unknown frame of even type, which must not be skipped")]
     UnknownFrame,
-    /// FRM-13.
+    /// A SEAL item has an unknown critical type (FRM-13).
     #[error("an unknown SEAL item of even type, which must not be skipped")]
     UnknownItem,
-    /// FRM-4.
+    /// The number of unknown frames exceeds `unknown-frames-max` (FRM-4).
     #[error("too many unknown frames")]
     TooManyUnknown,
-    /// FRM-5, FRM-7, FRM-8, FRM-9, QUI-9, QUI-15, QUI-19: a frame in the wrong place.
+    /// A frame is not allowed at this position (FRM-5, FRM-7, FRM-8, FRM-9, QUI-9, QUI-15, QUI-19).
     #[error("a frame that has no place here")]
     Unexpected,
-    /// FRM-6, FRM-9, FRM-18.
+    /// A `form` value is neither 0 nor 1 (FRM-6, FRM-9, FRM-18).
     #[error("a form byte that is not 0 or 1")]
     UnknownForm,
-    /// FRM-6, FRM-9.
+    /// A field or body is withheld on a request stream (FRM-6, FRM-9).
     #[error("something is withheld, which a request stream does not allow")]
     WithheldOnStream,
-    /// FRM-8.
+    /// A BODY frame is empty (FRM-8).
     #[error("an empty BODY frame")]
     EmptyBodyFrame,
-    /// FRM-12.
+    /// SEAL items are out of order (FRM-12).
     #[error("SEAL items are not in ascending order")]
     ItemOrder,
-    /// FRM-14.
+    /// A SEAL or INTERIM has an invalid combination of items (FRM-14).
     #[error("a SEAL needs exactly one of r0 and unlogged; INTERIM needs r0 alone")]
     SealItems,
-    /// FRM-15.
+    /// A SEAL item has an invalid payload (FRM-15).
     #[error("a SEAL item that must be empty is not, or `heads` has not one hash a layer")]
     ItemPayload,
-    /// FRM-16, STO-2.
+    /// A SEAL item is not allowed on this stream or in a file (FRM-16, STO-2).
     #[error("a SEAL item that has no place here")]
     ItemPlace,
-    /// FRM-17.
+    /// The `body-unread` item contradicts the flag on layer 0 (FRM-17).
     #[error("the SEAL item body-unread and the flag of layer 0 disagree")]
     BodyUnread,
-    /// FRM-18.
+    /// An AUTH frame has an empty token (FRM-18).
     #[error("AUTH with an empty token")]
     EmptyToken,
-    /// FRM-19.
+    /// SETTINGS identifiers are out of order (FRM-19).
     #[error("SETTINGS identifiers are not in ascending order")]
     SettingsOrder,
-    /// LAY-1.
+    /// A layer has undefined flag bits (LAY-1).
     #[error("layer flags that version 0 does not have")]
     UnknownFlags,
-    /// LAY-2, LAY-3, FRM-11, HSH-4.
+    /// A layer's flags conflict with each other or with the layer (LAY-2, LAY-3, FRM-11, HSH-4).
     #[error("layer flags that must not stand on this layer or not together")]
     FlagsDisagree,
-    /// LAY-4.
+    /// Layer 0 is not an origin with status 0, or a later layer is an origin (LAY-4).
     #[error("layer 0, and only layer 0, is an origin with status 0")]
     OriginPlace,
-    /// LAY-10.
+    /// A step does not fit in 16 bits (LAY-10).
     #[error("a step above 65535")]
     StepTooLarge,
-    /// LAY-5.
+    /// A status exceeds `status-max` (LAY-5).
     #[error("a status above 999")]
     StatusTooLarge,
-    /// LAY-8.
+    /// The origin lacks a required field (LAY-8).
     #[error("the origin lacks message-id, audience, target or not-after")]
     OriginFields,
-    /// FLD-1.
+    /// A field name is empty or contains an invalid byte (FLD-1).
     #[error("a field name with a byte that is not a lower-case token character")]
     BadName,
-    /// FLD-2: literal name.
+    /// A name from the static table is sent as a literal (FLD-2).
     #[error("a literal field name that has a number in the static table")]
     LiteralHasNumber,
-    /// FLD-2: index.
+    /// A field index is not in the static table (FLD-2).
     #[error("a field number that the static table does not have")]
     UnknownIndex,
-    /// FLD-4.
+    /// One of CMTP's own fields is repeated in a layer (FLD-4).
     #[error("one of CMTP's own fields stands twice")]
     RepeatedField,
-    /// FLD-5.
+    /// One of CMTP's own fields is in the wrong list, public or private (FLD-5).
     #[error(
         "one of CMTP's own fields stands among the public ones and must be private, or the reverse"
     )]
     FieldClass,
-    /// FLD-6.
+    /// One of CMTP's own fields has a value of the wrong kind (FLD-6).
     #[error("the value of one of CMTP's own fields is not of its kind")]
     FieldValue,
-    /// RCP-1, RCP-12.
+    /// A key list is empty or out of order (RCP-1, RCP-12).
     #[error("keys of a key list are not in ascending order, or there is none")]
     KeyOrder,
-    /// FRM-20.
+    /// A CHECKPOINT frame is malformed (FRM-20).
     #[error("CHECKPOINT is no consistency proof with a checkpoint behind it")]
     Checkpoint,
-    /// RCP-3.
+    /// R0's first index contradicts its journal mode (RCP-3).
     #[error("journal mode and index of R0 disagree")]
     ReceiptIndex,
-    /// RCP-14: entry type.
+    /// R0's entry type does not match the kind of seal (RCP-14).
     #[error("the entry type of R0 is not that of this kind of seal")]
     ReceiptType,
-    /// RCP-14: entry flag.
+    /// R0's `async` entry flag contradicts its journal mode (RCP-14).
     #[error("the entry flag `async` and R0's mode disagree")]
     ReceiptFlags,
-    /// RCP-13: an offset outside of its commit, or an empty commit.
+    /// R0's offset is outside its commit, or the commit is empty (RCP-13).
     #[error("R0 names a place outside of its commit")]
     ReceiptPlace,
-    /// RCP-13: a log origin with a character that it must not have, or none.
+    /// R0's log origin is empty or contains an invalid character (RCP-13).
     #[error("R0 names a log origin that is empty or has a character that it must not have")]
     LogOrigin,
-    /// CNV-4, FRM-4, LIM-1, LIM-2, LAY-7, RCP-6, RCP-12, STO-4.
+    /// A length or count exceeds its limit (CNV-4, FRM-4, LIM-1, LIM-2, LAY-7, RCP-6, RCP-12,
+    /// STO-4).
     #[error("a length or a count above its limit")]
     LimitExceeded,
-    /// QUI-18, STO-1.
+    /// The input ends in the middle of a message (QUI-18, STO-1).
     #[error("the bytes end within a message")]
     EndsEarly,
-    /// QUI-19, STO-1.
+    /// Data follows the SEAL (QUI-19, STO-1).
     #[error("bytes follow the SEAL")]
     AfterSeal,
-    /// STO-2.
+    /// A stored file contains an unknown frame (STO-2).
     #[error("a frame of unknown type in a stored file")]
     UnknownInFile,
-    /// STO-3.
+    /// A stored body has a partial BODY frame before its last one (STO-3).
     #[error("the body is not cut into full BODY frames")]
     BodyCuts,
-    /// STO-10.
+    /// A stored file does not start with the magic bytes (STO-10).
     #[error(
         "not a stored CMTP message: it does not begin with the magic bytes 89 43 4d 54 50 0d 0a 1a"
     )]
     BadMagic,
-    /// NAT-10: version.
+    /// An envelope has an unsupported version (NAT-10).
     #[error("a bus envelope of another version than 0")]
     EnvelopeVersion,
-    /// NAT-10: kind.
+    /// An envelope has an unknown or unexpected kind (NAT-10).
     #[error("a bus envelope of a kind that is not known, or has no place here")]
     EnvelopeKind,
-    /// NAT-10: scheme.
+    /// An envelope has a scheme that is invalid for its kind (NAT-10).
     #[error("a bus envelope of a scheme that no envelope of its kind has")]
     EnvelopeScheme,
-    /// NAT-10: key id.
+    /// An envelope has a key ID that must be zero but is not (NAT-10).
     #[error("a bus envelope names a key where its scheme has none")]
     EnvelopeKeyId,
-    /// NAT-11, NAT-12.
+    /// An envelope's layers do not match its kind or sender (NAT-11, NAT-12).
     #[error("the layers of a bus envelope are not those of its kind, or not its sender's")]
     EnvelopeLayers,
-    /// FRM-11, STO-6.
+    /// A core or stored file has an unsupported version (FRM-11, STO-6).
     #[error("stored form of another version than 0")]
     UnknownVersion,
 }
 
 impl DecodeErrorKind {
-    /// The code with which a peer that sends such bytes is told so.
+    /// Returns the close code that reports this error to the peer.
     pub const fn close_code(self) -> CloseCode {
         match self {
             Self::UnknownFrame | Self::UnknownItem => CloseCode::UNKNOWN_CRITICAL,

@@ -1,4 +1,4 @@
-//! Fields: names, values, and what CMTP's own fields must hold. `cmtp-spec/spec/03-layers.md`.
+//! Field names and values, and the rules for CMTP's own fields (`cmtp-spec/spec/03-layers.md`).
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::hash::{self, Digest, Salt};
 use crate::key::PublicKey;
 use crate::varint;
 
-/// A field's name: lower case, and a number on the wire where the static table has one.
+/// A lower-case field name. Names in the static table are encoded as an index.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Name(Repr);
 
@@ -25,10 +25,10 @@ enum Repr {
 }
 
 impl Name {
-    /// Reads a name as people write it; upper case is folded.
+    /// Parses a name, converting it to lower case.
     ///
     /// # Errors
-    /// [`Kind::BadName`] or [`Kind::LimitExceeded`].
+    /// Returns [`Kind::BadName`] or [`Kind::LimitExceeded`].
     pub fn new(name: &str) -> Result<Self, Kind> {
         let name = name.to_ascii_lowercase();
         if let Some(index) = FieldIndex::from_name(&name) {
@@ -38,12 +38,12 @@ impl Name {
         Ok(Self(Repr::Literal(name.into())))
     }
 
-    /// A literal name of ours, which is checked where it is written down.
+    /// Creates a literal name from a constant that is known to be valid.
     pub(crate) const fn literal(name: &'static str) -> Self {
         Self(Repr::Literal(Bytes::from_static(name.as_bytes())))
     }
 
-    /// The name that is hashed and shown.
+    /// Returns the name as it is hashed and displayed.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
@@ -52,7 +52,7 @@ impl Name {
         }
     }
 
-    /// Its number in the static table.
+    /// Returns the name's index in the static table.
     pub const fn index(&self) -> Option<FieldIndex> {
         match self.0 {
             Repr::Static(index, _) => Some(index),
@@ -60,7 +60,7 @@ impl Name {
         }
     }
 
-    /// Where a client puts the field unless it is told otherwise.
+    /// Returns the class, public or private, that a client uses for this field by default.
     pub fn default_class(&self) -> FieldClass {
         let literal = || match self.as_str() {
             binding::HTTP_METHOD => FieldClass::Public,
@@ -71,7 +71,7 @@ impl Name {
 }
 
 impl From<FieldIndex> for Name {
-    /// The name with this number; `index` is one of the constants.
+    /// Returns the name for `index`, which must be one of the registered constants.
     fn from(index: FieldIndex) -> Self {
         Self(Repr::Static(index, index.name().unwrap_or_default()))
     }
@@ -94,47 +94,47 @@ impl fmt::Debug for Name {
 pub struct Field {
     /// The name.
     pub name: Name,
-    /// The value; for CMTP's own fields of the kind that the registry gives.
+    /// The value. For CMTP's own fields, the registry defines its kind.
     pub value: Bytes,
 }
 
 impl Field {
-    /// A field with any name.
+    /// Creates a field with any name.
     ///
     /// # Errors
-    /// [`Kind::BadName`] or [`Kind::LimitExceeded`].
+    /// Returns [`Kind::BadName`], [`Kind::LimitExceeded`] or [`Kind::FieldValue`].
     pub fn new(name: &str, value: impl Into<Bytes>) -> Result<Self, Kind> {
         let field = Self { name: Name::new(name)?, value: value.into() };
         field.check()?;
         Ok(field)
     }
 
-    /// A field of kind `text`, `json` or `bytes`.
+    /// Creates a field of kind `text`, `json` or `bytes`.
     pub fn bytes(index: FieldIndex, value: impl Into<Bytes>) -> Self {
         Self { name: index.into(), value: value.into() }
     }
 
-    /// A field of kind `digest`.
+    /// Creates a field of kind `digest`.
     pub fn digest(index: FieldIndex, value: Digest) -> Self {
         Self::bytes(index, value.0.to_vec())
     }
 
-    /// A field of kind `key`.
+    /// Creates a field of kind `key`.
     pub fn key(index: FieldIndex, value: PublicKey) -> Self {
         Self::bytes(index, value.0.to_vec())
     }
 
-    /// A field of kind `number` or `time`.
+    /// Creates a field of kind `number` or `time`.
     pub fn number(index: FieldIndex, value: u64) -> Self {
         Self::bytes(index, value.to_be_bytes().to_vec())
     }
 
-    /// A field of kind `mode`, `kind` or `scheme`.
+    /// Creates a field of kind `mode`, `kind` or `scheme`.
     pub fn octet(index: FieldIndex, value: u8) -> Self {
         Self::bytes(index, vec![value])
     }
 
-    /// A field of kind `flag`.
+    /// Creates a field of kind `flag`.
     pub fn flag(index: FieldIndex) -> Self {
         Self::bytes(index, Bytes::new())
     }
@@ -147,7 +147,7 @@ impl Field {
         self.own().map_or(Ok(()), |own| check_kind(&self.value, own.kind))
     }
 
-    /// Whether the field says anything in a layer of this step: `[FLD-7]`.
+    /// Returns whether the field applies in a layer of this step (`[FLD-7]`).
     pub fn counts_in(&self, step: Step) -> bool {
         self.own().is_none_or(|own| own.counts_in(step))
     }
@@ -156,7 +156,8 @@ impl Field {
         self.name.index()?.field().filter(cmtp_spec::Field::is_own)
     }
 
-    /// Reads a field and hands it to `put`: a `Result` of a whole field would cost more to move than to parse.
+    /// Decodes a field and passes it to `put`. Returning the field in a `Result` would cost more
+    /// than parsing it.
     #[inline]
     pub(crate) fn decode(
         cursor: &mut Cursor<'_>,
@@ -170,12 +171,12 @@ impl Field {
             let name = cursor.sized(limits::FIELD_NAME_MAX)?;
             check_literal(cursor.bytes(name)).map_err(|kind| kind.at(start))?;
             let value = cursor.sized(limits::FIELD_VALUE_MAX)?;
-            // [LAY-6] A receiver MUST keep and hash a field name that it does not know.
+            // [LAY-6] A receiver MUST preserve and hash unknown field names.
             let name = Name(Repr::Literal(cursor.slice(name)));
             put(Self { name, value: cursor.slice(value) });
             return Ok(());
         }
-        // [FLD-2] Index numbers that the table does not have MUST be treated as malformed.
+        // [FLD-2] An index that is not in the table MUST be treated as malformed.
         let field = index.field().ok_or(Kind::UnknownIndex.at(start))?;
         let value = cursor.sized(limits::FIELD_VALUE_MAX)?;
         if field.is_own() {
@@ -200,7 +201,7 @@ impl Field {
         out.put_slice(&self.value);
     }
 
-    /// Bytes that [`Field::encode`] writes.
+    /// Returns the number of bytes that [`Field::encode`] writes.
     pub(crate) fn encoded_length(&self) -> usize {
         let name = match &self.name.0 {
             Repr::Static(index, _) => varint::length_of(index.0),
@@ -210,7 +211,7 @@ impl Field {
     }
 }
 
-/// Bytes of a length and of what it measures.
+/// Returns the encoded size of `bytes`, including the length prefix.
 const fn sized_length(bytes: &Bytes) -> usize {
     varint::length_of(bytes.len() as u64) + bytes.len()
 }
@@ -218,19 +219,19 @@ const fn sized_length(bytes: &Bytes) -> usize {
 /// A field that can be withheld without breaking the chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Private {
-    /// The field is there.
+    /// The field is present.
     Disclosed {
-        /// What hides it once it is withheld.
+        /// The salt that blinds the leaf hash if the field is withheld.
         salt: Salt,
         /// The field.
         field: Field,
     },
-    /// Only its leaf hash is there.
+    /// The field is withheld, and only its leaf hash remains.
     Withheld(Digest),
 }
 
 impl Private {
-    /// The field, where it is disclosed.
+    /// Returns the field if it is disclosed.
     pub const fn field(&self) -> Option<&Field> {
         match self {
             Self::Disclosed { field, .. } => Some(field),
@@ -238,16 +239,16 @@ impl Private {
         }
     }
 
-    /// The leaf hash.
+    /// Returns the leaf hash.
     pub fn leaf(&self) -> Digest {
         match self {
             Self::Disclosed { salt, field } => hash::private_leaf(salt, field),
-            // [HSH-1] A withheld private field MUST enter R as the leaf hash that it travels as.
+            // [HSH-1] A withheld private field MUST enter R as its transmitted leaf hash.
             Self::Withheld(leaf) => *leaf,
         }
     }
 
-    /// Reads a private field and hands it to `put`, as [`Field::decode`] does.
+    /// Decodes a private field and passes it to `put`, like [`Field::decode`].
     #[inline]
     pub(crate) fn decode(
         cursor: &mut Cursor<'_>,
@@ -284,7 +285,7 @@ impl Private {
         }
     }
 
-    /// Bytes that [`Private::encode`] writes.
+    /// Returns the number of bytes that [`Private::encode`] writes.
     pub(crate) fn encoded_length(&self) -> usize {
         match self {
             Self::Disclosed { salt, field } => 1 + salt.0.len() + field.encoded_length(),
@@ -293,7 +294,7 @@ impl Private {
     }
 }
 
-/// Watches over a layer's fields: CMTP's own stand once, each in the list that is its.
+/// Checks that each of CMTP's own fields appears at most once per layer, and in the right list.
 #[derive(Default)]
 pub(crate) struct OwnFields {
     seen: u64,
@@ -306,11 +307,11 @@ impl OwnFields {
 
     #[inline]
     fn admit_own(&mut self, own: &cmtp_spec::Field, class: FieldClass) -> Result<(), Kind> {
-        // [FLD-5] It MUST stand in the list that its `class` names.
+        // [FLD-5] The field MUST be in the list that its `class` specifies.
         if own.class != class {
             return Err(Kind::FieldClass);
         }
-        // [FLD-4] One of CMTP's own fields MUST stand at most once in a layer.
+        // [FLD-4] Each of CMTP's own fields MUST appear at most once in a layer.
         let bit = 1 << (own.index.0 % u64::from(u64::BITS));
         if self.seen & bit != 0 {
             return Err(Kind::RepeatedField);
@@ -324,7 +325,7 @@ fn check_literal(name: &[u8]) -> Result<(), Kind> {
     if name.len() as u64 > limits::FIELD_NAME_MAX {
         return Err(Kind::LimitExceeded);
     }
-    // [FLD-1] A name with a byte outside that set MUST be treated as malformed.
+    // [FLD-1] A name with a byte outside the token set MUST be treated as malformed.
     if name.is_empty() || !name.iter().all(|&byte| TOKEN[usize::from(byte)]) {
         return Err(Kind::BadName);
     }
@@ -362,12 +363,12 @@ fn is_of_kind(value: &[u8], kind: FieldKind) -> bool {
     }
 }
 
-/// In place of an index: the name itself follows.
+/// The index value that announces a literal name.
 const LITERAL: u64 = 0;
 const DISCLOSED: u8 = 0;
 pub(crate) const WITHHELD: u8 = 1;
 
-/// RFC 9110 section 5.6.2, lower case.
+/// The lower-case token characters of RFC 9110 section 5.6.2.
 const TOKEN: [bool; 256] = {
     let mut table = [false; 256];
     let allowed = b"abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~";

@@ -1,4 +1,4 @@
-//! FQMNs, the names that say what a request is for: `cmtp-spec/spec/06-fqmn.md`.
+//! FQMNs, the names of request targets (`cmtp-spec/spec/06-fqmn.md`).
 
 pub(crate) mod parse;
 
@@ -7,10 +7,11 @@ use std::fmt;
 
 use cmtp_spec::{Opcode, Status};
 
-/// A fully qualified mesh name in normal form, perhaps with arguments.
+/// A fully qualified mesh name in normal form, with optional arguments.
 ///
-/// Two of them are equal exactly if their texts are. [`Display`](fmt::Display) writes the whole text; what goes on the
-/// wire, into a log line or an entry is [`target`](Self::target), and `Debug` keeps arguments to itself, too.
+/// Two FQMNs are equal if and only if their texts are equal. [`Display`](fmt::Display) writes the
+/// full text. Use [`target`](Self::target), which omits the arguments, for the wire, log lines and
+/// entries. `Debug` also hides the arguments.
 ///
 /// ```
 /// # use cmtp_codec::Fqmn;
@@ -21,18 +22,18 @@ use cmtp_spec::{Opcode, Status};
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Fqmn {
-    // Checked by `parse::target`, so that `:` stands between elements only and each `%` begins an encoded byte.
+    // Validated by `parse::target`: `:` only separates elements, and each `%` starts an escape.
     target: String,
     opcode: Opcode,
     args: Option<String>,
 }
 
 impl Fqmn {
-    /// Reads the full form: a target, and arguments where they stand.
+    /// Parses a target with optional arguments.
     ///
     /// # Errors
     ///
-    /// The first rule of chapter 6 that `text` breaks, with the byte at which it does.
+    /// Returns the first violated rule of chapter 6, with its byte offset.
     pub fn parse(text: &str) -> Result<Self, FqmnError> {
         let (target, args) = parse::split_args(text);
         let opcode = parse::target(target)?;
@@ -43,11 +44,12 @@ impl Fqmn {
         }
     }
 
-    /// Reads the form that travels: the normal form without arguments.
+    /// Parses the wire form: a target in normal form, without arguments.
     ///
     /// # Errors
     ///
-    /// As [`parse`](Self::parse), and [`FqmnErrorKind::ArgsInTarget`] where arguments follow.
+    /// Fails like [`parse`](Self::parse), or with [`FqmnErrorKind::ArgsInTarget`] if arguments
+    /// follow.
     pub fn parse_target(text: &str) -> Result<Self, FqmnError> {
         // [FQN-8] On the wire `target` MUST be the normal form without arguments.
         if let (_, Some((at, _))) = parse::split_args(text) {
@@ -56,7 +58,8 @@ impl Fqmn {
         Self::parse(text)
     }
 
-    /// Reads what a person types: resolves the older spelling and bare names, then parses. For clients only.
+    /// Parses user input, which may use a bare name or the legacy opcode spelling. For clients
+    /// only.
     ///
     /// ```
     /// # use cmtp_codec::Fqmn;
@@ -67,7 +70,7 @@ impl Fqmn {
     ///
     /// # Errors
     ///
-    /// As [`parse`](Self::parse); the offset counts in `text` as it was typed.
+    /// Fails like [`parse`](Self::parse). The offset refers to the original `text`.
     pub fn from_sugar(text: &str) -> Result<Self, FqmnError> {
         let first = text.split(':').next().unwrap_or_default();
         if Opcode::from_name(first).is_some() {
@@ -84,22 +87,22 @@ impl Fqmn {
         })
     }
 
-    /// Takes `args`, a JSON array as text, in place of the arguments so far.
+    /// Replaces the arguments with `args`, the text of a JSON array.
     ///
     /// # Errors
     ///
-    /// As [`check_args`](Self::check_args).
+    /// Fails like [`check_args`](Self::check_args).
     pub fn with_args(self, args: &str) -> Result<Self, FqmnError> {
         Self::check_args(args)?;
-        // [FQN-7] They are carried as they are and MUST NOT be serialised anew.
+        // [FQN-7] Arguments are passed on verbatim and MUST NOT be re-serialised.
         Ok(Self { args: Some(args.to_owned()), ..self })
     }
 
-    /// Takes plain words as arguments, each as a JSON string, in place of the arguments so far. For clients only.
+    /// Replaces the arguments with `words`, each encoded as a JSON string. For clients only.
     ///
     /// # Errors
     ///
-    /// [`FqmnErrorKind::ArgsTooLong`] where the words are too long together.
+    /// Returns [`FqmnErrorKind::ArgsTooLong`] if the encoded array is too long.
     pub fn with_words<'a>(
         self,
         words: impl IntoIterator<Item = &'a str>,
@@ -108,12 +111,13 @@ impl Fqmn {
         self.with_args(&serde_json::Value::Array(words).to_string())
     }
 
-    /// This target followed by the elements of `tail`, each in normal form, without arguments: what resolution makes
-    /// of a registered FQMN and the elements that followed the name.
+    /// Returns this target, without arguments, followed by the normal-form elements in `tail`.
+    ///
+    /// Name resolution uses this to append the elements after a name to the registered FQMN.
     ///
     /// # Errors
     ///
-    /// As [`parse_target`](Self::parse_target); the offset counts in the text put together.
+    /// Fails like [`parse_target`](Self::parse_target). The offset refers to the combined text.
     pub fn extended(&self, tail: &[&str]) -> Result<Self, FqmnError> {
         let mut text = self.target.clone();
         for element in tail {
@@ -126,36 +130,37 @@ impl Fqmn {
         Self::parse_target(&text)
     }
 
-    /// Checks arguments by themselves, as they travel in the field `args`.
+    /// Validates arguments on their own, as sent in the `args` field.
     ///
     /// # Errors
     ///
-    /// The kinds of FQN-7, with the byte of `args`; that of [`FqmnErrorKind::ArgsNotJson`] is where the reader noticed.
+    /// Returns a violation of FQN-7 with its offset in `args`. For [`FqmnErrorKind::ArgsNotJson`],
+    /// the offset is where the JSON parser stopped.
     pub fn check_args(args: &str) -> Result<(), FqmnError> {
         parse::args(args)
     }
 
-    /// The first opcode, whose process the message goes through.
+    /// Returns the first opcode, which selects the message's process.
     pub fn opcode(&self) -> Opcode {
         self.opcode
     }
 
-    /// Whether the first opcode is a write form.
+    /// Returns whether the first opcode is a write form.
     pub fn is_write(&self) -> bool {
         is_write(self.opcode)
     }
 
-    /// The normal form without arguments.
+    /// Returns the normal form without arguments.
     pub fn target(&self) -> &str {
         &self.target
     }
 
-    /// The arguments, byte for byte as they came: a JSON array.
+    /// Returns the arguments verbatim, as the text of a JSON array.
     pub fn args(&self) -> Option<&str> {
         self.args.as_deref()
     }
 
-    /// The elements in order; the first is the opcode.
+    /// Returns the elements in order, starting with the opcode.
     pub fn elements(&self) -> impl Iterator<Item = Element<'_>> {
         self.target.split(':').map(|text| match Opcode::from_name(text) {
             Some(opcode) => Element::Opcode(opcode),
@@ -176,23 +181,25 @@ impl fmt::Display for Fqmn {
 
 impl fmt::Debug for Fqmn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // [FQN-8] Arguments MUST NOT stand in a log line.
+        // [FQN-8] Arguments MUST NOT appear in a log line.
         let hidden = if self.args.is_some() { ":[…]" } else { "" };
         write!(f, "Fqmn({}{hidden})", self.target)
     }
 }
 
-/// What stands between colons. Closed: the grammar has these two.
+/// A colon-separated element of an FQMN.
+///
+/// Exhaustive, because the grammar has exactly these two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Element<'a> {
-    /// An opcode, which begins an FQMN or a nested one.
+    /// An opcode, which starts an FQMN or a nested FQMN.
     Opcode(Opcode),
     /// A segment in normal form.
     Segment(&'a str),
 }
 
 impl<'a> Element<'a> {
-    /// The text without percent-encoding.
+    /// Returns the percent-decoded text.
     pub fn decoded(self) -> Cow<'a, str> {
         match self {
             Self::Opcode(opcode) => Cow::Owned(opcode.to_string()),
@@ -210,27 +217,27 @@ impl fmt::Display for Element<'_> {
     }
 }
 
-/// What is wrong with an FQMN or its arguments, and where.
+/// An error in an FQMN or its arguments, with its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset}: {kind}")]
 pub struct FqmnError {
-    /// What is wrong.
+    /// The kind of error.
     pub kind: FqmnErrorKind,
-    /// Bytes from the beginning of the text that was given.
+    /// Byte offset from the start of the input.
     pub offset: usize,
 }
 
 impl FqmnError {
-    /// The rule of `cmtp-spec/` that the text breaks.
+    /// Returns the ID of the violated rule in `cmtp-spec/`.
     pub const fn rule(&self) -> &'static str {
         self.kind.rule()
     }
 
-    /// The status with which a node refuses it: 414 for a target that is too long, else 400.
+    /// Returns the response status: 414 if the target is too long, otherwise 400.
     pub const fn status(&self) -> Status {
         match self.kind {
             FqmnErrorKind::TargetTooLong => Status::TARGET_TOO_LONG,
-            // [PRC-3] A target that does not begin with an opcode of the table MUST be refused with status 400.
+            // [PRC-3] A target without a registered first opcode MUST be rejected with 400.
             _ => Status::BAD_REQUEST,
         }
     }
@@ -240,68 +247,68 @@ impl FqmnError {
     }
 }
 
-/// What is wrong with an FQMN or its arguments.
+/// The kind of an [`FqmnError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FqmnErrorKind {
-    /// FQN-1: a reserved byte stands as it is.
+    /// A reserved byte is not percent-encoded (FQN-1).
     #[error("{:?} is reserved and stands unencoded; write %{:02X}", char::from(*.0), .0)]
     Reserved(u8),
-    /// FQN-1: `%` without two hexadecimal digits.
+    /// `%` is not followed by two hexadecimal digits (FQN-1).
     #[error("% is followed by no two hexadecimal digits; write %25 for the sign itself")]
     BrokenEncoding,
-    /// FQN-1: an encoded byte that is not reserved.
+    /// An unreserved byte is percent-encoded (FQN-1).
     #[error("%{0:02X} encodes a byte that is not reserved; write the character itself")]
     NeedlessEncoding(u8),
-    /// FQN-1: lower-case digits in an encoding.
+    /// An escape uses lower-case digits (FQN-1).
     #[error("lower-case hexadecimal digits in an encoding; write %{0:02X}")]
     LowerCaseEncoding(u8),
-    /// FQN-2: nothing between two colons or at an end.
+    /// A segment is empty (FQN-2).
     #[error("an empty segment; take the colon away or write something")]
     EmptySegment,
-    /// FQN-2: nothing, or arguments alone, after the first opcode.
+    /// No resource follows the first opcode (FQN-2).
     #[error("an opcode alone names nothing; write what it is for, such as 0xS:echo")]
     NoResource,
-    /// FQN-3: begins with `0x` and is neither opcode nor address.
+    /// A segment starts with `0x` but is neither an opcode nor an address (FQN-3).
     #[error(
         "a segment that begins with 0x is an opcode of the table, such as 0xS or 0xRW, or 0x and three or more of 0-9 a-f"
     )]
     NotAnAddress,
-    /// FQN-4: an opcode without a segment of its own.
+    /// An opcode is not followed by a segment (FQN-4).
     #[error(
         "an opcode that no segment follows; only 0xE and 0xEW may be followed directly by an opcode"
     )]
     NoSegment,
-    /// FQN-5: more bytes than `target-max`.
+    /// The target exceeds `target-max` bytes (FQN-5).
     #[error("more than {} bytes; shorten the target", cmtp_spec::limits::TARGET_MAX)]
     TargetTooLong,
-    /// FQN-5: more elements than `target-segments-max`.
+    /// The target exceeds `target-segments-max` elements (FQN-5).
     #[error("more than {} elements, opcodes included", cmtp_spec::limits::TARGET_SEGMENTS_MAX)]
     TooManyElements,
-    /// FQN-5: more opcodes than `target-depth-max`.
+    /// The target exceeds `target-depth-max` opcodes (FQN-5).
     #[error("more than {} opcodes", cmtp_spec::limits::TARGET_DEPTH_MAX)]
     TooDeep,
-    /// FQN-6: opcodes of one family with the same segment.
+    /// Two opcodes of the same family are followed by the same segment (FQN-6).
     #[error(
         "the same kind of opcode and segment stand twice, which goes round in a circle; take one away"
     )]
     Cycle,
-    /// FQN-7: no array, or something around it.
+    /// The arguments are not an array, or have leading or trailing text (FQN-7).
     #[error("arguments are a JSON array with nothing before or after it, such as [\"Dexter\"]")]
     ArgsNotArray,
-    /// FQN-7: not the grammar of RFC 8259.
+    /// The arguments are not valid RFC 8259 JSON (FQN-7).
     #[error("arguments are not JSON (RFC 8259) here")]
     ArgsNotJson,
-    /// FQN-7: more bytes than `args-max`.
+    /// The arguments exceed `args-max` bytes (FQN-7).
     #[error("arguments of more than {} bytes; send a body instead", cmtp_spec::limits::ARGS_MAX)]
     ArgsTooLong,
-    /// FQN-7: more levels than `args-depth-max`.
+    /// The arguments are nested deeper than `args-depth-max` (FQN-7).
     #[error("arguments nested more than {} levels deep", cmtp_spec::limits::ARGS_DEPTH_MAX)]
     ArgsTooDeep,
-    /// FQN-8: arguments where only a target may stand.
+    /// Arguments appear where only a target is allowed (FQN-8).
     #[error("arguments stand in the target; they travel in the private field args")]
     ArgsInTarget,
-    /// FQN-9: does not begin with an opcode of the table.
+    /// The target does not start with a registered opcode (FQN-9).
     #[error(
         "a target begins with an opcode of the table, such as 0xS; names and the spelling 0Sx are for clients to resolve"
     )]
@@ -335,7 +342,7 @@ impl FqmnErrorKind {
 
 /// Percent-encodes the reserved bytes of a segment.
 ///
-/// What no encoding helps stays as it is and is refused by the parser: an empty text, and one that begins with `0x`.
+/// Encoding cannot fix an empty segment or a `0x` prefix. These are left for the parser to reject.
 ///
 /// ```
 /// # use cmtp_codec::encode_segment;
@@ -356,7 +363,7 @@ pub fn encode_segment(text: &str) -> Cow<'_, str> {
     Cow::Owned(encoded)
 }
 
-/// The inverse of [`encode_segment`] for a segment that was parsed.
+/// Reverses [`encode_segment`] for a validated segment.
 fn decode_segment(text: &str) -> Cow<'_, str> {
     let mut parts = text.split('%');
     let mut decoded = String::from(parts.next().unwrap_or_default());
@@ -372,26 +379,26 @@ fn decode_segment(text: &str) -> Cow<'_, str> {
     Cow::Owned(decoded)
 }
 
-/// `0Sx` and the like: the spelling before this version's.
+/// Parses the legacy spelling of an opcode, such as `0Sx`.
 fn legacy_opcode(element: &str) -> Option<Opcode> {
     let letters = element.strip_prefix('0')?.strip_suffix('x')?;
     Opcode::from_name(&format!("{OPCODE_PREFIX}{letters}"))
 }
 
-/// Whether an opcode is a write form.
+/// Returns whether an opcode is a write form.
 pub(crate) fn is_write(opcode: Opcode) -> bool {
     opcode.0 & WRITE_BIT != 0 && opcode.name().is_some()
 }
 
-/// The read form of an opcode.
+/// Returns the read form of an opcode.
 pub(crate) fn read_form(opcode: Opcode) -> Opcode {
     if is_write(opcode) { Opcode(opcode.0 ^ WRITE_BIT) } else { opcode }
 }
 
-/// What opcodes and addresses begin with.
+/// Prefix of opcodes and addresses.
 pub(crate) const OPCODE_PREFIX: &str = "0x";
 
-/// All that the registry's numbers of an opcode's two forms differ in.
+/// The only bit in which an opcode's read and write forms differ.
 const WRITE_BIT: u16 = 1;
 
 #[cfg(test)]
@@ -403,7 +410,7 @@ pub(crate) mod tests {
 
     use FqmnErrorKind as Kind;
 
-    /// FQMNs with all opcodes, nested ones, addresses and segments of any characters; without arguments.
+    /// Generates targets with any opcode, nested opcodes, addresses and arbitrary segments.
     pub(crate) fn targets() -> impl Strategy<Value = Fqmn> {
         let opcode = prop::sample::select(Opcode::ALL).prop_map(|opcode| opcode.to_string());
         let segment = prop_oneof![
@@ -423,7 +430,7 @@ pub(crate) mod tests {
         )
     }
 
-    /// JSON arrays, not all of them shallow or short enough.
+    /// Generates JSON arrays, some of which exceed the depth or size limit.
     fn json() -> impl Strategy<Value = String> {
         let leaf = prop_oneof![
             Just("null".to_owned()),
@@ -493,7 +500,7 @@ pub(crate) mod tests {
             ("0xS:a%3Ab:%00%7F%5B", "0xS:a%3Ab:%00%7F%5B", None, false, &["0xS", "a:b", "\0\x7f["]),
             // [FQN-2]
             ("0xS:süß:日本", "0xS:süß:日本", None, false, &["0xS", "süß", "日本"]),
-            // [FQN-7] Arguments may hold what is reserved elsewhere.
+            // [FQN-7] Arguments may contain reserved characters.
             ("0xS:a:[ 1e9999 ,\":[\"]", "0xS:a", Some("[ 1e9999 ,\":[\"]"), false, &["0xS", "a"]),
         ];
         for (text, target, args, write, elements) in table {
@@ -522,7 +529,7 @@ pub(crate) mod tests {
             ("0xS:%日本", Kind::BrokenEncoding, 4, "FQN-1"),
             ("0xS:a%41", Kind::NeedlessEncoding(0x41), 5, "FQN-1"),
             ("0xS:a%3a", Kind::LowerCaseEncoding(b':'), 5, "FQN-1"),
-            // [FQN-2] An encoding that is not UTF-8 falls under FQN-1 already: only ASCII may be encoded.
+            // [FQN-2] Only ASCII may be encoded, so FQN-1 already rejects invalid UTF-8.
             ("0xS:%C3", Kind::NeedlessEncoding(0xc3), 4, "FQN-1"),
             ("", Kind::EmptySegment, 0, "FQN-2"),
             ("0xS:", Kind::EmptySegment, 4, "FQN-2"),

@@ -17,25 +17,25 @@ use crate::log::Growth;
 use crate::seal::Seal;
 use crate::varint;
 
-/// What stands in a frame.
+/// A decoded frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Frame {
-    /// A layer, up to its body.
+    /// A layer without its body.
     Layer(Box<Layer>),
-    /// A piece of the body of the layer that is open; never empty.
+    /// A non-empty chunk of the open layer's body.
     Body(Bytes),
-    /// Closes a layer that has a body.
+    /// The end of a layer that has a body.
     End(End),
     /// The final seal.
     Seal(Box<Seal>),
     /// An interim seal.
     Interim(Box<Seal>),
-    /// A layer that is withheld as a whole.
+    /// A layer that is withheld entirely.
     Core(Box<RedactedLayer>),
-    /// A token, or the name of one.
+    /// A token, or the digest of one.
     Auth(Auth),
-    /// Settings in ascending order, unknown ones kept.
+    /// Settings in ascending order, including unknown ones.
     Settings(Vec<(SettingId, u64)>),
     /// The first request stream that is not processed.
     Goaway(u64),
@@ -45,16 +45,17 @@ pub enum Frame {
     Checkpoint(Box<Growth>),
 }
 
-/// Shows a token, and proves its key: `cmtp-spec/spec/09-quic.md`.
+/// The payload of an AUTH frame: a token and proof of possession of its key
+/// (`cmtp-spec/spec/09-quic.md`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Auth {
-    /// SHA-256 of a token that this connection has seen.
+    /// SHA-256 of a token that was already sent on this connection.
     Known(Digest),
-    /// A token and the proof of its key.
+    /// A full token with its proof.
     Shown {
-        /// By the token's key, use `auth`.
+        /// A signature by the token's key, with use `auth`.
         proof: Signature,
-        /// The token's bytes; not empty.
+        /// The token, which is never empty.
         token: Bytes,
     },
 }
@@ -77,7 +78,7 @@ impl Auth {
 }
 
 impl Frame {
-    /// Reads the payload; `None` is an unknown frame of odd type.
+    /// Decodes a payload. Returns `None` for an unknown frame of odd type.
     fn parse(frame: FrameType, bytes: Bytes, base: u64) -> Result<Option<Self>, DecodeError> {
         let payload = &bytes;
         Ok(Some(match frame {
@@ -99,7 +100,7 @@ impl Frame {
             }
             FrameType::KEYS => Self::Keys(KeyList::decode(payload, base)?),
             FrameType::CHECKPOINT => {
-                // [FRM-20] CHECKPOINT MUST be such a text, in its one spelling.
+                // [FRM-20] CHECKPOINT MUST be a proof and a checkpoint in canonical text form.
                 let growth = std::str::from_utf8(payload).ok().map(Growth::parse);
                 let growth = growth.and_then(Result::ok).ok_or(Kind::Checkpoint.at(base))?;
                 Self::Checkpoint(Box::new(growth))
@@ -108,7 +109,7 @@ impl Frame {
         }))
     }
 
-    /// Writes the frame. A layer's body is not part of its frame: [`Layer::encode`] writes both.
+    /// Encodes the frame. A LAYER frame excludes the body, so use [`Layer::encode`] to write both.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Layer(layer) => layer.encode_head(out),
@@ -144,7 +145,7 @@ impl Frame {
         }
     }
 
-    /// The frame's type.
+    /// Returns the frame's type.
     pub const fn frame_type(&self) -> FrameType {
         match self {
             Self::Layer(_) => FrameType::LAYER,
@@ -162,14 +163,14 @@ impl Frame {
     }
 }
 
-/// Cuts a stream of bytes into frames; bytes may come in any pieces.
+/// An incremental frame decoder that accepts input in chunks of any size.
 ///
 /// ```
 /// use cmtp_codec::{Frame, FrameReader};
 ///
 /// let mut reader = FrameReader::new(0);
 /// reader.push(&[0x12, 0x01]);
-/// assert_eq!(reader.next_frame(), Ok(None)); // more is needed
+/// assert_eq!(reader.next_frame(), Ok(None)); // incomplete
 /// reader.push(&[0x08]);
 /// assert_eq!(reader.next_frame(), Ok(Some(Frame::Goaway(8))));
 /// ```
@@ -181,32 +182,34 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Starts at byte `offset` of the stream or file, which only errors speak of.
+    /// Creates a reader that starts at byte `offset` of the stream or file. The offset affects only
+    /// reported positions.
     pub fn new(offset: u64) -> Self {
         Self { offset, ..Self::default() }
     }
 
-    /// Adds bytes that came.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Adds bytes that came, without copying where nothing waits.
+    /// Appends received bytes, avoiding a copy if the buffer is empty.
     pub fn push_bytes(&mut self, bytes: Bytes) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::from(bytes);
         } else {
-            // Once for all of the frame, and not again with each piece of it.
+            // Reserve the rest of the frame at once, instead of growing with each chunk.
             let missing = self.next_length().unwrap_or_default().saturating_sub(self.buffer.len());
             self.buffer.reserve(missing);
             self.push(&bytes);
         }
     }
 
-    /// The next frame, or `None` where more bytes are needed. Unknown frames of odd type are skipped.
+    /// Returns the next frame, or `None` if more bytes are needed. Skips unknown frames of odd
+    /// type.
     ///
     /// # Errors
-    /// [`DecodeError`]; the stream can't be read on after it.
+    /// Returns [`DecodeError`] for malformed input. The stream cannot be read further.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, DecodeError> {
         loop {
             let header = Header::read(&self.buffer).map_err(|kind| kind.at(self.offset))?;
@@ -230,7 +233,7 @@ impl FrameReader {
         }
     }
 
-    /// The type of the frame that comes next, once it can be told.
+    /// Returns the type of the next frame, once enough bytes have arrived.
     pub fn next_type(&self) -> Option<FrameType> {
         match varint::read(&self.buffer) {
             varint::Read::Value(value, _) => Some(FrameType(value)),
@@ -238,23 +241,23 @@ impl FrameReader {
         }
     }
 
-    /// Bytes of the frame that comes next, its header included, once they can be told.
+    /// Returns the size of the next frame including its header, once the header has arrived.
     pub fn next_length(&self) -> Option<usize> {
         let header = Header::read(&self.buffer).ok().flatten()?;
         Some(header.length + header.payload)
     }
 
-    /// Bytes of the stream that were taken so far.
+    /// Returns the stream offset of the next frame.
     pub const fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// How many unknown frames were skipped.
+    /// Returns the number of unknown frames that were skipped.
     pub const fn skipped(&self) -> u64 {
         self.skipped
     }
 
-    /// Whether bytes wait that are no whole frame.
+    /// Returns whether undecoded bytes remain in the buffer.
     pub fn is_within_frame(&self) -> bool {
         !self.buffer.is_empty()
     }

@@ -1,4 +1,4 @@
-//! What every frame has around its payload, a type and a length: `cmtp-spec/spec/02-frames.md`.
+//! Frame headers: a type and a payload length (`cmtp-spec/spec/02-frames.md`).
 
 use bytes::BytesMut;
 
@@ -7,19 +7,19 @@ use cmtp_spec::{FrameType, limits};
 use crate::error::DecodeErrorKind as Kind;
 use crate::varint;
 
-/// Writes a frame whose payload `payload` writes.
+/// Writes a frame whose payload length is not known in advance.
 pub(crate) fn write(frame: FrameType, out: &mut BytesMut, payload: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
     payload(out);
     let length = (out.len() - start) as u64;
-    // The length stands before what it measures: write it behind, then turn the two around.
+    // The header precedes the payload, so append it and rotate it to the front.
     let header = varint::length_of(frame.0) + varint::length_of(length);
     varint::write(frame.0, out);
     varint::write(length, out);
     out[start..].rotate_right(header);
 }
 
-/// Writes a frame whose payload, of `length` bytes, `payload` writes.
+/// Writes a frame whose payload is exactly `length` bytes.
 pub(crate) fn write_measured(
     frame: FrameType,
     length: usize,
@@ -32,15 +32,15 @@ pub(crate) fn write_measured(
     varint::write(length as u64, out);
     let start = out.len();
     payload(out);
-    debug_assert_eq!(out.len() - start, length, "the payload is as long as it was measured");
+    debug_assert_eq!(out.len() - start, length, "payload length differs from the header");
 }
 
-/// What stands before a payload.
+/// A decoded frame header.
 pub(crate) struct Header {
     pub(crate) frame: FrameType,
-    /// Bytes of the header itself.
+    /// Size of the header in bytes.
     pub(crate) length: usize,
-    /// Bytes of the payload.
+    /// Size of the payload in bytes.
     pub(crate) payload: usize,
 }
 

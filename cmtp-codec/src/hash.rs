@@ -1,4 +1,4 @@
-//! SHA-256 values, salts, and the pre-images of chapter 4: `cmtp-spec/spec/04-hashing.md`.
+//! SHA-256 digests, salts, and the hashes of fields and bodies (`cmtp-spec/spec/04-hashing.md`).
 
 use std::fmt;
 
@@ -12,10 +12,10 @@ use crate::field::Field;
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// 32 zero bytes: what stands where there is nothing to hash.
+    /// The all-zero digest, used if there is nothing to hash.
     pub const ZERO: Self = Self([0; 32]);
 
-    /// SHA-256 of `bytes`.
+    /// Returns the SHA-256 hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(crypto::sha256(bytes))
     }
@@ -33,7 +33,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// 16 random bytes that hide what is hashed with them. Each is used once: `[HSH-6]`.
+/// 16 random bytes that blind a hash. A salt must not be reused (`[HSH-6]`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Salt(pub [u8; 16]);
 
@@ -43,7 +43,7 @@ impl fmt::Debug for Salt {
     }
 }
 
-/// P: the leaf of all public fields.
+/// Returns P, the leaf hash of all public fields.
 pub fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
     let mut image = Preimage::<LONG>::new(tags::PUBLIC_LEAF);
     image.bytes(&salt.0);
@@ -54,7 +54,7 @@ pub fn public_leaf(salt: &Salt, fields: &[Field]) -> Digest {
     image.digest()
 }
 
-/// The leaf of one private field.
+/// Returns the leaf hash of one private field.
 pub fn private_leaf(salt: &Salt, field: &Field) -> Digest {
     let mut image = Preimage::<LONG>::new(tags::PRIVATE_LEAF);
     image.bytes(&salt.0);
@@ -62,7 +62,7 @@ pub fn private_leaf(salt: &Salt, field: &Field) -> Digest {
     image.digest()
 }
 
-/// R: the root over a layer's leaves, the public one first.
+/// Returns R, the root hash over a layer's public leaf and private leaves, in that order.
 pub fn fields_root(public: Digest, private: impl ExactSizeIterator<Item = Digest>) -> Digest {
     let mut image = Preimage::<SHORT>::new(tags::FIELDS_ROOT);
     image.bytes(&count32(private.len() + 1).to_be_bytes());
@@ -73,7 +73,7 @@ pub fn fields_root(public: Digest, private: impl ExactSizeIterator<Item = Digest
     image.digest()
 }
 
-/// B: the hash of a body.
+/// Returns B, the hash of a body.
 pub fn body(salt: &Salt, body: &[u8]) -> Digest {
     let mut image = Preimage::<SHORT>::new(tags::BODY);
     image.bytes(&salt.0);
@@ -82,11 +82,11 @@ pub fn body(salt: &Salt, body: &[u8]) -> Digest {
     image.digest()
 }
 
-/// A pre-image, gathered so that the hash function is fed few and long pieces, most of the time one. `N` is how much most have.
+/// A buffered hash input. Inputs of up to `N` bytes, the common case, are hashed in one call.
 pub(crate) struct Preimage<const N: usize> {
     buffer: [u8; N],
     length: usize,
-    /// What did not fit, hashed so far.
+    /// The running hash, once the buffer has overflowed.
     hash: Option<Sha256>,
 }
 
@@ -146,7 +146,8 @@ impl<const N: usize> Preimage<N> {
     }
 }
 
-/// `registry/limits.toml` keeps every count far below these bounds, and a layer is checked against it before it is hashed.
+/// Converts a count, saturating. `registry/limits.toml` keeps every count far below the maximum,
+/// and layers are validated before they are hashed.
 pub(crate) fn count16(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }
@@ -155,9 +156,9 @@ pub(crate) fn count32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// Eight blocks of SHA-256: most leaves fit whole.
+/// Buffer size for leaves: eight SHA-256 blocks, which is enough for most.
 pub(crate) const LONG: usize = 512;
-/// Of pre-images that are a few digests long.
+/// Buffer size for inputs of a few digests.
 pub(crate) const SHORT: usize = 128;
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! What a journal's files hold, as bytes and as types: `cmtp-spec/spec/17-journal.md`.
+//! The journal's file format (`cmtp-spec/spec/17-journal.md`).
 //!
-//! A node writes it, its auditors read it. Nothing here opens a file.
+//! A node writes the journal, and auditors read it. This module only encodes and decodes. It
+//! performs no I/O.
 
 mod commit;
 mod erasure;
@@ -21,13 +22,14 @@ pub use crate::journal::sealers::Sealers;
 pub(crate) use crate::journal::sealers::noted_list;
 
 /// The former name of [`Record`].
-#[deprecated(note = "it is `Record`")]
+#[deprecated(note = "renamed to `Record`")]
 pub type Piece = Record;
 
 /// The former name of [`RecordError`].
-#[deprecated(note = "it is `RecordError`")]
+#[deprecated(note = "renamed to `RecordError`")]
 pub type PieceError = RecordError;
 
-/// The former name of [`EncryptionKeys`]: no alias, since none can make a value of a struct without field names.
+/// The former name of [`EncryptionKeys`]. This is a re-export, because a type alias cannot
+/// construct a tuple struct.
 #[doc(hidden)]
 pub use crate::journal::record::EncryptionKeys as PieceKeys;

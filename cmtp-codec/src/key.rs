@@ -11,17 +11,18 @@ use cmtp_spec::binding;
 
 use crate::crypto;
 
-/// An Ed25519 public key: who somebody is. Shown as `did:key:z…`.
+/// An Ed25519 public key, which serves as an identity. Displayed as `did:key:z…`.
 ///
-/// Any 32 bytes can stand here, as on the wire; [`PublicKey::verify`] and the DID reader refuse bad ones.
+/// This type can hold any 32 bytes, as the wire can. [`PublicKey::verify`] and the DID parser
+/// reject invalid keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
-    /// Checks `signature` over `payload` for `usage`, one of [`cmtp_spec::uses`].
+    /// Verifies `signature` over `payload` for `usage`, one of [`cmtp_spec::uses`].
     ///
     /// # Errors
-    /// [`SignatureError`] where chapter 5 refuses the key or the signature.
+    /// Returns [`SignatureError`] if the key or signature is invalid under chapter 5.
     pub fn verify(
         &self,
         usage: &str,
@@ -31,7 +32,8 @@ impl PublicKey {
         self.verify_bytes(&signed_bytes(usage, payload), signature)
     }
 
-    /// Checks `signature` over `bytes` as they are: those of a note, which say themselves what they are for.
+    /// Verifies `signature` over raw `bytes`. This is for signed notes, which provide their own
+    /// domain separation.
     pub(crate) fn verify_bytes(
         &self,
         bytes: &[u8],
@@ -40,8 +42,8 @@ impl PublicKey {
         if self.needs_full_check() {
             self.check()?;
         }
-        // [SIG-1] [SIG-4] The library refuses S ≥ L and an A that is no point, recomputes R without the cofactor and
-        // compares encodings; the vectors hold it to that.
+        // [SIG-1] [SIG-4] The library rejects S ≥ L and an A that is not on the curve. It
+        // recomputes R without the cofactor and compares encodings. The test vectors enforce this.
         if crypto::verify(&self.0, bytes, &signature.0) {
             return Ok(());
         }
@@ -49,32 +51,34 @@ impl PublicKey {
         Err(self.check().err().unwrap_or(SignatureError::Mismatch))
     }
 
-    /// Whether the bytes could be a key of small order or one in another than its canonical encoding, told without
-    /// arithmetic on the curve: a signature costs enough without a second decompression of its key.
+    /// Returns whether the key may be of small order or non-canonical.
+    ///
+    /// This uses no curve arithmetic, which saves a second point decompression per signature.
     fn needs_full_check(&self) -> bool {
         let mut y = self.0;
         y[31] &= !SIGN_OF_X;
-        // Not canonical: y ≥ p = 2^255 − 19, or a sign for x = 0, which the points of order 1 and 2 have.
+        // Non-canonical: y ≥ p = 2^255 − 19, or a sign bit with x = 0 (points of order 1 and 2).
         let above = y[31] == 0x7f && y[1..31] == [0xff; 30] && y[0] >= 0xed;
         above || SMALL_ORDER.contains(&y)
     }
 
-    /// Whether a verifier may use this key at all.
+    /// Checks that the key is acceptable for verification.
     ///
     /// # Errors
-    /// [`SignatureError::SmallOrder`], [`SignatureError::NonCanonicalKey`] or [`SignatureError::NoPoint`].
+    /// Returns [`SignatureError::SmallOrder`], [`SignatureError::NonCanonicalKey`] or
+    /// [`SignatureError::NoPoint`].
     pub fn check(&self) -> Result<(), SignatureError> {
-        // [SIG-2] A verifier MUST refuse an A that is no point of the curve …
+        // [SIG-2] A verifier MUST reject an A that is not on the curve.
         let point = CompressedEdwardsY(self.0).decompress().ok_or(SignatureError::NoPoint)?;
-        // [SIG-3] A verifier MUST refuse an A of small order.
+        // [SIG-3] A verifier MUST reject an A of small order.
         if point.is_small_order() {
             return Err(SignatureError::SmallOrder);
         }
-        // [SIG-2] … or whose encoding is not canonical.
+        // [SIG-2] A verifier MUST reject a non-canonical encoding of A.
         if point.compress().0 == self.0 { Ok(()) } else { Err(SignatureError::NonCanonicalKey) }
     }
 
-    /// The multibase name: `z` and base58btc of multicodec and key.
+    /// Returns the multibase form: `z`, then the multicodec prefix and key in base58btc.
     pub fn multibase(&self) -> String {
         let mut bytes = [0; 34];
         bytes[..2].copy_from_slice(&MULTICODEC_ED25519);
@@ -82,12 +86,12 @@ impl PublicKey {
         format!("z{}", bs58::encode(bytes).into_string())
     }
 
-    /// Reads the multibase name.
+    /// Parses the multibase form.
     ///
     /// # Errors
-    /// [`DidError`] where it is another kind of key, or one that chapter 5 refuses.
+    /// Returns [`DidError`] unless the text encodes an Ed25519 key that is valid under chapter 5.
     pub fn from_multibase(text: &str) -> Result<Self, DidError> {
-        // [CNV-3] A reader of a DID MUST refuse any other method, multibase prefix, multicodec or length.
+        // [CNV-3] A DID parser MUST reject any other method, multibase, multicodec or length.
         let base58 = text.strip_prefix('z').ok_or(DidError::NotBase58)?;
         if base58.len() > MULTIBASE_MAX {
             return Err(DidError::Length);
@@ -137,25 +141,26 @@ pub struct SigningKey {
 }
 
 impl SigningKey {
-    /// The key with this 32-byte seed (RFC 8032 section 5.1.5).
+    /// Derives a key from a 32-byte seed (RFC 8032 section 5.1.5).
     ///
     /// # Errors
-    /// [`SignatureError::Mismatch`] where the crypto library refuses the seed; no seed is known that it refuses.
+    /// Returns [`SignatureError::Mismatch`] if the crypto library rejects the seed. No such seed is
+    /// known.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, SignatureError> {
         let pair = crypto::KeyPair::from_seed(seed).ok_or(SignatureError::Mismatch)?;
         let public = PublicKey(pair.public());
         Ok(Self { pair, public })
     }
 
-    /// The public half.
+    /// Returns the public key.
     pub const fn public(&self) -> PublicKey {
         self.public
     }
 
-    /// The key as unencrypted PKCS #8 (RFC 8410), as TLS and JWT libraries take it.
+    /// Exports the key as unencrypted PKCS #8 (RFC 8410), for TLS and JWT libraries.
     ///
     /// # Errors
-    /// [`SignatureError::Mismatch`] where the crypto library fails to write it.
+    /// Returns [`SignatureError::Mismatch`] if the crypto library fails to encode it.
     #[cfg(not(target_arch = "wasm32"))]
     pub fn to_pkcs8(&self) -> Result<Vec<u8>, SignatureError> {
         self.pair.to_pkcs8().ok_or(SignatureError::Mismatch)
@@ -166,7 +171,7 @@ impl SigningKey {
         self.sign_bytes(&signed_bytes(usage, payload))
     }
 
-    /// Signs `bytes` as they are: those of a note, by a key that signs nothing else.
+    /// Signs raw `bytes`. This is for signed notes, which provide their own domain separation.
     pub(crate) fn sign_bytes(&self, bytes: &[u8]) -> Signature {
         Signature(self.pair.sign(bytes))
     }
@@ -178,46 +183,46 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// Why a signature does not count.
+/// A signature verification failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignatureError {
-    /// Everybody can sign for such a key.
+    /// The key has small order, so anyone can forge its signatures.
     #[error("the key is a point of small order, for which anybody can sign")]
     SmallOrder,
-    /// A second spelling of a key.
+    /// The key's encoding is not canonical.
     #[error("the key is not in its canonical encoding")]
     NonCanonicalKey,
-    /// Bytes that stand for no key.
+    /// The key is not a point on the curve.
     #[error("the key is no point of the curve, so that nobody can sign for it")]
     NoPoint,
-    /// The signature is not by this key over these bytes.
+    /// The signature does not match the key and message.
     #[error("the signature is not by this key over these bytes")]
     Mismatch,
 }
 
-/// Why a text is not a DID of ours.
+/// An error from parsing a DID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DidError {
-    /// Another method, or no DID.
+    /// The text does not start with `did:key:`.
     #[error("not a did:key (it begins with did:key:z…)")]
     NotDidKey,
-    /// Not multibase base58btc.
+    /// The key is not multibase base58btc.
     #[error("not base58btc after did:key: (expected z and letters and digits without 0, O, I, l)")]
     NotBase58,
-    /// Another kind of key.
+    /// The key is not an Ed25519 key.
     #[error("not an Ed25519 key (expected did:key:z6Mk…)")]
     NotEd25519,
-    /// Too short or too long.
+    /// The key has the wrong length.
     #[error("the key is not 32 bytes long")]
     Length,
-    /// A key that nobody may use.
+    /// The key fails [`PublicKey::check`].
     #[error(transparent)]
     Key(SignatureError),
 }
 
-/// The y of each point of small order; their x may have either sign.
+/// The y coordinates of all small-order points, without the sign of x.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| {
     EIGHT_TORSION.map(|point| {
         let mut y = point.compress().0;
@@ -236,11 +241,11 @@ fn signed_bytes(usage: &str, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The bit beside y in an encoded point (RFC 8032 section 5.1.2).
+/// The sign bit of x in an encoded point (RFC 8032 section 5.1.2).
 const SIGN_OF_X: u8 = 0x80;
 const DID_KEY: &str = "did:key:";
 const MULTICODEC_ED25519: [u8; 2] = [0xed, 0x01];
-/// 34 bytes take at most 47 base58 digits; more is refused before decoding, which is quadratic.
+/// 34 bytes need at most 47 base58 digits. Decoding is quadratic, so long input is rejected first.
 const MULTIBASE_MAX: usize = 48;
 
 #[cfg(test)]
@@ -258,7 +263,7 @@ mod tests {
 
     #[test]
     fn fast_check_flags_all_small_order_and_non_canonical_keys() {
-        // [SIG-2] [SIG-3] The quick look is exact for all of small order and for all spellings of them, and for y ≥ p.
+        // [SIG-2] [SIG-3] Covers every encoding of every small-order point, and every y ≥ p.
         for point in EIGHT_TORSION {
             for sign in [0, SIGN_OF_X] {
                 let mut key = PublicKey(point.compress().0);

@@ -1,4 +1,4 @@
-//! Key lists: a node's online keys, signed by its root key. `cmtp-spec/spec/13-receipts.md`.
+//! Key lists: a node's online keys, signed by its root key (`cmtp-spec/spec/13-receipts.md`).
 
 use bytes::{BufMut, Bytes};
 
@@ -12,53 +12,57 @@ use crate::log::{LogProof, NoteKind, VerifierKey, parse_log_origin};
 use crate::trust::Verified;
 use crate::varint;
 
-/// A node's online keys. What it says counts only once [`KeyList::verify`] accepted it.
+/// A node's online keys. Do not trust the list until [`KeyList::verify`] has accepted it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyList {
-    /// The node's root key: who the node is.
+    /// The node's root key, which is its identity.
     pub root: PublicKey,
-    /// A higher number replaces a lower.
+    /// The list's version. A higher number supersedes a lower one.
     pub number: u64,
     /// The keys, in ascending order.
     pub keys: Vec<ListedKey>,
-    /// By the root key.
+    /// The root key's signature.
     pub signature: Signature,
 }
 
 impl Verified<KeyList> {
-    /// Whether `key` is listed for `key_use` and valid at `time`.
+    /// Returns whether `key` is listed for `key_use` and valid at `time`.
     pub fn allows(&self, key_use: KeyUse, key: &PublicKey, time: u64) -> bool {
         self.listed(key_use, key)
             .any(|listed| (listed.not_before..listed.not_after).contains(&time))
     }
 
-    /// Whether `key` is listed for `key_use`, at whatever time.
+    /// Returns whether `key` is listed for `key_use`, regardless of its validity period.
     pub fn lists(&self, key_use: KeyUse, key: &PublicKey) -> bool {
         self.listed(key_use, key).next().is_some()
     }
 
-    /// [LOG-3] By which checkpoints of this origin are signed: its keys for `log`, where it is one of the node's logs.
+    /// [LOG-3] Returns the keys that may sign checkpoints of `origin`. The result is empty unless
+    /// `origin` is one of this node's logs.
     pub fn log_keys(&self, origin: &str) -> Vec<VerifierKey> {
         let matches = parse_log_origin(origin).is_some_and(|(node, _)| node == self.root);
         let listed = self.keys.iter().filter(|listed| matches && listed.key_use == KeyUse::LOG);
-        // A key that nobody may use signs nothing.
+        // Skip unusable keys.
         listed.filter_map(|it| VerifierKey::new(origin, NoteKind::Ed25519, it.key).ok()).collect()
     }
 
-    /// How the log was when keys were replaced that may have been in other hands: `[NKY-12]`.
+    /// Returns the marks: the log's tree heads at the times when possibly compromised keys were
+    /// replaced (`[NKY-12]`).
     pub fn marks(&self) -> impl Iterator<Item = Mark> {
         let marks = self.keys.iter().filter(|listed| listed.key_use == KeyUse::MARK);
         marks.map(|mark| Mark { size: mark.not_before, root: Digest(mark.key.0) })
     }
 
-    /// Whether a layer key may have been in other hands, so that its seals count only with a proof under a mark.
+    /// Returns whether a layer key may be compromised. Its seals then count only with an inclusion
+    /// proof under a mark.
     pub fn is_marked(&self, key: &PublicKey) -> bool {
         let end = self.listed(KeyUse::LAYER, key).map(|listed| listed.not_after).max();
         let mut marks = self.keys.iter().filter(|listed| listed.key_use == KeyUse::MARK);
         end.is_some_and(|end| marks.any(|mark| mark.not_after >= end))
     }
 
-    /// Whether a seal by this key, with the proof that it carries, is one that only the node can have made.
+    /// Returns whether a seal by `key` can be trusted: the key is not marked, or `proof` refers to
+    /// a marked tree.
     pub(crate) fn trusts_seal(&self, key: &PublicKey, proof: Option<&Bytes>) -> bool {
         let is_under_mark = || {
             let proof = std::str::from_utf8(proof?).ok()?;
@@ -74,33 +78,34 @@ impl Verified<KeyList> {
     }
 }
 
-/// A tree of the node's log that its root key vouches for.
+/// A tree head of the node's log, attested by its root key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Leaves.
+    /// Number of leaves.
     pub size: u64,
-    /// RFC 6962's tree hash.
+    /// The RFC 6962 tree hash.
     pub root: Digest,
 }
 
-/// One key of a list. The order of parts is the order of keys in a list.
+/// One key in a [`KeyList`]. The field order determines the sort order of the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListedKey {
-    /// What it is for.
+    /// The key's purpose.
     pub key_use: KeyUse,
     /// The key.
     pub key: PublicKey,
-    /// First time at which it is valid, microseconds since 1970.
+    /// Start of the validity period, inclusive, in microseconds since 1970.
     pub not_before: u64,
-    /// First time at which it is not valid any more; [`KeyList::NO_END`] where there is none.
+    /// End of the validity period, exclusive, or [`KeyList::NO_END`].
     pub not_after: u64,
 }
 
 impl KeyList {
-    /// As `not_after`: the key has no end.
+    /// The `not_after` value of a key that does not expire.
     pub const NO_END: u64 = varint::MAX;
 
-    /// The row that says how the log was when layer keys ended at `not_after` that may be in other hands.
+    /// Returns the list row for `mark`. `not_after` is the time at which the possibly compromised
+    /// layer keys expired.
     pub const fn mark(mark: Mark, not_after: u64) -> ListedKey {
         let (key_use, key) = (KeyUse::MARK, PublicKey(mark.root.0));
         ListedKey { key_use, key, not_before: mark.size, not_after }
@@ -115,7 +120,7 @@ impl KeyList {
         list
     }
 
-    /// A list in which the root key stands for every use, without end.
+    /// Signs a list in which the root key serves every use and never expires.
     pub fn sign_single(root: &SigningKey) -> Self {
         let listed = |&key_use| ListedKey {
             key_use,
@@ -127,17 +132,17 @@ impl KeyList {
         Self::sign(root, 0, keys.map(listed).collect())
     }
 
-    /// Checks the root key's signature over the list.
+    /// Verifies the root key's signature over the list.
     ///
     /// # Errors
-    /// [`SignatureError`].
+    /// See [`SignatureError`].
     pub fn verify(self) -> Result<Verified<Self>, SignatureError> {
-        // [RCP-2] [RCP-11] A receiver MUST refuse a list whose signature does not verify under its root key.
+        // [RCP-2] [RCP-11] A receiver MUST reject a list that its root key did not sign.
         self.root.verify(uses::KEYS, &self.signed_part(), &self.signature)?;
         Ok(Verified::new(self))
     }
 
-    /// Reads a list; its signature is not checked yet.
+    /// Decodes a list without verifying its signature.
     pub(crate) fn decode(payload: &Bytes, base: u64) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(payload, base);
         let root = PublicKey(cursor.array()?);
@@ -156,7 +161,7 @@ impl KeyList {
                 not_before: cursor.time()?,
                 not_after: cursor.time()?,
             };
-            // [RCP-1] Keys MUST stand in strictly ascending order of (use, key, not-before).
+            // [RCP-1] Keys MUST be in strictly ascending order of (use, key, not-before).
             let order = |key: &ListedKey| (key.key_use, key.key, key.not_before);
             if keys.last().is_some_and(|last| order(last) >= order(&key)) {
                 return Err(cursor.error(Kind::KeyOrder));
@@ -176,17 +181,17 @@ impl KeyList {
         out.put_slice(&self.signature.0);
     }
 
-    /// The list's bytes, as in KEYS and in the SEAL item.
+    /// Encodes the list, as in a KEYS frame or SEAL item.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.encode(&mut bytes);
         bytes
     }
 
-    /// Reads what [`KeyList::to_bytes`] wrote.
+    /// Decodes the output of [`KeyList::to_bytes`] without verifying the signature.
     ///
     /// # Errors
-    /// [`DecodeError`] where the bytes break a rule; the signature is not checked.
+    /// Returns [`DecodeError`] if the bytes are malformed.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, DecodeError> {
         Self::decode(&bytes.into(), 0)
     }

@@ -1,4 +1,4 @@
-//! Layers: what each step adds to a message. `cmtp-spec/spec/03-layers.md`.
+//! Layers, the elements of a message's hash chain (`cmtp-spec/spec/03-layers.md`).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,7 +14,7 @@ use crate::hash::{self, Digest, Salt, count16};
 use crate::key::{PublicKey, Signature};
 use crate::varint;
 
-/// What one step adds to a message.
+/// The fields and body that one processing step adds to a message.
 ///
 /// ```
 /// use cmtp_codec::{Chain, Field, Layer, PublicKey, Salt};
@@ -28,17 +28,17 @@ use crate::varint;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layer {
-    /// The kind of step.
+    /// The step that added the layer.
     pub step: Step,
-    /// What is said about the layer; `signed` and `body` are kept in agreement with the parts.
+    /// The flags. `signed` and `body` must agree with `signature` and `body`.
     pub flags: LayerFlags,
-    /// 0 where the layer makes no statement.
+    /// The status, or 0 if the layer sets none.
     pub status: Status,
-    /// Who added it.
+    /// The key of the party that added the layer.
     pub actor: PublicKey,
-    /// The actor's clock, microseconds since 1970.
+    /// The actor's timestamp, in microseconds since 1970.
     pub time: u64,
-    /// What hides the public fields once the whole layer is withheld.
+    /// The salt that blinds the public fields if the whole layer is withheld.
     pub public_salt: Salt,
     /// Fields that are hashed together.
     pub public: Vec<Field>,
@@ -51,7 +51,7 @@ pub struct Layer {
 }
 
 impl Layer {
-    /// A layer without fields, body, status or signature.
+    /// Creates a layer without fields, body, status or signature.
     pub const fn new(step: Step, actor: PublicKey, time: u64, public_salt: Salt) -> Self {
         Self {
             step,
@@ -103,17 +103,17 @@ impl Layer {
         self
     }
 
-    /// Whether `flag` is set.
+    /// Returns whether `flag` is set.
     pub const fn has(&self, flag: LayerFlags) -> bool {
         self.flags.0 & flag.0 != 0
     }
 
-    /// Whether the layer refuses the request: a status of 400 or more.
+    /// Returns whether the layer rejects the request, that is, has a status of 400 or more.
     pub const fn refuses(&self) -> bool {
         self.status.0 >= Status::BAD_REQUEST.0
     }
 
-    /// The body's bytes, where they are there.
+    /// Returns the body's bytes, unless the body is absent or withheld.
     pub const fn data(&self) -> Option<&Bytes> {
         match &self.body {
             Body::Present { data, .. } => Some(data),
@@ -121,19 +121,20 @@ impl Layer {
         }
     }
 
-    /// All fields that are there, public ones first.
+    /// Returns all disclosed fields, public ones first.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
         self.public.iter().chain(self.private.iter().filter_map(Private::field))
     }
 
-    /// The value of the first field with this number, where such a field counts in a layer of this step.
+    /// Returns the value of the first field with this index, if that field applies in this layer's
+    /// step.
     ///
-    /// [`Layer::fields`] has the others, too, which say nothing.
+    /// [`Layer::fields`] also yields fields that do not apply. Those have no meaning.
     pub fn value(&self, index: FieldIndex) -> Option<&Bytes> {
         let is_it = |field: &&Field| field.name.index() == Some(index);
         let private = || self.private.iter().filter_map(Private::field).find(is_it);
         let field = self.public.iter().find(is_it).or_else(private)?;
-        // [FLD-7] In any other layer a reader MUST take it for absent.
+        // [FLD-7] In any other layer, a reader MUST treat the field as absent.
         field.counts_in(self.step).then_some(&field.value)
     }
 
@@ -142,57 +143,57 @@ impl Layer {
         std::str::from_utf8(&self.fields().find(|field| field.name.as_str() == name)?.value).ok()
     }
 
-    /// Whether neither the body nor any field is withheld.
+    /// Returns whether neither the body nor any field is withheld.
     pub fn is_complete(&self) -> bool {
         !matches!(self.body, Body::Withheld(_))
             && self.private.iter().all(|it| it.field().is_some())
     }
 
-    /// The first of CMTP's own fields that does not count in a layer of this step.
+    /// Returns the first of CMTP's own fields that does not apply in this layer's step.
     pub fn misplaced(&self) -> Option<&Field> {
         self.fields().find(|field| !field.counts_in(self.step))
     }
 
-    /// The value of a field of kind `text` or `json`.
+    /// Returns the value of a field of kind `text` or `json`.
     pub fn text(&self, index: FieldIndex) -> Option<&str> {
         std::str::from_utf8(self.value(index)?).ok()
     }
 
-    /// The value of a field of kind `digest`.
+    /// Returns the value of a field of kind `digest`.
     pub fn digest(&self, index: FieldIndex) -> Option<Digest> {
         self.fixed(index).map(Digest)
     }
 
-    /// The value of a field of kind `key`.
+    /// Returns the value of a field of kind `key`.
     pub fn key(&self, index: FieldIndex) -> Option<PublicKey> {
         self.fixed(index).map(PublicKey)
     }
 
-    /// The value of a field of kind `number` or `time`.
+    /// Returns the value of a field of kind `number` or `time`.
     pub fn number(&self, index: FieldIndex) -> Option<u64> {
         self.fixed(index).map(u64::from_be_bytes)
     }
 
-    /// The value of a field of kind `mode`, `kind` or `scheme`.
+    /// Returns the value of a field of kind `mode`, `kind` or `scheme`.
     pub fn octet(&self, index: FieldIndex) -> Option<u8> {
         self.fixed::<1>(index).map(|[octet]| octet)
     }
 
-    /// The value of a field that is `N` bytes long.
+    /// Returns the value of a field that is `N` bytes long.
     pub fn fixed<const N: usize>(&self, index: FieldIndex) -> Option<[u8; N]> {
         self.value(index)?.as_ref().try_into().ok()
     }
 
-    /// Closes layer 0 of a request that the node refused without reading the body: `[QUI-17]`.
+    /// Marks the origin of a request that the node rejected without reading its body (`[QUI-17]`).
     pub fn close_unread(&mut self) {
-        // [QUI-17] Flags `signed` and `body` cleared and `body-unread` set.
+        // [QUI-17] Clear `signed` and `body`, and set `body-unread`.
         self.flags.0 &= !(LayerFlags::SIGNED.0 | LayerFlags::BODY.0);
         self.flags.0 |= LayerFlags::BODY_UNREAD.0;
         self.body = Body::Absent;
         self.signature = None;
     }
 
-    /// The fixed-size struct that is hashed.
+    /// Computes the layer's core for position `number`, after the layer with hash `prev`.
     pub fn core(&self, number: u32, prev: Digest) -> Core {
         let public = hash::public_leaf(&self.public_salt, &self.public);
         Core {
@@ -206,20 +207,20 @@ impl Layer {
             actor: self.actor,
             fields_root: hash::fields_root(public, self.private.iter().map(Private::leaf)),
             body: match &self.body {
-                // [HSH-4] B MUST be zero if it has none.
+                // [HSH-4] B MUST be zero if there is no body.
                 Body::Absent => Digest::ZERO,
                 Body::Present { salt, data } => hash::body(salt, data),
-                // [HSH-2] A withheld body MUST enter the core as the hash that it travels as.
+                // [HSH-2] A withheld body MUST enter the core as its transmitted hash.
                 Body::Withheld(hash) => *hash,
             },
             prev,
         }
     }
 
-    /// Checks what the wire's reader checks, for a layer that was made here.
+    /// Applies the decoder's checks to a locally built layer at position `number`.
     ///
     /// # Errors
-    /// The rule that a reader would find broken.
+    /// Returns the error that a decoder would report.
     pub fn check(&self, number: u32) -> Result<(), Kind> {
         check_flags(self.flags, self.step, number)?;
         check_position(self.step, self.status, number)?;
@@ -250,7 +251,7 @@ impl Layer {
         Ok(())
     }
 
-    /// Reads the payload of a LAYER frame; a body, if there is one, comes after it.
+    /// Decodes the payload of a LAYER frame. The body, if any, follows in separate frames.
     pub(crate) fn decode(payload: &Bytes, base: u64) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(payload, base);
         // [LAY-10] A step MUST be below 2^16.
@@ -263,7 +264,7 @@ impl Layer {
         let mut layer = Self { flags, status, ..Self::new(Step(step), actor, time, Salt([0; 16])) };
         let mut own = OwnFields::default();
 
-        // [FLD-3] The order of fields is part of the message: it is kept as it came.
+        // [FLD-3] Field order is part of the message, so it is preserved.
         let count = cursor.bounded(limits::FIELDS_MAX)?;
         layer.public_salt = Salt(cursor.array()?);
         layer.public.reserve_exact(count);
@@ -283,7 +284,7 @@ impl Layer {
         Ok(layer)
     }
 
-    /// Writes LAYER and, where there is a body, BODY frames as full as they can be and END.
+    /// Writes the LAYER frame and, if there is a body, maximally filled BODY frames and END.
     pub fn encode(&self, out: &mut BytesMut) {
         self.encode_head(out);
         if self.has(LayerFlags::BODY) {
@@ -292,13 +293,13 @@ impl Layer {
         }
     }
 
-    /// Writes the LAYER frame alone, for a sender that streams the body after it.
+    /// Writes only the LAYER frame, for a sender that streams the body afterwards.
     pub fn encode_head(&self, out: &mut BytesMut) {
         let length = self.payload_length();
         framing::write_measured(FrameType::LAYER, length, out, |out| self.encode_payload(out));
     }
 
-    /// [CNV-5] An encoder and a decoder MUST be inverse to each other: this writes what [`Layer::decode`] reads, part by part.
+    /// [CNV-5] Writes the LAYER payload. This MUST be the exact inverse of [`Layer::decode`].
     fn encode_payload(&self, out: &mut impl BufMut) {
         varint::write(u64::from(self.step.0), out);
         varint::write(u64::from(self.flags.0), out);
@@ -319,7 +320,7 @@ impl Layer {
         }
     }
 
-    /// Bytes that `encode_payload` writes.
+    /// Returns the number of bytes that `encode_payload` writes.
     fn payload_length(&self) -> usize {
         let numbers = [
             u64::from(self.step.0),
@@ -337,7 +338,7 @@ impl Layer {
             + self.inline_signature().map_or(0, |signature| signature.0.len())
     }
 
-    /// The signature, where LAYER carries it; that of a layer with a body stands in END.
+    /// Returns the signature if the LAYER frame carries it. If the layer has a body, END does.
     const fn inline_signature(&self) -> Option<&Signature> {
         if self.has(LayerFlags::BODY) { None } else { self.signature.as_ref() }
     }
@@ -361,7 +362,7 @@ mod tests {
     use super::*;
     use crate::frame::{Frame, FrameReader};
 
-    /// A layer with each kind of part, whose frame is `length` bytes of payload.
+    /// Builds a layer with every kind of part and a payload of exactly `length` bytes.
     fn layer_of(length: usize) -> Layer {
         let mut layer =
             Layer::new(Step(0x4000), PublicKey([1; 32]), 1_790_000_000_000_000, Salt([2; 16]))
@@ -375,7 +376,7 @@ mod tests {
         for _ in 0..length / LONG {
             layer = layer.with_private(Salt([7; 16]), filler(LONG));
         }
-        // Form, salt, a literal's mark and length, its name, two bytes for the value's length.
+        // Overhead: form, salt, literal marker, name length, name, two-byte value length.
         let left = length - layer.payload_length() - (1 + 16 + 1 + 1 + 1 + 2);
         layer = layer.with_private(Salt([8; 16]), filler(left));
         layer
@@ -404,6 +405,6 @@ mod tests {
         }
     }
 
-    /// Four of them, and what is around them, leave room for one more below the limit.
+    /// A value size such that four such fields and their overhead leave space for one more.
     const LONG: usize = limits::FIELD_VALUE_MAX as usize - 400;
 }

@@ -1,17 +1,37 @@
-//! CMTP messages: bytes to types and back, hash chains, and what they prove.
+//! Encoding, decoding and verification of CMTP messages.
 //!
-//! This crate never touches a socket, a disk, a task or a clock: bytes and times come in as arguments, values go out.
-//! It holds no policy: whether a caller may do something is the node's business.
+//! This crate is sans-IO. It uses no sockets, files, tasks or clocks: the caller supplies bytes and
+//! timestamps, and receives values. It also makes no access decisions, which are left to the node.
 //!
-//! - Reading from a stream: a [`FrameReader`] cuts bytes into [`Frame`]s, an [`Assembler`] puts them together.
-//! - Over a bus: an [`Envelope`] carries a [`BusRequest`] to a service, and a [`BusAnswer`] back.
-//! - Making: a [`Layer`] is built, then a [`Chain`] takes it (and signs it), and seals.
-//! - Judging: an [`Unverified`] [`Message`] becomes a [`Verified`] [`Replay`] with a [`Verdict`]; a [`Verifier`] does the same
-//!   while the parts of a message still come.
+//! A message is a hash chain of [`Layer`]s, one per processing step, closed by a [`Seal`].
 //!
-//! For WebAssembly the crate is built without what a node and a person keep: journals, bus envelopes, roots.
+//! # Entry points
 //!
-//! Rules are cited by their ids in `cmtp-spec/spec/`, such as `[FRM-3]`.
+//! - **Decoding.** A [`FrameReader`] splits a byte stream into [`Frame`]s, and an [`Assembler`]
+//!   combines them into layers and seals.
+//! - **Encoding.** Build a [`Layer`] and append it to a [`Chain`], which hashes it, optionally
+//!   signs it, and computes the seal hash.
+//! - **Verification.** An [`Unverified`] [`Message`] becomes a [`Verified`] [`Replay`] with a
+//!   [`Verdict`]. A [`Verifier`] does the same incrementally, as the parts of a message arrive.
+//! - **NATS.** An [`Envelope`] carries a [`BusRequest`] to a service and a [`BusAnswer`] back.
+//!
+//! # Notation
+//!
+//! IDs such as `[FRM-3]` cite rules in `cmtp-spec/spec/`. The documentation also uses the
+//! specification's symbols:
+//!
+//! | Symbol | Meaning |
+//! |---|---|
+//! | P, R, B | the hashes of a layer's public fields, of all its fields, and of its body |
+//! | L | a layer's hash. The last L of a chain is its *head* |
+//! | F | the final seal hash |
+//! | R0 | the node's signed [`Receipt`] for a message |
+//! | R1 | a [`LogProof`](log::LogProof) that the message's [`Entry`] is in the node's log |
+//! | R2 | an R1 whose checkpoint is cosigned by witnesses |
+//!
+//! # WebAssembly
+//!
+//! The `wasm32` build omits journals, audits, batches, NATS envelopes and identity roots.
 
 mod assemble;
 #[cfg(not(target_arch = "wasm32"))]
@@ -101,5 +121,5 @@ pub use crate::varint::MAX as VARINT_MAX;
 pub use crate::verify::{Judgement, Verifier};
 
 /// The former name of [`LogInclusion`].
-#[deprecated(note = "it is `LogInclusion`")]
+#[deprecated(note = "renamed to `LogInclusion`")]
 pub type Standing = LogInclusion;

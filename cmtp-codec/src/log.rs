@@ -1,7 +1,7 @@
-//! The transparency log as a verifier sees it: checkpoints, proofs, policies. `cmtp-spec/spec/18-log.md`.
+//! Checkpoints, proofs and witness policies of the transparency log (`cmtp-spec/spec/18-log.md`).
 //!
-//! All of it is C2SP's (signed-note, tlog-checkpoint, tlog-cosignature, tlog-proof, tlog-policy), so that any client of
-//! such logs can audit a node. Nothing here opens a file.
+//! All formats follow C2SP (signed-note, tlog-checkpoint, tlog-cosignature, tlog-proof and
+//! tlog-policy), so any client of such logs can audit a node. This module performs no I/O.
 
 mod checkpoint;
 mod growth;
@@ -23,20 +23,22 @@ pub use crate::log::policy::{Cosigned, Policy, PolicyError, PolicyErrorKind};
 pub use crate::log::proof::{LogProof, LogProofError};
 pub use crate::log::tile::{bundle, read_bundle, tile_at, tile_path};
 
-/// The origin line of a node's log: `[LOG-1]`. `number` is 0 for the first, and one more for each that followed another.
-// [LOG-1] A log's origin MUST be spelled so.
+/// Returns the origin line of a node's log. `number` is 0 for the first log and increases by one
+/// for each successor.
+// [LOG-1] A log's origin MUST have this form.
 pub fn log_origin(node: &PublicKey, number: u32) -> String {
     format!("cmtp/{}/{number}", node.multibase())
 }
 
-/// The node and the number in an origin line; `None` where it is not spelled as [`log_origin`] does.
+/// Parses an origin line into node and log number. Returns `None` unless [`log_origin`] would
+/// produce exactly this text.
 pub fn parse_log_origin(origin: &str) -> Option<(PublicKey, u32)> {
     let (node, number) = origin.strip_prefix("cmtp/")?.split_once('/')?;
     let (node, number) = (PublicKey::from_multibase(node).ok()?, number.parse().ok()?);
     (log_origin(&node, number) == origin).then_some((node, number))
 }
 
-/// The hashes of lines of base64, at most `log-path-max`.
+/// Parses at most `log-path-max` base64 hashes, one per line.
 fn read_path<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<Digest>> {
     let mut path = Vec::new();
     for line in lines {
@@ -58,7 +60,7 @@ fn write_hash(hash: &Digest) -> String {
     data_encoding::BASE64.encode(&hash.0)
 }
 
-/// A number without sign, leading zero or blank: one number has one spelling.
+/// Parses a canonical decimal number: no sign, leading zero or whitespace.
 fn read_number(text: &str) -> Option<u64> {
     let number: u64 = text.parse().ok()?;
     (number.to_string() == text).then_some(number)

@@ -2,14 +2,15 @@
 
 use crate::hash::{Digest, Preimage, SHORT};
 
-/// The leaf hash of an entry.
+/// Returns the leaf hash of an entry.
 pub fn leaf(entry: &[u8]) -> Digest {
     let mut image = Preimage::<SHORT>::new([LEAF]);
     image.bytes(entry);
     image.digest()
 }
 
-/// The tree over the leaf hashes of one commit, hashed once and then asked for its root and for each entry's path.
+/// A Merkle tree over one commit's leaf hashes. It is hashed once, and then provides the root and
+/// each entry's audit path.
 ///
 /// ```
 /// use cmtp_codec::merkle::{Tree, leaf, verify_path};
@@ -20,13 +21,13 @@ pub fn leaf(entry: &[u8]) -> Digest {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Tree {
-    /// The leaves first, then each level half as long as the one below it, up to the root alone. The odd last node of a
-    /// level stands in the next one as it is: this gives the same tree as RFC 6962's split at the largest power of two.
+    /// All levels, from the leaves to the root. An unpaired last node moves up unchanged, which
+    /// gives the same tree as RFC 6962's split at the largest power of two.
     levels: Vec<Vec<Digest>>,
 }
 
 impl Tree {
-    /// Hashes the tree over `leaves`: one hash less than there are leaves.
+    /// Builds the tree. For n leaves, this computes n − 1 hashes.
     pub fn new(leaves: Vec<Digest>) -> Self {
         let mut levels =
             Vec::with_capacity(leaves.len().checked_ilog2().map_or(1, |log| log as usize + 2));
@@ -39,7 +40,7 @@ impl Tree {
         Self { levels }
     }
 
-    /// The tree hash; of no leaves at all, the hash of nothing.
+    /// Returns the tree hash. For an empty tree, this is the hash of the empty string.
     pub fn root(&self) -> Digest {
         match self.levels.last().map(Vec::as_slice) {
             Some([root]) => *root,
@@ -47,12 +48,13 @@ impl Tree {
         }
     }
 
-    /// The leaf hashes.
+    /// Returns the leaf hashes.
     pub fn leaves(&self) -> &[Digest] {
         self.levels.first().map_or(&[], Vec::as_slice)
     }
 
-    /// The audit path of the leaf at `offset`, from the leaf upwards; empty where there is no such leaf.
+    /// Returns the audit path of the leaf at `offset`, from the leaf upwards. It is empty if there
+    /// is no such leaf.
     pub fn path(&self, offset: usize) -> Vec<Digest> {
         if self.levels.first().is_none_or(|leaves| offset >= leaves.len()) {
             return Vec::new();
@@ -68,7 +70,8 @@ impl Tree {
     }
 }
 
-/// Whether `path` leads from `leaf` at `offset` of `count` leaves to `root`: RFC 9162 section 2.1.3.2.
+/// Returns whether `path` leads from `leaf`, at `offset` of `count` leaves, to `root` (RFC 9162
+/// section 2.1.3.2).
 pub fn verify_path(leaf: Digest, offset: u32, count: u32, path: &[Digest], root: Digest) -> bool {
     if offset >= count {
         return false;
@@ -93,7 +96,7 @@ pub fn verify_path(leaf: Digest, offset: u32, count: u32, path: &[Digest], root:
     last == 0 && hash == root
 }
 
-/// The node above one or two of a level.
+/// Returns the parent of one or two nodes.
 fn parent(children: &[Digest]) -> Digest {
     match children {
         [left, right] => node(left, right),
@@ -116,7 +119,7 @@ const NODE: u8 = 1;
 mod tests {
     use super::*;
 
-    /// RFC 6962 section 2.1, word for word.
+    /// A literal implementation of RFC 6962 section 2.1.
     fn tree_hash(leaves: &[Digest]) -> Digest {
         match leaves {
             [] => Digest::of(&[]),
@@ -128,7 +131,7 @@ mod tests {
         }
     }
 
-    /// RFC 6962 section 2.1.1, word for word.
+    /// A literal implementation of RFC 6962 section 2.1.1.
     fn audit_path(leaves: &[Digest], offset: usize) -> Vec<Digest> {
         if leaves.len() == 1 {
             return Vec::new();
@@ -144,7 +147,7 @@ mod tests {
         path
     }
 
-    /// The largest power of two below `count`, which is at least 2.
+    /// Returns the largest power of two below `count`, which must be at least 2.
     fn split(count: usize) -> usize {
         (0..).map(|log| 1 << log).take_while(|power| *power < count).last().unwrap_or(1)
     }

@@ -1,4 +1,4 @@
-//! Whole messages, and what is to be said of them: `cmtp-spec/spec/13-receipts.md`.
+//! Complete messages and verification results (`cmtp-spec/spec/13-receipts.md`).
 
 use cmtp_spec::{FieldIndex, Opcode, Status};
 
@@ -11,7 +11,7 @@ use crate::process::{self, ProcessError, StepTaken};
 use crate::receipt::ReceiptError;
 use crate::seal::Seal;
 
-/// A whole exchange: origin, answer, seals.
+/// A complete exchange: the request, the response and their seals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The layers, origin first.
@@ -23,12 +23,13 @@ pub struct Message {
 }
 
 impl Message {
-    /// The origin, where it is not withheld.
+    /// Returns the origin, unless it is withheld.
     pub fn origin(&self) -> Option<&Layer> {
         self.links.first().and_then(Link::layer)
     }
 
-    /// The opcode that decides the process: the target's, or R0's where the origin is withheld.
+    /// Returns the opcode that selects the process. It comes from the target, or from R0 if the
+    /// origin is withheld.
     pub fn opcode(&self) -> Option<Opcode> {
         match self.origin() {
             Some(origin) => Some(target_opcode(origin)),
@@ -36,39 +37,39 @@ impl Message {
         }
     }
 
-    /// The status of the message: `[PRC-4]`.
+    /// Returns the status of the message (`[PRC-4]`).
     pub fn status(&self) -> Status {
         process::message_status(&self.steps())
     }
 
-    /// The last layer that says something: the answer, or the refusal.
+    /// Returns the last layer with a nonzero status, which carries the response or error.
     pub fn answer(&self) -> Option<&Link> {
         self.links.iter().rev().find(|link| link.status() != Status::NONE)
     }
 
-    /// The steps that were taken, as a process check wants them.
+    /// Returns the layers in the form that [`check_process`](crate::check_process) accepts.
     pub fn steps(&self) -> Vec<StepTaken> {
         steps(&self.links)
     }
 }
 
-/// A message whose chain was computed and compared.
+/// A message with the results of verifying its chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
     /// The message.
     pub message: Message,
     /// The layer hashes L_0 … L_last.
     pub heads: Vec<Digest>,
-    /// What the message proves.
+    /// The verdict on the message's authenticity.
     pub verdict: Verdict,
-    /// What is known of its entry in the log.
+    /// The evidence that the message's entry is in the log.
     pub standing: LogInclusion,
-    /// Whether the steps are those that the opcode demands.
+    /// Whether the steps follow the opcode's process.
     pub process: ProcessVerdict,
 }
 
 impl Replay {
-    /// Who stands for the layer with this number.
+    /// Returns the grade of the layer with this number.
     pub fn grade(&self, number: usize) -> Grade {
         let signed = self.message.links.get(number).is_some_and(Link::is_signed);
         match (signed, number, self.verdict) {
@@ -80,75 +81,79 @@ impl Replay {
     }
 }
 
-/// What a message proves. Closed: chapter 13 has these two beside *invalid*, which is [`Invalid`].
+/// The verdict on a valid message.
+///
+/// Exhaustive, because chapter 13 defines only these two and *invalid*, which is [`Invalid`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All hashes agree; nothing ties the seal to a node that the verifier trusts.
+    /// All hashes match, but nothing ties the seal to a trusted node.
     Consistent,
-    /// The seal is promised by a node that the verifier trusts.
+    /// A trusted node signed a receipt for the seal.
     Authentic,
 }
 
-/// What a message's receipts say of its entry in the node's log: what chapter 18 calls its standing.
+/// The evidence that a message's entry is in the node's log. Chapter 18 calls this its *standing*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogInclusion {
-    /// It has none: no R0, or one in mode `none`.
+    /// The message has no entry: R0 is absent or in mode `none`.
     Unlogged,
-    /// R0: the node promised it.
+    /// R0: the node signed a commitment to log the entry.
     Promised,
-    /// There is a proof, and no key by which to judge it: neither a key list nor a policy that names the log. No more is
-    /// known than with R0 alone.
+    /// A proof is present, but neither a key list nor a policy provides the log's key. This proves
+    /// no more than R0.
     NotChecked,
-    /// R1: it is there, under a checkpoint that the log signed.
+    /// R1: the entry is included under a checkpoint that the log signed.
     Logged {
-        /// Its place.
+        /// The entry's index.
         index: u64,
-        /// Leaves under the checkpoint.
+        /// The checkpoint's tree size.
         size: u64,
     },
-    /// R2: as many witnesses as the verifier's policy asks for saw that checkpoint.
+    /// R2: in addition, the witness quorum of the verifier's policy cosigned the checkpoint.
     Witnessed {
-        /// Its place.
+        /// The entry's index.
         index: u64,
-        /// Leaves under the checkpoint.
+        /// The checkpoint's tree size.
         size: u64,
-        /// Names of the policy's witnesses that signed, and when, seconds since 1970.
+        /// Names of the witnesses that cosigned, with timestamps in seconds since 1970.
         witnesses: Vec<(String, u64)>,
     },
 }
 
-/// Whether a message went through the steps that its opcode demands. Closed: there is no fourth case.
+/// The result of checking a message's steps against its opcode's process.
+///
+/// Exhaustive, because there are only these three outcomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProcessVerdict {
-    /// It did.
+    /// The message follows the process.
     Follows,
-    /// It did not.
+    /// The message deviates from the process.
     Breaks(Deviation),
-    /// The opcode is not known: origin withheld, and no R0.
+    /// The opcode is unknown, because the origin is withheld and there is no R0.
     NotChecked,
 }
 
-/// How a message strays from the process of its opcode: `cmtp-spec/spec/07-processes.md`.
+/// A deviation from the process of a message's opcode (`cmtp-spec/spec/07-processes.md`).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Deviation {
-    /// Steps that the grammar does not have.
+    /// The steps do not match the grammar.
     #[error(transparent)]
     Steps(ProcessError),
-    /// PRC-7.
+    /// A node layer is older than an earlier layer of the same node (PRC-7).
     #[error("layer {layer}: the node's clock went back")]
     Time {
         /// The layer's number.
         layer: usize,
     },
-    /// PRC-8: no target in `resolved`.
+    /// A resolve layer has no valid target in `resolved` (PRC-8).
     #[error("layer {layer}: it does not say what the name stands for")]
     Unresolved {
         /// The layer's number.
         layer: usize,
     },
-    /// PRC-8: a read became a write.
+    /// A read was resolved to a write (PRC-8).
     #[error("layer {layer}: a read was resolved to a write")]
     BecameWrite {
         /// The layer's number.
@@ -156,7 +161,9 @@ pub enum Deviation {
     },
 }
 
-/// Who stands for a layer. Closed: chapter 13 has these four.
+/// The kind of evidence for a layer.
+///
+/// Exhaustive, because chapter 13 defines exactly these four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grade {
     /// Layer 0, signed by its actor.
@@ -170,7 +177,7 @@ pub enum Grade {
 }
 
 impl Grade {
-    /// The words for people.
+    /// Returns the label shown to users.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::SignedByCaller => "signed by caller",
@@ -181,17 +188,17 @@ impl Grade {
     }
 }
 
-/// A message that does not hold, and the first place where it doesn't.
+/// A verification failure and its first location in the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {fault}")]
 pub struct Invalid {
-    /// Where.
+    /// The location of the failure.
     pub place: Place,
-    /// What.
+    /// The kind of failure.
     pub fault: Fault,
 }
 
-/// A place in a message.
+/// A location in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Place {
@@ -206,38 +213,38 @@ pub enum Place {
     Seal,
 }
 
-/// What is wrong with a message whose bytes can be read.
+/// The reason why a well-formed message fails verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Fault {
-    /// There is no layer.
+    /// The message has no layers.
     #[error("there is no layer under it")]
     Empty,
-    /// A signature, or a core.
+    /// A layer's signature or core is invalid.
     #[error(transparent)]
     Link(LinkError),
     /// The layer's hash is not the one in `heads`.
     #[error("the layer was changed: its hash is not the one that was recorded")]
     OtherHead,
-    /// F differs.
+    /// The seal hash does not match the layers.
     #[error("the seal hash does not match the layers")]
     OtherSeal,
-    /// An interim seal covers layers that are not there.
+    /// An interim seal covers layers that do not exist.
     #[error("the interim seal covers layers that are not there")]
     InterimPlace,
-    /// R0 names another opcode or id than the origin.
+    /// R0's opcode or message ID differs from the origin's.
     #[error("R0 is for another request than the origin's")]
     OtherRequest,
-    /// R0 of an interim seal that is not for a segment, or the reverse.
+    /// An interim seal's R0 is not for a segment, or the final seal's R0 is.
     #[error("R0 is for another kind of entry than this seal's")]
     EntryType,
-    /// R0.
+    /// R0 is invalid.
     #[error(transparent)]
     Receipt(ReceiptError),
-    /// The key list.
+    /// The key list's signature is invalid.
     #[error("the key list: {0}")]
     KeyList(SignatureError),
-    /// The key list is of another node.
+    /// The key list belongs to another node.
     #[error("the key list is of another node than the one trusted")]
     OtherNode,
     /// There is no key list to tie R0 to the trusted node.
@@ -246,21 +253,22 @@ pub enum Fault {
     /// The sealing key is not one of the trusted node's.
     #[error("the sealing key is not a layer key of the trusted node at that time")]
     ForeignKey,
-    /// The origin was made for another node.
+    /// The origin is addressed to another node.
     #[error("the origin was made for another node than the one trusted")]
     OtherAudience,
-    /// `unlogged` on something else than a refusal before a token was accepted.
+    /// The seal is `unlogged`, but this response requires R0 (RCP-10).
     #[error("without R0, and no refusal that may come without")]
     Unlogged,
-    /// R1.
+    /// The inclusion proof (R1) is invalid.
     #[error("the proof of its entry: {0}")]
     Proof(LogProofError),
-    /// R1 is of another log or another index than R0's, or stands without R0.
+    /// R1's log or index differs from R0's, or R0 is missing.
     #[error("the proof is not of the entry that R0 promises")]
     OtherProof,
 }
 
-/// The number that an entry has for the origin's target; 0 where it begins with no opcode of the table: `[PRC-3]`.
+/// Returns the opcode that an entry records for this origin, or 0 if the target does not start with
+/// a registered opcode (`[PRC-3]`).
 pub(crate) fn target_opcode(origin: &Layer) -> Opcode {
     Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default())
 }

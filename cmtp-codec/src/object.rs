@@ -1,7 +1,7 @@
-//! JSON objects by the names of their members alone, for the handshake's messages and for tokens.
+//! Strict deserialization of JSON objects, for handshake messages and tokens.
 //!
-//! To serde a list of a structure's values is the structure, too, and `null` is a member that was left out: second spellings,
-//! which neither the handshake nor a token has.
+//! By default, serde also accepts an array of values for a struct, and `null` for an omitted
+//! member. The handshake and tokens allow neither.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +10,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// What stands as an object, with names.
+/// A wrapper that deserializes `T` only from a JSON object.
 ///
 /// ```
 /// use cmtp_codec::object::Object;
@@ -48,10 +48,11 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Members<T> {
     }
 }
 
-/// Reads an object, for a field of a structure: `#[serde(deserialize_with = "object")]`.
+/// Deserializes a struct field from an object only. Use it as
+/// `#[serde(deserialize_with = "object")]`.
 ///
 /// # Errors
-/// Those of the deserializer; anything but an object is one.
+/// Fails if the deserializer does, or if the value is not an object.
 pub fn object<'de, D, T>(from: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -69,7 +70,7 @@ where
     Ok(objects.into_iter().map(|Object(value)| value).collect())
 }
 
-/// An object that may be left out, but not be `null`.
+/// Deserializes an object that may be omitted but not `null`.
 pub(crate) fn non_null_object<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
@@ -78,7 +79,7 @@ where
     object(from).map(Some)
 }
 
-/// A value that may be left out, but not be `null`.
+/// Deserializes a value that may be omitted but not `null`.
 pub(crate) fn non_null<'de, D, T>(from: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,

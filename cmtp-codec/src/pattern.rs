@@ -1,4 +1,4 @@
-//! Patterns, which a token's scope is made of: `cmtp-spec/spec/10-admission.md`, section Patterns.
+//! Target patterns and token scopes (`cmtp-spec/spec/10-admission.md`, section Patterns).
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use cmtp_spec::{Opcode, Status, limits};
 use crate::fqmn::parse::{self, ANY_ELEMENT, ANY_TAIL};
 use crate::fqmn::{Fqmn, FqmnError, is_write, read_form};
 
-/// A pattern: an FQMN in which a whole element may be `*`, and the last one `**`.
+/// An FQMN in which any element after the first may be `*`, and the last may be `**`.
 ///
 /// ```
 /// # use cmtp_codec::{Fqmn, Pattern};
@@ -19,17 +19,17 @@ use crate::fqmn::{Fqmn, FqmnError, is_write, read_form};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Pattern {
     text: String,
-    /// What it begins with: a read form.
+    /// The first opcode, which is always a read form.
     opcode: Opcode,
     has_wildcard: bool,
 }
 
 impl Pattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
     ///
-    /// What is wrong with it as an FQMN, a write form, or a `**` that is not its end.
+    /// Fails if the text violates an FQMN rule, contains a write form, or has `**` before the end.
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         let opcode = parse::pattern(text)?;
         let (mut offset, mut has_wildcard) = (0, false);
@@ -47,18 +47,19 @@ impl Pattern {
         Ok(Self { text: text.to_owned(), opcode, has_wildcard })
     }
 
-    /// What it begins with: a read form.
+    /// Returns the first opcode, which is always a read form.
     pub const fn opcode(&self) -> Opcode {
         self.opcode
     }
 
-    /// Whether it covers `target`, as a read or as a write: which of these the scope allows is [`Scope`]'s to know.
+    /// Returns whether the pattern matches `target`, as a read or a write. [`Scope`] decides which
+    /// of the two is allowed.
     pub fn covers(&self, target: &Fqmn) -> bool {
-        // For the comparison a write form of the target's first opcode counts as its read form.
+        // The target's first opcode is compared in its read form.
         if self.opcode != read_form(target.opcode()) {
             return false;
         }
-        // Both begin with an opcode, and have something behind it.
+        // Both start with an opcode that is followed by at least one element.
         let is_colon = |byte: &u8| *byte == b':';
         let first_colon = |text: &[u8]| text.iter().position(is_colon).unwrap_or(text.len());
         let (pattern, actual) = (self.text.as_bytes(), target.target().as_bytes());
@@ -81,19 +82,20 @@ impl Pattern {
 }
 
 impl Pattern {
-    /// Whether it begins with `0xA:code:`, as a pattern has to under which contracts are deployed and managed.
+    /// Returns whether the pattern starts with `0xA:code:`, which is required to deploy and manage
+    /// contracts.
     pub fn names_code(&self) -> bool {
         self.text.starts_with("0xA:code:")
     }
 
-    /// Whether it covers whatever `other` covers.
+    /// Returns whether this pattern covers every target that `other` covers.
     pub fn includes(&self, other: &Self) -> bool {
         let (mut wide, mut narrow) = (self.text.split(':'), other.text.split(':'));
         loop {
             match (wide.next(), narrow.next()) {
                 (None, None) => return true,
                 (Some(ANY_TAIL), Some(_)) => return true,
-                // `**` may stand for more than one element.
+                // `*` does not include `**`, which may match several elements.
                 (Some(ANY_ELEMENT), Some(narrow)) if narrow != ANY_TAIL => {}
                 (Some(wide), Some(narrow)) if wide == narrow => {}
                 _ => return false,
@@ -108,7 +110,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// What a token allows: patterns for reads and patterns for writes.
+/// A token's permissions: patterns for reads and patterns for writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     read: Vec<Pattern>,
@@ -116,13 +118,13 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Puts patterns together.
+    /// Creates a scope.
     ///
     /// # Errors
     ///
-    /// There are more than `scope-patterns-max`, both lists together.
+    /// Fails if the two lists together exceed `scope-patterns-max`.
     pub fn new(read: Vec<Pattern>, write: Vec<Pattern>) -> Result<Self, TooManyPatterns> {
-        // [ADM-6] A token MUST NOT hold more than `scope-patterns-max` patterns.
+        // [ADM-6] A token MUST NOT contain more than `scope-patterns-max` patterns.
         let count = read.len() + write.len();
         if count as u64 > limits::SCOPE_PATTERNS_MAX {
             return Err(TooManyPatterns { count });
@@ -130,73 +132,73 @@ impl Scope {
         Ok(Self { read, write })
     }
 
-    /// The patterns for reads.
+    /// Returns the patterns for reads.
     pub fn read(&self) -> &[Pattern] {
         &self.read
     }
 
-    /// The patterns for writes.
+    /// Returns the patterns for writes.
     pub fn write(&self) -> &[Pattern] {
         &self.write
     }
 
-    /// The patterns that cover `target`, in the token's order. Where there is none, the target is refused with
-    /// 403: see [`admit`](Self::admit).
+    /// Returns the patterns that cover `target`, in token order. If there are none,
+    /// [`admit`](Self::admit) rejects the target.
     pub fn covering<'a>(&'a self, target: &'a Fqmn) -> impl Iterator<Item = &'a Pattern> {
         // A pattern under `read` covers read targets, one under `write` covers write targets.
         let patterns = if target.is_write() { &self.write } else { &self.read };
         patterns.iter().filter(|pattern| pattern.covers(target))
     }
 
-    /// Lets a target pass that some pattern covers.
+    /// Checks that the scope covers `target`.
     ///
     /// # Errors
     ///
-    /// No pattern covers it.
+    /// Returns [`NotCovered`] if no pattern covers it.
     pub fn admit(&self, target: &Fqmn) -> Result<(), NotCovered> {
-        // [ADM-7] A target that no pattern covers MUST be refused with status 403.
+        // [ADM-7] A target that no pattern covers MUST be rejected with status 403.
         if self.covering(target).next().is_some() { Ok(()) } else { Err(NotCovered) }
     }
 }
 
-/// Why a text is no pattern.
+/// An error from parsing a [`Pattern`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PatternError {
-    /// A rule of FQMNs.
+    /// The pattern violates an FQMN rule.
     #[error(transparent)]
     Fqmn(#[from] FqmnError),
-    /// A write form.
+    /// The pattern contains an opcode in write form.
     #[error("byte {offset}: patterns have read forms only; put the pattern under write instead")]
     WriteForm {
-        /// Bytes before the opcode.
+        /// Byte offset of the opcode.
         offset: usize,
     },
-    /// `**` before the end.
+    /// `**` is not the last element.
     #[error(
         "byte {offset}: ** stands for the rest and is the last element; write * for one element"
     )]
     TailNotLast {
-        /// Bytes before it.
+        /// Byte offset of the wildcard.
         offset: usize,
     },
 }
 
-/// More patterns than a token may hold.
+/// The error for a scope that exceeds `scope-patterns-max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{count} patterns, and a token may hold {}", limits::SCOPE_PATTERNS_MAX)]
 pub struct TooManyPatterns {
-    /// Patterns under `read` and `write` together.
+    /// Total number of read and write patterns.
     pub count: usize,
 }
 
-/// A target that a scope does not cover.
+/// The error for a target that a scope does not cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no pattern of the scope covers the target; ask for a token that does")]
 pub struct NotCovered;
 
 impl NotCovered {
-    /// The status with which a node refuses the request.
+    /// Returns the status with which a node rejects the request.
     pub const fn status(&self) -> Status {
         Status::FORBIDDEN
     }
@@ -234,7 +236,7 @@ mod tests {
             ("0xS:a:**", &["0xS:a:b", "0xS:a:b:c"], &["0xS:a", "0xS:b:a"]),
             ("0xS:*:*", &["0xS:a:b"], &["0xS:a", "0xS:a:b:c"]),
             ("0xS:*:b", &["0xS:a:b", "0xS:b:b"], &["0xS:b", "0xS:a:c"]),
-            // A wildcard stands for an opcode, too.
+            // A wildcard also matches an opcode.
             ("0xE:*:a", &["0xE:0xR:a", "0xEW:0xRW:a", "0xE:b:a"], &["0xE:0xR:b"]),
             // Only the target's first opcode counts as its read form.
             ("0xP:n:0xS:a", &["0xP:n:0xS:a", "0xPW:n:0xS:a"], &["0xPW:n:0xSW:a"]),
@@ -326,7 +328,7 @@ mod tests {
             if !elements.iter().any(nested_write) {
                 prop_assert!(Pattern::parse(&elements.join(":")).unwrap().covers(&fqmn));
             }
-            // Wildcards in the places of nested opcodes and of segments that no opcode needs.
+            // Replace nested write opcodes and random other elements with wildcards.
             for (position, element) in elements.iter_mut().enumerate().skip(1) {
                 if nested_write(element) || wild >> (position % 32) & 1 == 1 {
                     *element = ANY_ELEMENT.to_owned();

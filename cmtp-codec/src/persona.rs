@@ -1,4 +1,4 @@
-//! A person's root, and the personas that it brings: `cmtp-spec/spec/21-identities.md`.
+//! Identity roots and the personas derived from them (`cmtp-spec/spec/21-identities.md`).
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use cmtp_spec::binding;
 
 use crate::key::{SignatureError, SigningKey};
 
-/// What a person keeps: 32 secret bytes, from which every persona and its recovery key come.
+/// A user's 32-byte master secret, from which all personas and recovery keys are derived.
 ///
 /// ```
 /// use cmtp_codec::Root;
@@ -23,22 +23,22 @@ use crate::key::{SignatureError, SigningKey};
 pub struct Root(Zeroizing<[u8; 32]>);
 
 impl Root {
-    /// The root of these bytes, which nobody may be able to guess.
+    /// Creates a root from `bytes`, which must be unpredictable.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// The bytes, as they are kept.
+    /// Returns the secret bytes, for storage.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// Reads the 24 words that [`Root::to_words`] wrote.
+    /// Parses the 24 words produced by [`Root::to_words`].
     ///
     /// # Errors
-    /// [`WordsError`]; it names places and no words, which are secret.
+    /// Returns [`WordsError`], which reports positions but never the secret words.
     pub fn from_words(text: &str) -> Result<Self, WordsError> {
-        // [IDY-3] A reader of words MUST take the letters A to Z for a to z, and any number of white space characters.
+        // [IDY-3] A parser MUST ignore ASCII case and accept any amount of whitespace.
         let words = || text.split(WHITE_SPACE).filter(|word| !word.is_empty());
         let count = words().count();
         if count != WORDS {
@@ -46,14 +46,14 @@ impl Root {
         }
         let mut joined = Zeroizing::new(String::with_capacity(text.len()));
         for (at, word) in words().enumerate() {
-            // The crate may take more for white space.
+            // `bip39` may treat more characters as whitespace than the specification does.
             if !word.bytes().all(|byte| byte.is_ascii_alphabetic()) {
                 return Err(WordsError::Unknown { number: at + 1 });
             }
             joined.push_str(if at == 0 { "" } else { " " });
             joined.extend(word.chars().map(|letter| letter.to_ascii_lowercase()));
         }
-        // [IDY-3] … and MUST refuse a word that is not in the list, and a wrong checksum.
+        // [IDY-3] A parser MUST reject an unknown word or a wrong checksum.
         let mnemonic = Mnemonic::parse_in_normalized(Language::English, &joined);
         let mut mnemonic = mnemonic.map_err(|error| match error {
             bip39::Error::UnknownWord(at) => WordsError::Unknown { number: at + 1 },
@@ -67,10 +67,10 @@ impl Root {
         Ok(root)
     }
 
-    /// The root as 24 words of BIP-39, in lower case, with a space between two: its backup.
+    /// Encodes the root for backup as 24 lower-case BIP-39 words, separated by single spaces.
     pub fn to_words(&self) -> Zeroizing<String> {
         let mut text = String::new();
-        // 32 bytes are a length that the standard knows.
+        // This cannot fail, because 32 bytes is a valid BIP-39 entropy length.
         if let Ok(mut mnemonic) = Mnemonic::from_entropy_in(Language::English, &*self.0) {
             text = mnemonic.words().collect::<Vec<_>>().join(" ");
             mnemonic.zeroize();
@@ -78,26 +78,27 @@ impl Root {
         Zeroizing::new(text)
     }
 
-    /// The seed of persona `number`, such as leaves the root for another device.
+    /// Derives the seed of persona `number`, which can be moved to another device without the root.
     ///
     /// # Errors
-    /// As [`Root::persona`].
+    /// Fails like [`Root::persona`].
     pub fn persona_seed(&self, number: u32) -> Result<Zeroizing<[u8; 32]>, SignatureError> {
         self.derive(binding::PERSONA_INFO, number)
     }
 
-    /// Persona `number`.
+    /// Derives the signing key of persona `number`.
     ///
     /// # Errors
-    /// [`SignatureError::Mismatch`] where the crypto library fails; no seed is known for which it does.
+    /// Returns [`SignatureError::Mismatch`] if the crypto library fails. No seed is known to cause
+    /// this.
     pub fn persona(&self, number: u32) -> Result<SigningKey, SignatureError> {
         SigningKey::from_seed(&*self.persona_seed(number)?)
     }
 
-    /// The recovery key of persona `number`.
+    /// Derives the recovery key of persona `number`.
     ///
     /// # Errors
-    /// As [`Root::persona`].
+    /// Fails like [`Root::persona`].
     pub fn recovery(&self, number: u32) -> Result<SigningKey, SignatureError> {
         SigningKey::from_seed(&*self.recovery_seed(number)?)
     }
@@ -112,7 +113,7 @@ impl Root {
         let mut seed = Zeroizing::new([0; 32]);
         key.expand(&[info.as_bytes(), &number.to_be_bytes()], HKDF_SHA256)
             .and_then(|okm| okm.fill(&mut *seed))
-            // The library has one error for everything, and 32 bytes are fewer than HKDF can give.
+            // The library's error has no detail, and 32 bytes is well within HKDF's limit.
             .map_err(|aws_lc_rs::error::Unspecified| SignatureError::Mismatch)?;
         Ok(seed)
     }
@@ -124,23 +125,23 @@ impl fmt::Debug for Root {
     }
 }
 
-/// Why words are no root.
+/// An error from parsing recovery words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WordsError {
-    /// Too few or too many.
+    /// The number of words is wrong.
     #[error("{count} words; a root has {WORDS}")]
     Count {
-        /// How many there are.
+        /// The number of words found.
         count: usize,
     },
-    /// A word that is not in the list.
+    /// A word is not in the BIP-39 list.
     #[error("word {number} is not in the list of BIP-39 (English); look for a slip of the pen")]
     Unknown {
-        /// Its place, counted from 1.
+        /// The word's position, starting at 1.
         number: usize,
     },
-    /// The words do not go together.
+    /// The checksum is wrong.
     #[error("the words do not go together: one is another than it was, or two changed places")]
     Checksum,
 }

@@ -1,6 +1,7 @@
-//! Sets of policies by their bytes, and how policies name a target: `cmtp-spec/spec/23-policies.md`.
+//! Policy sets as raw files, and the names by which policies refer to targets
+//! (`cmtp-spec/spec/23-policies.md`).
 //!
-//! What stands in a policy is nothing to the codec: who judges by it reads it.
+//! The codec treats policy text as opaque. The policy engine parses it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,10 +33,11 @@ impl PolicyFiles {
     /// Adds a file.
     ///
     /// # Errors
-    /// [`PolicyFilesError`]: a name that is none or stands already, or more than a set may have.
+    /// Returns [`PolicyFilesError`] if the name is invalid or a duplicate, or the set would exceed
+    /// a limit.
     pub fn insert(&mut self, name: &str, text: impl Into<Bytes>) -> Result<(), PolicyFilesError> {
         let text = text.into();
-        // [POL-6] A node MUST refuse a set with such a file name, or with more files or bytes than may be.
+        // [POL-6] A node MUST reject a set with an invalid file name or too many files or bytes.
         if !is_file_name(name) {
             return Err(PolicyFilesError::Name { name: name.to_owned() });
         }
@@ -54,19 +56,20 @@ impl PolicyFiles {
         Ok(())
     }
 
-    /// Name and bytes of each file, by name.
+    /// Returns the name and content of each file, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.files.iter().map(|(name, bytes)| (name.as_str(), bytes))
     }
 
-    /// Whether there is none.
+    /// Returns whether the set has no files.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// What the digest is of, and what an entry `policy` holds.
+    /// Encodes the set as a listing, which is the input of its digest and the content of a `policy`
+    /// entry.
     pub fn listing(&self) -> Vec<u8> {
-        // [POL-7] The listing: its magic, the number of files, and each with both lengths.
+        // [POL-7] Magic, file count, then each file's length-prefixed name and content.
         let mut out = Vec::with_capacity(HEAD + self.bytes);
         out.extend(MAGIC);
         // Names and files are bounded far below these widths.
@@ -80,16 +83,16 @@ impl PolicyFiles {
         out
     }
 
-    /// The digest of the set.
+    /// Returns the digest of the set.
     pub fn digest(&self) -> Digest {
         // [POL-7] The digest of a set MUST be SHA-256 of its listing.
         Digest::of(&self.listing())
     }
 
-    /// Reads a listing back.
+    /// Decodes a listing.
     ///
     /// # Errors
-    /// [`PolicyFilesError`]: it is none, or of more than a set may have.
+    /// Returns [`PolicyFilesError`] if the listing is malformed or exceeds a limit.
     pub fn from_listing(listing: &[u8]) -> Result<Self, PolicyFilesError> {
         let mut left = listing.strip_prefix(&MAGIC).ok_or(PolicyFilesError::Listing)?;
         let count = u32::from_be_bytes(*take(&mut left)?);
@@ -101,7 +104,7 @@ impl PolicyFiles {
             let length = u32::from_be_bytes(*take(&mut left)?);
             let length = usize::try_from(length).map_err(|_no_memory| PolicyFilesError::Bytes)?;
             let bytes = take_slice(&mut left, length)?;
-            // [POL-7] A reader takes a listing only if its names strictly ascend.
+            // [POL-7] Names must be strictly ascending.
             if files.files.last_key_value().is_some_and(|(last, _)| last.as_str() >= name) {
                 return Err(PolicyFilesError::Listing);
             }
@@ -111,7 +114,7 @@ impl PolicyFiles {
     }
 }
 
-/// How policies name a target: the name, and its beginnings.
+/// The name by which policies refer to a target, with the first opcode in read form.
 ///
 /// ```
 /// use cmtp_codec::{Fqmn, PolicyName};
@@ -127,34 +130,34 @@ pub struct PolicyName {
 }
 
 impl PolicyName {
-    /// The name of a target.
+    /// Returns the policy name of `target`.
     pub fn of(target: &Fqmn) -> Self {
         let opcode = read_form(target.opcode()).name().unwrap_or_default();
         let rest = target.target().split_once(':').map_or("", |(_, rest)| rest);
         Self { text: format!("{opcode}:{rest}") }
     }
 
-    /// The name.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Its beginnings, the longest first; the last is the opcode.
+    /// Returns the name's proper prefixes, longest first. The last one is the opcode.
     pub fn beginnings(&self) -> impl Iterator<Item = &str> {
         self.text.rmatch_indices(':').map(|(at, _)| &self.text[..at])
     }
 
-    /// Its first element.
+    /// Returns the first element.
     pub fn opcode(&self) -> &str {
         self.text.split(':').next().unwrap_or_default()
     }
 }
 
-/// Why files are no policy set.
+/// An error from building or decoding a policy set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PolicyFilesError {
-    /// A file's name.
+    /// A file name is invalid.
     #[error(
         "{name:?}: a policy file has a name of {} bytes at most, of letters, digits and . _ -, which ends in .cedar; rename it",
         limits::POLICY_FILE_NAME_MAX
@@ -163,13 +166,13 @@ pub enum PolicyFilesError {
         /// The name.
         name: String,
     },
-    /// Too many of them.
+    /// The set has too many files.
     #[error("more than {} policy files; put some together", limits::POLICY_FILES_MAX)]
     Files,
-    /// Too much in them.
+    /// The files are too large in total.
     #[error("more than {} bytes of policies; make them fewer or shorter", limits::POLICY_BYTES_MAX)]
     Bytes,
-    /// Bytes that are no listing.
+    /// The listing is malformed, or a file name is repeated.
     #[error("no listing of policy files")]
     Listing,
 }
@@ -194,8 +197,8 @@ fn take_slice<'a>(left: &mut &'a [u8], length: usize) -> Result<&'a [u8], Policy
     Ok(taken)
 }
 
-/// What the names of policy files end with.
+/// The required extension of policy files.
 const EXTENSION: &str = ".cedar";
 const MAGIC: [u8; 8] = *b"CMTPPOL\n";
-/// Bytes of a short listing beside its files.
+/// Capacity reserved for a listing in addition to the files' content.
 const HEAD: usize = 128;

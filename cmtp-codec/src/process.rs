@@ -1,8 +1,9 @@
-//! Whether a message's layers are what its opcode demands: `cmtp-spec/spec/07-processes.md`.
+//! Validation of a message's layers against its opcode's process
+//! (`cmtp-spec/spec/07-processes.md`).
 //!
-//! The opcode's grammar becomes a small graph of states; layers walk it one after the other with the set of states that
-//! they may be in. So time is linear in layers, memory does not grow with them, and the first layer that leaves no
-//! state is the one that does not fit.
+//! Each opcode's grammar is compiled to a small nondeterministic automaton, and the check tracks
+//! the set of possible states. This takes linear time and constant memory in the number of layers.
+//! The first layer that leaves the set empty is the one at fault.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -16,16 +17,16 @@ pub use effect::EffectFields;
 
 mod effect;
 
-/// What the process check looks at in a layer.
+/// The properties of a layer that the process check uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepTaken {
-    /// The kind of step.
+    /// The layer's step.
     pub step: Step,
     /// The layer's own status.
     pub status: Status,
     /// The layer's flags.
     pub flags: LayerFlags,
-    /// What it says of a write's effect; `None` where the layer is withheld.
+    /// The layer's fields about a write's effect, or `None` if the layer is withheld.
     pub effect: Option<EffectFields>,
 }
 
@@ -50,14 +51,14 @@ impl StepTaken {
     }
 }
 
-/// Checks the layers of a message, in their order, against the process of `opcode`.
+/// Checks the layers of a message, in order, against the process of `opcode`.
 ///
 /// # Errors
 ///
-/// The first layer that does not fit.
+/// Returns the first layer that does not match.
 pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessError> {
     let Some((graph, start)) = graph(opcode) else { return check_no_opcode(opcode, steps) };
-    // [PRC-2] Where layer 1 is the last one and an admit layer that refuses, the origin MAY be unsigned.
+    // [PRC-2] The origin MAY be unsigned if the only other layer is an admit layer that rejects.
     let may_be_unsigned =
         matches!(steps, [_, admit] if admit.step == Step::ADMIT && admit.is_error());
 
@@ -78,8 +79,8 @@ pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessE
                 unsigned = true;
                 continue;
             }
-            // [PRC-1] … or a beginning of it whose last layer has a status of 400 or more.
-            // [PRC-10] After such a layer a layer other than `check` MUST NOT follow.
+            // [PRC-1] A prefix of the process is valid if its last layer has status 400 or more.
+            // [PRC-10] Only `check` layers may follow such a layer.
             walk.enter(if current.is_error() { *stop } else { *next });
         }
         if walk.states.is_empty() {
@@ -91,7 +92,7 @@ pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessE
             });
         }
     }
-    // [PRC-1] The layers of a message MUST match the process of its opcode as a whole …
+    // [PRC-1] Otherwise the layers MUST match the complete process.
     if !walk.states.contains(&DONE) {
         let expected = Expected(graph.steps(&walk.states));
         return Err(ProcessError::EndsEarly { layer: steps.len(), expected });
@@ -100,56 +101,56 @@ pub fn check_process(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessE
     effect::check_effect(opcode, steps)
 }
 
-/// The status of a message.
+/// Returns the status of a message.
 pub fn message_status(steps: &[StepTaken]) -> Status {
-    // [PRC-4] The status of a message is the status of its last layer whose status is not 0; 0 if there is none.
+    // [PRC-4] The last nonzero status, or 0 if there is none.
     let mut statuses = steps.iter().rev().map(|current| current.status);
     statuses.find(|&status| status != Status::NONE).unwrap_or(Status::NONE)
 }
 
-/// Checks that resolution made no write of a read.
+/// Checks that name resolution did not turn a read into a write.
 ///
 /// # Errors
 ///
-/// `origin` is a read and `resolved` a write.
+/// Fails if `origin` is a read and `resolved` is a write.
 pub fn check_resolved(origin: Opcode, resolved: &Fqmn) -> Result<(), BecameWrite> {
-    // [PRC-8] Where the origin's target is a read, `resolved` MUST be a read, too.
+    // [PRC-8] If the origin's target is a read, `resolved` MUST also be a read.
     if !is_write(origin) && resolved.is_write() {
         return Err(BecameWrite { resolved: resolved.opcode() });
     }
     Ok(())
 }
 
-/// Why layers are not the process of their opcode. Layers count from 0.
+/// A mismatch between a message's layers and its process. Layers are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProcessError {
-    /// PRC-3.
+    /// The opcode has no process (PRC-3).
     #[error(
         "opcode {0} has no process; a target without a known opcode is refused by admit, and nothing follows"
     )]
     UnknownOpcode(Opcode),
-    /// PRC-1: a layer that no path of the grammar has.
+    /// The grammar does not allow this step here (PRC-1).
     #[error("layer {layer} is {step}, where {expected} could stand")]
     Unexpected {
-        /// The first layer that does not fit.
+        /// The first layer that does not match.
         layer: usize,
         /// Its step.
         step: Step,
-        /// What could have stood there.
+        /// The steps allowed at this position.
         expected: Expected,
     },
-    /// PRC-1: the process is not complete, and the last layer is no refusal.
+    /// The process is incomplete, and the last layer is not an error (PRC-1).
     #[error(
         "layer {layer} is missing: {expected} could stand there, or a refusal in the layer before"
     )]
     EndsEarly {
-        /// The number of layers, which is that of the missing one.
+        /// The number of the missing layer, which equals the number of layers.
         layer: usize,
-        /// What could have stood there.
+        /// The steps allowed at this position.
         expected: Expected,
     },
-    /// PRC-1, PRC-2: the process demands a signature.
+    /// A required signature is missing (PRC-1, PRC-2).
     #[error("layer {layer} ({step}) is not signed, which is allowed only where admit refused")]
     Unsigned {
         /// The layer without a signature.
@@ -157,19 +158,19 @@ pub enum ProcessError {
         /// Its step.
         step: Step,
     },
-    /// PRC-5: the last segment says nothing of the end.
+    /// The last segment does not end the stream (PRC-5).
     #[error("layer {layer} is the last segment and carries neither `complete` nor `cut`")]
     OpenStream {
         /// The last segment.
         layer: usize,
     },
-    /// PRC-5: a segment says that it is the last and is not.
+    /// A segment ends the stream but is not the last (PRC-5).
     #[error("layer {layer} carries `complete` or `cut` and is not the last segment")]
     EndBeforeEnd {
         /// The segment that claims to be the last.
         layer: usize,
     },
-    /// PRC-6: a write was dispatched and not committed, and its end leaves open what came of it.
+    /// A write failed after dispatch and does not report its effect (PRC-6).
     #[error(
         "layer {layer} ends a write after its dispatch and carries neither `outcome-unknown` nor `no-effect`"
     )]
@@ -177,13 +178,13 @@ pub enum ProcessError {
         /// The last layer.
         layer: usize,
     },
-    /// PRC-6: both fields.
+    /// A layer has both `outcome-unknown` and `no-effect` (PRC-6).
     #[error("layer {layer} carries both `outcome-unknown` and `no-effect`")]
     EffectTwice {
         /// The last layer.
         layer: usize,
     },
-    /// PRC-6: a field about the effect where none is in question.
+    /// A layer reports an effect but does not end a write that could have had one (PRC-6).
     #[error(
         "layer {layer} carries `outcome-unknown` or `no-effect`, and ends no write that may have had an effect"
     )]
@@ -194,7 +195,7 @@ pub enum ProcessError {
 }
 
 impl ProcessError {
-    /// The layer at fault; 0, which holds the target, for an unknown opcode.
+    /// Returns the layer at fault. For an unknown opcode this is layer 0, which has the target.
     pub const fn layer(&self) -> usize {
         match self {
             Self::UnknownOpcode(_) => 0,
@@ -209,7 +210,7 @@ impl ProcessError {
         }
     }
 
-    /// The rule of `cmtp-spec/` that the layers break.
+    /// Returns the ID of the violated rule in `cmtp-spec/`.
     pub const fn rule(&self) -> &'static str {
         match self {
             Self::UnknownOpcode(_) => "PRC-3",
@@ -222,7 +223,8 @@ impl ProcessError {
     }
 }
 
-/// Steps that a process allows at some place, in the registry's order; none where the process has ended.
+/// The steps that a process allows at some position, in registry order. Empty if the process has
+/// ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected(pub Vec<Step>);
 
@@ -236,16 +238,16 @@ impl fmt::Display for Expected {
     }
 }
 
-/// A read that would turn into a write.
+/// The error for a read that resolves to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a read was resolved to a write ({resolved}); ask with the write form of the opcode")]
 pub struct BecameWrite {
-    /// The first opcode of what resolution gave.
+    /// The first opcode of the resolved target.
     pub resolved: Opcode,
 }
 
 impl BecameWrite {
-    /// The status with which a node refuses the request.
+    /// Returns the status with which a node rejects the request.
     pub const fn status(&self) -> Status {
         Status::WRITE_FORM_REQUIRED
     }
@@ -253,7 +255,7 @@ impl BecameWrite {
 
 /// Checks a message whose opcode has no process.
 fn check_no_opcode(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessError> {
-    // [PRC-3] Its opcode number is 0, and its process is an origin and an admit layer with a status of 400 or more.
+    // [PRC-3] The opcode is 0, and the layers are an origin and an admit layer that rejects.
     match steps {
         [origin, admit]
             if opcode == NO_OPCODE
@@ -273,7 +275,7 @@ fn check_segments(steps: &[StepTaken]) -> Result<(), ProcessError> {
         if current.step != Step::SEGMENT {
             continue;
         }
-        // [PRC-5] If there is a segment, the last one MUST carry `complete` or `cut`, and no other.
+        // [PRC-5] The last segment, and only that one, MUST carry `complete` or `cut`.
         match (
             Some(layer) == last,
             current.has(LayerFlags::COMPLETE) || current.has(LayerFlags::CUT),
@@ -286,7 +288,8 @@ fn check_segments(steps: &[StepTaken]) -> Result<(), ProcessError> {
     Ok(())
 }
 
-/// The graph of an opcode's process, and its first state; made once, because every message is checked against one.
+/// Returns an opcode's automaton and its start state. They are built once, because every message is
+/// checked.
 fn graph(opcode: Opcode) -> Option<&'static (Graph, StateId)> {
     static GRAPHS: LazyLock<Vec<(Opcode, (Graph, StateId))>> = LazyLock::new(|| {
         let graph = |&opcode: &Opcode| Some((opcode, Graph::of(opcode.process()?)));
@@ -297,31 +300,32 @@ fn graph(opcode: Opcode) -> Option<&'static (Graph, StateId)> {
 
 type StateId = usize;
 
-/// A place in a process.
+/// A state of a process automaton.
 enum State {
-    /// The whole process is over.
+    /// The process is complete.
     Done,
-    /// A layer of this step leads to `next`, and, if it refuses, to `stop` as well.
+    /// A layer of this step leads to `next`, or to `stop` if its status is 400 or more.
     Step { step: Step, signed: bool, next: StateId, stop: StateId },
-    /// Any of these, without a layer.
+    /// A transition to any of these states that consumes no layer.
     Any(Vec<StateId>),
 }
 
-/// A process as states, built from its end to its beginning. Every id in it is an index of `states`.
+/// A process automaton, built backwards from its final state. Every `StateId` indexes `states`.
 struct Graph {
     states: Vec<State>,
 }
 
 impl Graph {
-    /// The graph of a whole message, and its first state.
+    /// Builds the automaton for a whole message and returns it with its start state.
     fn of(process: &Process) -> (Self, StateId) {
         let mut graph = Self { states: vec![State::Done] };
-        // [PRC-1] The whole of it or a beginning: a process stands under `!` as a whole.
+        // [PRC-1] The whole process is implicitly under `!`, so an error may end it early.
         let start = graph.add(process, DONE, DONE);
         (graph, start)
     }
 
-    /// Adds `process`, after which comes `next`, or `stop` after a refusal within. Recursion is as deep as the registry.
+    /// Adds `process`, which continues at `next`, or at `stop` after an error. The registry's
+    /// grammar bounds the recursion.
     fn add(&mut self, process: &Process, next: StateId, stop: StateId) -> StateId {
         match process {
             Process::Step(step) => {
@@ -348,7 +352,7 @@ impl Graph {
                 self.push(State::Any(vec![body, next]))
             }
             Process::Stop(part) => {
-                // A beginning of the part may also be the last of a beginning of what the part stands in.
+                // An error may end only this part, or the enclosing process too.
                 let stopped = self.push(State::Any(vec![next, stop]));
                 self.add(part, next, stopped)
             }
@@ -360,7 +364,7 @@ impl Graph {
         self.states.len() - 1
     }
 
-    /// The steps that `states` wait for, each once, in the registry's order.
+    /// Returns the distinct steps that `states` accept, in registry order.
     fn steps(&self, states: &[StateId]) -> Vec<Step> {
         let mut steps: Vec<Step> = states
             .iter()
@@ -375,7 +379,7 @@ impl Graph {
     }
 }
 
-/// The states that the layers so far may have led to.
+/// The set of states reachable by the layers so far.
 struct Walk<'a> {
     graph: &'a Graph,
     /// `Done` and `Step` states, each once.
@@ -390,7 +394,7 @@ impl<'a> Walk<'a> {
         Self { graph, states: Vec::new(), seen, open: Vec::new() }
     }
 
-    /// Adds a state and all that it reaches without a layer.
+    /// Adds a state, and all states reachable from it without consuming a layer.
     fn enter(&mut self, id: StateId) {
         self.open.push(id);
         while let Some(id) = self.open.pop() {
@@ -404,17 +408,17 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Leaves the states, so that those of the next layer can be entered.
+    /// Removes and returns the current states, so that the next layer's states can be entered.
     fn take_states(&mut self) -> Vec<StateId> {
         self.seen.fill(false);
         std::mem::take(&mut self.states)
     }
 }
 
-/// The opcode number of a message whose target does not begin with an opcode of the table.
+/// The opcode of a message whose target does not start with a registered opcode.
 const NO_OPCODE: Opcode = Opcode(0);
 
-/// The state that a graph begins with and a process ends in.
+/// The final state, which is the first one added to a graph.
 const DONE: StateId = 0;
 
 #[cfg(test)]
@@ -427,8 +431,10 @@ mod tests {
 
     use super::*;
 
-    /// Layers from words such as `origin+ admit serve:404 segment/complete`; `+` is the flag `signed`, `?` the field
-    /// `outcome-unknown`, `-` the field `no-effect`, and `*` says that the layer is withheld.
+    /// Parses layers from words such as `origin+ admit serve:404 segment/complete`.
+    ///
+    /// `+` sets the `signed` flag, `?` adds `outcome-unknown`, `-` adds `no-effect`, and `*`
+    /// withholds the layer.
     fn layers(words: &str) -> Vec<StepTaken> {
         words.split_whitespace().map(layer).collect()
     }
@@ -611,20 +617,20 @@ mod tests {
             (Opcode::SW, "origin+ admit dispatch serve:200 commit:507?"),
             (Opcode::SW, "origin+ admit dispatch serve:200 segment segment:500/cut?"),
             (Opcode::RW, "origin+ admit resolve dispatch serve:500?"),
-            // In the node's own process.
+            // Served in the node's own process.
             (Opcode::SW, "origin+ admit serve:412"),
             (Opcode::SW, "origin+ admit serve:500?"),
             (Opcode::SW, "origin+ admit serve:500-"),
             (Opcode::SW, "origin+ admit serve:200 commit:507"),
             (Opcode::SW, "origin+ admit serve:200 commit:507?"),
             (Opcode::CW, "origin+ admit propose:504?"),
-            // What is withheld is not checked.
+            // Withheld layers are not checked.
             (Opcode::SW, "origin+ admit dispatch serve:504*"),
             (Opcode::SW, "origin+* admit* dispatch* serve:504*"),
-            // [FLD-7] Who asks says nothing of what came of it.
+            // [FLD-7] Effect fields in the origin are ignored.
             (Opcode::SW, "origin+- admit serve:500"),
             (Opcode::S, "origin-? admit serve:200"),
-            // A forwarded write is not bound.
+            // The rule does not apply to forwarded writes.
             (Opcode::PW, "origin+ admit forward:504"),
             (Opcode::PW, "origin+ admit forward:504?"),
             (Opcode::PW, "origin+ admit forward admit dispatch serve:504? check:504?"),
@@ -642,7 +648,7 @@ mod tests {
             (Opcode::SW, "origin+ admit dispatch* serve:504", unsaid(3)),
             (Opcode::SW, "origin+ admit dispatch serve:504?-", twice(3)),
             (Opcode::SW, "origin+ admit serve:500-?", twice(2)),
-            // On a layer before the last, or where the write is committed.
+            // On a layer before the last, or on a committed write.
             (Opcode::SW, "origin+ admit dispatch? serve:504?", misplaced(2)),
             (Opcode::SW, "origin+ admit dispatch? serve:504*", misplaced(2)),
             (Opcode::SW, "origin+ admit dispatch serve:200 commit-", misplaced(4)),
@@ -702,7 +708,7 @@ mod tests {
         assert_eq!(error.layer(), steps.len());
     }
 
-    /// Where a process can end, and where a beginning of it can that a refusal ends.
+    /// The positions at which a process can end, either complete or stopped by an error.
     #[derive(Default)]
     struct Ends {
         whole: BTreeSet<usize>,
@@ -726,7 +732,7 @@ mod tests {
         }
     }
 
-    /// Chapter 7 as it is written: from layer `at` on, by trying everything.
+    /// A reference matcher for chapter 7 that tries every path from layer `at`.
     fn ends(process: &Process, steps: &[StepTaken], at: usize, may_be_unsigned: bool) -> Ends {
         let ends_from = |part, at| ends(part, steps, at, may_be_unsigned);
         let one = |wanted, signed: bool| match steps.get(at) {
@@ -753,7 +759,7 @@ mod tests {
                 parts.iter().map(|part| ends_from(part, at)).fold(Ends::default(), Ends::or)
             }
             Process::Star(part) => {
-                // As often as there are layers is as often as it can be.
+                // There cannot be more repetitions than layers.
                 steps.iter().fold(Ends::at(at), |so_far, _| {
                     let again = Ends { whole: so_far.whole.clone(), ..Ends::default() };
                     so_far.or(again.then(|at| ends_from(part, at)))
@@ -767,7 +773,7 @@ mod tests {
         }
     }
 
-    /// Writes layers that `process` allows, as `choices` say.
+    /// Generates layers that `process` allows, guided by `choices`.
     fn sentence(
         process: &Process,
         choices: &mut impl Iterator<Item = usize>,
@@ -804,7 +810,7 @@ mod tests {
         fn graph_matches_the_reference_matcher(
             opcode in prop::sample::select(Opcode::ALL),
             choices in prop::collection::vec(0_usize..64, 60),
-            // Layer, and what is done to it; most of the time nothing is.
+            // Mutations to apply, each with its layer. There may be none.
             changes in prop::collection::vec((0_usize..12, 0_usize..5, prop::sample::select(Step::ALL)), 0..3),
         ) {
             let process = opcode.process().unwrap();
@@ -830,7 +836,7 @@ mod tests {
             let rule = checked.as_ref().err().map(ProcessError::rule);
             prop_assert_eq!(rule != Some("PRC-1"), fits, "{:?} {:?}", steps, checked);
             prop_assert!(fits || !unchanged);
-            // What fits up to some layer fits in front of every layer that could have stood there.
+            // Replacing the failing layer with any expected step must satisfy the grammar.
             if let Err(ProcessError::Unexpected { layer, step, expected }) = checked {
                 prop_assert!(!expected.0.contains(&step));
                 for step in expected.0 {
@@ -838,7 +844,7 @@ mod tests {
                     let flags = LayerFlags::SIGNED;
                     let status = Status::INTERNAL_ERROR;
                     other.push(StepTaken { step, status, flags, effect: None });
-                    // An unsigned origin may have been excused by a layer that is no longer there.
+                    // The layer that allowed an unsigned origin may have been removed.
                     other[0].flags = flags;
                     let rule = check_process(opcode, &other).err().map(|error| error.rule());
                     prop_assert_ne!(rule, Some("PRC-1"));

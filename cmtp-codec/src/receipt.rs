@@ -1,4 +1,4 @@
-//! Entries and R0, the node's signed promise: `cmtp-spec/spec/13-receipts.md`.
+//! Log entries and R0, the node's signed receipt (`cmtp-spec/spec/13-receipts.md`).
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,32 +14,32 @@ use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::merkle;
 use crate::varint;
 
-/// What a log holds for a message: fixed size, no personal data.
+/// A log entry. It has a fixed size and contains no personal data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What kind of entry it is.
+    /// The entry's type.
     pub entry_type: EntryType,
     /// The first opcode of the target.
     pub opcode: Opcode,
-    /// What is said about it.
+    /// The entry's flags.
     pub flags: EntryFlags,
     /// The message's status.
     pub status: Status,
-    /// Layers under the seal.
+    /// Number of layers under the seal.
     pub layers: u32,
-    /// Microseconds since 1970; the time of the R0 statement.
+    /// The time of the R0 statement, in microseconds since 1970.
     pub time: u64,
-    /// The message's id.
+    /// The message's ID.
     pub message_id: [u8; 16],
-    /// F.
+    /// The seal hash F.
     pub seal: Digest,
 }
 
 impl Entry {
-    /// Bytes of an entry.
+    /// Encoded size in bytes.
     pub const LENGTH: usize = 68;
 
-    /// The entry's bytes.
+    /// Encodes the entry.
     pub fn to_bytes(&self) -> [u8; Self::LENGTH] {
         let mut bytes = [0; Self::LENGTH];
         let mut out = bytes.as_mut_slice();
@@ -55,7 +55,7 @@ impl Entry {
         bytes
     }
 
-    /// Reads an entry; `None` for bytes of another version, or with a time that is none.
+    /// Decodes an entry. Returns `None` if the version is unknown or the time is out of range.
     pub fn from_bytes(bytes: &[u8; Self::LENGTH]) -> Option<Self> {
         let mut bytes = bytes.as_slice();
         if bytes.get_u8() != version() {
@@ -75,7 +75,7 @@ impl Entry {
         (entry.time <= varint::MAX).then_some(entry)
     }
 
-    /// Whether it stands for layers of a message, and not for a note of the node's own.
+    /// Returns whether the entry belongs to a message, as opposed to a note of the node.
     pub const fn is_of_message(&self) -> bool {
         matches!(
             self.entry_type,
@@ -87,41 +87,42 @@ impl Entry {
         )
     }
 
-    /// Whether nothing follows it, where it stands for layers of a message.
+    /// Returns whether this is its message's last entry. Meaningful only if
+    /// [`Entry::is_of_message`].
     pub const fn ends_message(&self) -> bool {
         !matches!(self.entry_type, EntryType::INTENT | EntryType::SEGMENT)
     }
 
-    /// RFC 6962's leaf hash.
+    /// Returns the RFC 6962 leaf hash.
     pub fn leaf(&self) -> Digest {
         merkle::leaf(&self.to_bytes())
     }
 }
 
-/// What the node promises about all entries of a commit.
+/// The statement that a node signs once for all entries of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
-    /// The log's origin line; printable ASCII without space and `+`.
+    /// The log's origin line: printable ASCII without spaces or `+`.
     pub log_origin: String,
-    /// Index of the commit's first entry in the log; `None` where the receipt names none.
+    /// Log index of the commit's first entry, if the receipt attests one.
     pub first_index: Option<u64>,
-    /// Entries of the commit, at least 1.
+    /// Number of entries in the commit, at least 1.
     pub count: u32,
     /// RFC 6962 tree hash over the commit's leaf hashes.
     pub root: Digest,
-    /// How the entries were journalled when the promise was made.
+    /// The journal mode in which the entries were written.
     pub mode: JournalMode,
-    /// Microseconds since 1970.
+    /// The commit time, in microseconds since 1970.
     pub time: u64,
-    /// Seconds until the entries are under a checkpoint; 0 where there is no log.
+    /// Seconds until a checkpoint covers the entries, or 0 if there is no log.
     pub merge_delay: u32,
 }
 
 impl Statement {
-    /// Checks the signature.
+    /// Verifies a signature over the statement.
     ///
     /// # Errors
-    /// [`SignatureError`].
+    /// See [`SignatureError`].
     pub fn verify(&self, key: &PublicKey, signature: &Signature) -> Result<(), SignatureError> {
         key.verify(uses::R0, &self.to_bytes(), signature)
     }
@@ -137,7 +138,7 @@ impl Statement {
         bytes
     }
 
-    /// Bytes that it takes.
+    /// Returns the encoded size in bytes.
     const fn length(&self) -> usize {
         1 + self.log_origin.len() + 8 + 4 + 32 + 1 + 8 + 4
     }
@@ -154,12 +155,12 @@ impl Statement {
     }
 }
 
-/// R0: the statement, its signature, and the way from this message's entry to it.
+/// R0: a signed statement, and the Merkle path from one message's entry to its root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// What is promised.
+    /// The signed statement.
     pub statement: Statement,
-    /// By the SEAL's key, use `r0`.
+    /// The signature by the SEAL's key, with use `r0`.
     pub signature: Signature,
     /// The type of this message's entry.
     pub entry_type: EntryType,
@@ -167,16 +168,16 @@ pub struct Receipt {
     pub opcode: Opcode,
     /// The flags of this message's entry.
     pub entry_flags: EntryFlags,
-    /// The message's id.
+    /// The message's ID.
     pub message_id: [u8; 16],
-    /// The entry's place in the commit.
+    /// The entry's offset in the commit.
     pub offset: u32,
-    /// From the entry's leaf hash to the commit's root.
+    /// The audit path from the entry's leaf hash to the commit's root.
     pub path: Vec<Digest>,
 }
 
 impl Receipt {
-    /// The entry that the receipt is for, over a message with this status, number of layers and seal hash.
+    /// Reconstructs the entry for a message with this status, layer count and seal hash.
     pub fn entry(&self, status: Status, layers: u32, seal: Digest) -> Entry {
         Entry {
             entry_type: self.entry_type,
@@ -190,20 +191,21 @@ impl Receipt {
         }
     }
 
-    /// Checks the signature, and that the path leads from `entry` to the signed root.
+    /// Verifies the signature, and the path from `entry` to the signed root.
     ///
     /// # Errors
-    /// [`ReceiptError`].
+    /// See [`ReceiptError`].
     pub fn verify(&self, key: &PublicKey, entry: &Entry) -> Result<(), ReceiptError> {
         // [RCP-5] A receiver MUST check the signature under the SEAL's key.
         self.statement.verify(key, &self.signature)?;
         self.verify_path(entry)
     }
 
-    /// As [`Receipt::verify`], where the signature may have been verified before.
+    /// Like [`Receipt::verify`], but skips the signature check if the statement is cached in
+    /// `known`.
     ///
     /// # Errors
-    /// [`ReceiptError`].
+    /// See [`ReceiptError`].
     pub fn verify_knowing(
         &self,
         key: &PublicKey,
@@ -228,12 +230,12 @@ impl Receipt {
         }
     }
 
-    /// Whether the entry is one for an interim seal.
+    /// Returns whether the entry belongs to an interim seal.
     pub(crate) fn is_for_interim(&self) -> bool {
         self.entry_type == EntryType::SEGMENT
     }
 
-    /// The index of the entry in the log, where the receipt names one.
+    /// Returns the entry's index in the log, if the receipt attests one.
     pub fn index(&self) -> Option<u64> {
         self.statement.first_index?.checked_add(u64::from(self.offset))
     }
@@ -243,7 +245,7 @@ impl Receipt {
         let length = cursor.u8()?;
         let log_origin = cursor.take(usize::from(length))?;
         let is_printable = |&byte: &u8| byte.is_ascii_graphic() && byte != b'+';
-        // [RCP-13] The log origin MUST be of 1 to `log-origin-max` of these bytes, `offset` less than `count`.
+        // [RCP-13] The log origin MUST be 1 to `log-origin-max` such bytes, and `offset` < `count`.
         if log_origin.is_empty() || !log_origin.iter().all(is_printable) {
             return Err(Kind::LogOrigin.at(base));
         }
@@ -253,7 +255,7 @@ impl Receipt {
         let mode = JournalMode(cursor.u8()?);
         let time = cursor.time()?;
         let merge_delay = cursor.u32()?;
-        // [RCP-3] In mode `wal` first index MUST NOT be 2^64 − 1; in every other mode it MUST be.
+        // [RCP-3] The first index MUST be 2^64 − 1 in every mode except `wal`, and never in `wal`.
         let names_index = first_index != NO_INDEX;
         if names_index != (mode == JournalMode::WAL) {
             return Err(cursor.error(Kind::ReceiptIndex));
@@ -295,14 +297,14 @@ impl Receipt {
         Ok(Self { statement, signature, entry_type, opcode, entry_flags, message_id, offset, path })
     }
 
-    /// The receipt's bytes, as in the SEAL item.
+    /// Encodes the receipt, as in the SEAL item.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.length());
         self.put(&mut bytes);
         bytes
     }
 
-    /// Bytes that it takes.
+    /// Returns the encoded size in bytes.
     pub(crate) const fn length(&self) -> usize {
         self.statement.length() + 64 + 1 + 2 + 2 + 16 + 4 + 1 + 32 * self.path.len()
     }
@@ -321,28 +323,28 @@ impl Receipt {
         }
     }
 
-    /// Reads what [`Receipt::to_bytes`] wrote.
+    /// Decodes the output of [`Receipt::to_bytes`] without verifying it.
     ///
     /// # Errors
-    /// [`DecodeError`] where the bytes break a rule; nothing is verified.
+    /// Returns [`DecodeError`] if the bytes are malformed.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, DecodeError> {
         Self::decode(&bytes.into(), 0)
     }
 }
 
-/// The statements that were verified last, with their keys and signatures.
+/// A cache of recently verified statements, with their keys and signatures.
 ///
-/// All messages of a commit share one statement, so whoever reads answers as they come meets each many times; a signature
-/// costs more than all else in an answer.
+/// All messages of a commit share one statement, so a client sees it many times. Verifying its
+/// signature costs more than all other work on a response.
 #[derive(Debug, Default)]
 pub struct KnownStatements(Mutex<VecDeque<(PublicKey, Signature, Statement)>>);
 
 impl KnownStatements {
-    /// Whether just this statement was verified under this key and signature.
+    /// Returns whether this exact statement was verified with this key and signature.
     fn contains(&self, key: &PublicKey, receipt: &Receipt) -> bool {
         let Receipt { statement, signature, .. } = receipt;
         self.lock().iter().any(|(by, with, known)| {
-            // The signature first: it differs wherever anything does.
+            // Compare the signature first, because it differs whenever anything else does.
             with == signature && by == key && known == statement
         })
     }
@@ -351,7 +353,7 @@ impl KnownStatements {
         self.add(key, receipt.signature, &receipt.statement);
     }
 
-    /// Takes a statement whose signature somebody else answers for.
+    /// Adds a statement without verifying it. The caller is responsible for the signature.
     pub(crate) fn add(&self, key: PublicKey, signature: Signature, statement: &Statement) {
         let mut known = self.lock();
         known.truncate(KNOWN_STATEMENTS - 1);
@@ -359,26 +361,26 @@ impl KnownStatements {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(PublicKey, Signature, Statement)>> {
-        // Every change is sound by itself.
+        // Each update leaves the cache valid, so poisoning can be ignored.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Why an R0 does not hold for a message.
+/// An error from verifying R0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReceiptError {
     /// The statement is not signed by the sealing key.
     #[error("R0: {0}")]
     Signature(#[from] SignatureError),
-    /// The signed root is not over this message's entry.
+    /// The signed root does not cover this message's entry.
     #[error("R0 is for another entry: its path does not lead from this message to the signed root")]
     OtherEntry,
 }
 
-/// The protocol's version, in the octet that an entry has for it.
+/// Returns the protocol version as the single byte that an entry stores.
 const fn version() -> u8 {
-    // The registry's version is far below 2^8, and the entry is laid out for no more.
+    // The version is far below 2^8, so the low byte is enough.
     binding::VERSION.to_be_bytes()[1]
 }
 
@@ -388,9 +390,10 @@ fn array<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
     array
 }
 
-/// Commits whose answers may be on their way to one reader at a time, and a few more; each is of about 150 bytes.
+/// Cache capacity: slightly more than the commits in flight to one client. Each statement takes
+/// about 150 bytes.
 const KNOWN_STATEMENTS: usize = 16;
-/// In place of a first index: the receipt names none.
+/// The wire value for an absent first index.
 const NO_INDEX: u64 = u64::MAX;
 
 #[cfg(test)]
@@ -451,7 +454,7 @@ mod tests {
         assert_eq!(known.lock().len(), 1);
         let (receipt, entry) = &receipts[0];
         let mismatch = Err(ReceiptError::Signature(SignatureError::Mismatch));
-        // Another key, another signature, another statement, each beside what is known.
+        // A different key, signature or statement must miss the cache.
         assert_eq!(receipt.verify_knowing(&other.public(), entry, &known), mismatch);
         let mut forged = receipt.clone();
         forged.signature.0[40] ^= 1;
@@ -459,7 +462,7 @@ mod tests {
         let mut forged = receipt.clone();
         forged.statement.time += 1;
         assert_eq!(forged.verify_knowing(&key.public(), entry, &known), mismatch);
-        // The known one for another entry.
+        // The path is still checked for a cached statement.
         let other_entry = receipt.verify_knowing(&key.public(), &receipts[1].1, &known);
         assert_eq!(other_entry, Err(ReceiptError::OtherEntry));
         assert_eq!(known.lock().len(), 1);

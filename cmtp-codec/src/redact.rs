@@ -12,23 +12,24 @@ use crate::trust::{Unverified, Verified};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Withheld {
-    /// The private field at this place (from 0) of this layer.
+    /// One private field of a layer.
     Field {
         /// The layer's number.
         layer: usize,
-        /// The place among its private fields.
+        /// The zero-based position among the layer's private fields.
         field: usize,
     },
     /// The body of this layer.
     Body(usize),
-    /// The whole of this layer but its core.
+    /// This entire layer, except for its core.
     Layer(usize),
 }
 
 impl Verified<Replay> {
-    /// The message without `parts`; what is not there, or withheld already, stays as it is.
+    /// Returns the message with `parts` withheld. Parts that do not exist or are already withheld
+    /// are ignored.
     ///
-    /// `[STO-8]` No layer hash changes.
+    /// No layer hash changes (`[STO-8]`).
     pub fn withhold(&self, parts: &[Withheld]) -> Unverified<Message> {
         let mut message = self.message.clone();
         for &part in parts {

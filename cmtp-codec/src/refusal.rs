@@ -1,10 +1,11 @@
-//! What a refusal says of itself: `cmtp-spec/spec/08-statuses.md`.
+//! The fields of an error response (`cmtp-spec/spec/08-statuses.md`).
 
 use cmtp_spec::{FieldIndex, Remedy};
 
 use crate::field::Field;
 
-/// The public fields of a layer that refuses: what a program does next, a sentence for a person, and seconds to wait.
+/// Returns the public fields of a layer that rejects a request: a machine-readable remedy, a
+/// human-readable detail, and a retry delay in seconds.
 pub fn refusal_fields(
     remedy: Option<Remedy>,
     detail: String,

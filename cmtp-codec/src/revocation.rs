@@ -9,8 +9,9 @@ use crate::key::{DidError, PublicKey, Signature, SignatureError, SigningKey};
 use crate::recovery::RecoveryCommitment;
 use crate::trust::Verified;
 
-/// A statement that nothing which was granted to a persona before a time counts any more. It is believed only once
-/// [`Revocation::verify`] accepted it.
+/// A statement that revokes everything granted to a persona before a given time.
+///
+/// Do not trust it until [`Revocation::verify`] has accepted it.
 ///
 /// ```
 /// use cmtp_codec::{RecoveryCommitment, Revocation, Root};
@@ -20,19 +21,19 @@ use crate::trust::Verified;
 /// let text = Revocation::sign(persona, 1_760_000_000_000_000, &recovery)?.to_json();
 ///
 /// let committed = RecoveryCommitment::to(&recovery.public());
-/// let believed = Revocation::from_json(&text)?.verify(&committed)?;
-/// assert_eq!(believed.persona, persona);
+/// let verified = Revocation::from_json(&text)?.verify(&committed)?;
+/// assert_eq!(verified.persona, persona);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revocation {
-    /// Whose grants are over.
+    /// The persona whose grants are revoked.
     pub persona: PublicKey,
-    /// Those from before this time, microseconds since 1970.
+    /// Grants made before this time are revoked. In microseconds since 1970.
     pub not_before: u64,
     /// The persona's recovery key.
     pub recovery: PublicKey,
-    /// By the recovery key.
+    /// The recovery key's signature.
     pub signature: Signature,
 }
 
@@ -40,7 +41,7 @@ impl Revocation {
     /// Signs a statement.
     ///
     /// # Errors
-    /// [`RevocationError::Time`] where the time is 2^53 or later.
+    /// Returns [`RevocationError::Time`] if `not_before` is 2^53 or more.
     pub fn sign(
         persona: PublicKey,
         not_before: u64,
@@ -53,12 +54,12 @@ impl Revocation {
         Ok(statement)
     }
 
-    /// Whether the persona's recovery key made the statement, by the commitment that the persona showed.
+    /// Verifies that the statement is signed by the recovery key that the persona committed to.
     ///
     /// # Errors
-    /// [`RevocationError::OtherKey`], [`RevocationError::Signature`].
+    /// Returns [`RevocationError::OtherKey`] or [`RevocationError::Signature`].
     pub fn verify(self, committed: &RecoveryCommitment) -> Result<Verified<Self>, RevocationError> {
-        // [IDY-5] A receiver MUST refuse a statement unless the commitment is that of its recovery key …
+        // [IDY-5] A receiver MUST reject a statement unless its key matches the commitment …
         if RecoveryCommitment::to(&self.recovery) != *committed {
             return Err(RevocationError::OtherKey);
         }
@@ -67,7 +68,7 @@ impl Revocation {
         Ok(Verified::new(self))
     }
 
-    /// The statement as it travels: one line of JSON, without a line end.
+    /// Encodes the statement as one line of JSON, without a newline.
     pub fn to_json(&self) -> String {
         let text = Text {
             did: self.persona.to_string(),
@@ -75,16 +76,16 @@ impl Revocation {
             recovery_key: self.recovery.to_string(),
             signature: BASE64URL_NOPAD.encode(&self.signature.0),
         };
-        // Texts and a number are always JSON.
+        // Serializing strings and a number cannot fail.
         serde_json::to_string(&text).unwrap_or_default()
     }
 
-    /// Reads what [`Revocation::to_json`] wrote; the signature is not checked.
+    /// Parses the output of [`Revocation::to_json`] without verifying the signature.
     ///
     /// # Errors
-    /// [`RevocationError`] where the text says anything else or more.
+    /// Returns [`RevocationError`] if the text is malformed or has extra members.
     pub fn from_json(text: &str) -> Result<Self, RevocationError> {
-        // [IDY-6] A reader MUST refuse another text, and one longer than `revocation-max`.
+        // [IDY-6] A parser MUST reject any other text, and any longer than `revocation-max`.
         if text.len() as u64 > limits::REVOCATION_MAX {
             return Err(RevocationError::TooLong);
         }
@@ -101,7 +102,7 @@ impl Revocation {
         })
     }
 
-    /// What is signed.
+    /// Returns the bytes that are signed.
     pub(crate) fn payload(&self) -> [u8; 40] {
         let mut payload = [0; 40];
         payload[..32].copy_from_slice(&self.persona.0);
@@ -110,23 +111,23 @@ impl Revocation {
     }
 }
 
-/// Why a statement is not believed, or is none.
+/// An error from signing, parsing or verifying a [`Revocation`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RevocationError {
-    /// More bytes than a statement has.
+    /// The text exceeds `revocation-max` bytes.
     #[error("more than {} bytes: that is no revocation statement", limits::REVOCATION_MAX)]
     TooLong,
-    /// Not the JSON of a statement.
+    /// The text is not the JSON of a statement.
     #[error("no revocation statement: {0}")]
     Text(String),
-    /// A time that not every reader of JSON reads alike.
+    /// The time is too large for all JSON parsers to represent exactly.
     #[error("the time is not below 2^53 microseconds")]
     Time,
-    /// The persona's DID is none.
+    /// The persona's DID is invalid.
     #[error("did: {0}")]
     Did(#[source] DidError),
-    /// The recovery key's DID is none.
+    /// The recovery key's DID is invalid.
     #[error("recoveryKey: {0}")]
     RecoveryKey(#[source] DidError),
     /// The signature is not 64 bytes of base64url.
@@ -135,12 +136,12 @@ pub enum RevocationError {
     /// The persona committed to another recovery key.
     #[error("the persona committed to another recovery key than the statement's")]
     OtherKey,
-    /// The recovery key did not sign this.
+    /// The recovery key's signature is invalid.
     #[error("recovery key: {0}")]
     Signature(#[from] SignatureError),
 }
 
-/// The members, each once and no other.
+/// The JSON form of a statement. Duplicate and unknown members are rejected.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Text {
@@ -154,5 +155,5 @@ const fn check_time(time: u64) -> Result<(), RevocationError> {
     if time < TIME_END { Ok(()) } else { Err(RevocationError::Time) }
 }
 
-/// Integers below it are exact in every reader of JSON.
+/// Integers below this bound are exact in every JSON parser.
 const TIME_END: u64 = 1 << 53;

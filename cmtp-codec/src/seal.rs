@@ -1,4 +1,5 @@
-//! Seals: what ends a message. `cmtp-spec/spec/02-frames.md`, `cmtp-spec/spec/04-hashing.md`.
+//! Seals, which close a message's chain (`cmtp-spec/spec/02-frames.md`,
+//! `cmtp-spec/spec/04-hashing.md`).
 
 use bytes::{BufMut, Bytes};
 
@@ -12,24 +13,25 @@ use crate::keylist::KeyList;
 use crate::receipt::Receipt;
 use crate::varint;
 
-/// The payload of SEAL and INTERIM: who sealed, the seal hash, and what came with it.
+/// The payload of a SEAL or INTERIM frame: the sealing key, the seal hash and the items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seal {
     /// The sealing node's layer key.
     pub key: PublicKey,
-    /// F.
+    /// The seal hash: F for a final seal.
     pub hash: Digest,
-    /// R0.
+    /// The node's signed receipt, R0.
     pub receipt: Option<Receipt>,
-    /// A refusal before a token was accepted: no entry, no R0.
+    /// Whether the message has no entry and no R0, as when it is rejected before a token is
+    /// accepted.
     pub unlogged: bool,
-    /// The answer recorded for an earlier request with the same bytes.
+    /// Whether this is the recorded response to an earlier request with the same bytes.
     pub recorded: bool,
-    /// The node refused without reading the body of layer 0.
+    /// Whether the node rejected the request without reading the body of layer 0.
     pub body_unread: bool,
-    /// The node's key list; saved files only.
+    /// The node's key list. Only in saved files.
     pub keys: Option<KeyList>,
-    /// The layer hashes; saved files only.
+    /// The layer hashes. Only in saved files.
     pub heads: Option<Vec<Digest>>,
     /// R1 or R2: a C2SP tlog-proof.
     pub proof: Option<Bytes>,
@@ -37,12 +39,12 @@ pub struct Seal {
     pub skipped: bool,
 }
 
-/// F over a chain of `layers` whose last hash is `head`.
+/// Returns F for a chain of `layers` layers whose last hash is `head`.
 pub(crate) fn final_hash(key: &PublicKey, layers: u32, head: Digest) -> Digest {
     hash(tags::FINAL_SEAL, key, layers, head)
 }
 
-/// The interim seal over a chain that goes on.
+/// Returns the interim seal hash for an unfinished chain.
 pub(crate) fn interim_hash(key: &PublicKey, layers: u32, head: Digest) -> Digest {
     hash(tags::INTERIM_SEAL, key, layers, head)
 }
@@ -56,7 +58,7 @@ fn hash(tag: [u8; 8], key: &PublicKey, layers: u32, head: Digest) -> Digest {
 }
 
 impl Seal {
-    /// A seal without items; it needs a receipt or `unlogged` before it can travel.
+    /// Creates a seal without items. Set `receipt` or `unlogged` before sending it.
     pub const fn new(key: PublicKey, hash: Digest) -> Self {
         Self {
             key,
@@ -78,7 +80,7 @@ impl Seal {
         if seal.receipt.is_some() == seal.unlogged {
             return Err(Kind::SealItems.at(base));
         }
-        // [RCP-14] The entry type of an INTERIM MUST be `segment`, that of a SEAL another.
+        // [RCP-14] A SEAL's entry type MUST NOT be `segment`, which is for INTERIM.
         if seal.receipt.as_ref().is_some_and(Receipt::is_for_interim) {
             return Err(Kind::ReceiptType.at(base));
         }
@@ -111,7 +113,7 @@ impl Seal {
         while cursor.remaining() > 0 {
             let start = cursor.error(Kind::ItemOrder);
             let item = SealItemType(cursor.varint()?);
-            // [FRM-12] Items MUST stand in strictly ascending order of type.
+            // [FRM-12] Items MUST be in strictly ascending order of type.
             if last.is_some_and(|last| last >= item) {
                 return Err(start);
             }
@@ -202,7 +204,7 @@ fn empty(value: &[u8], at: u64) -> Result<bool, DecodeError> {
 fn check_proof(value: &Bytes, at: u64) -> Result<Bytes, DecodeError> {
     let header = binding::TLOG_PROOF_HEADER;
     let rest = std::str::from_utf8(value).ok().and_then(|proof| proof.strip_prefix(header));
-    // [FRM-15] `proof` MUST be UTF-8 and begin with the line `c2sp.org/tlog-proof@v1`.
+    // [FRM-15] `proof` MUST be UTF-8 and start with the line `c2sp.org/tlog-proof@v1`.
     match rest {
         Some(rest) if rest.starts_with('\n') => Ok(value.clone()),
         _ => Err(Kind::ItemPayload.at(at)),

@@ -1,6 +1,7 @@
-//! The session handshake: its messages and its transcript. `cmtp-spec/spec/22-sessions.md`.
+//! The messages and transcript of the session handshake (`cmtp-spec/spec/22-sessions.md`).
 //!
-//! Who makes a message keeps its bytes: they are what the transcript hashes, and not what the message says.
+//! The transcript hashes the exact bytes of each message, not its parsed value. A sender must
+//! therefore store the bytes that it sent.
 
 mod messages;
 
@@ -16,7 +17,7 @@ pub use messages::{
     NotAGrant, Random, Renew, ScopeError, ScopeTexts,
 };
 
-/// th_i: all messages so far, in their order.
+/// The running hash th_i over the first i handshake messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transcript {
     step: u8,
@@ -24,20 +25,20 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    /// th_0: no message yet.
+    /// The empty transcript, th_0.
     pub const START: Self = Self { step: 0, hash: Digest::ZERO };
 
-    /// A transcript that was carried elsewhere meanwhile.
+    /// Restores a transcript from its step and hash.
     pub const fn resumed(step: u8, hash: Digest) -> Self {
         Self { step, hash }
     }
 
-    /// th_6, of a renewal alone.
+    /// Returns th_6, the transcript of a renewal, which covers only that message.
     pub fn of_renewal(message: &[u8]) -> Self {
         Self { step: RENEWAL - 1, hash: Digest::ZERO }.then(message)
     }
 
-    /// Takes the next message, byte for byte as it was sent.
+    /// Appends the next message, exactly as it was sent.
     #[must_use]
     pub fn then(self, message: &[u8]) -> Self {
         let step = self.step.saturating_add(1);
@@ -48,17 +49,17 @@ impl Transcript {
         Self { step, hash: image.digest() }
     }
 
-    /// i.
+    /// Returns the step i.
     pub const fn step(&self) -> u8 {
         self.step
     }
 
-    /// th_i itself.
+    /// Returns the hash th_i.
     pub const fn hash(&self) -> Digest {
         self.hash
     }
 
-    /// Who signs after this message, and where; a hello is not signed.
+    /// Returns the signature use for this step. A hello is not signed.
     const fn signature_use(&self) -> &'static str {
         match self.step {
             2 => uses::SESSION_CALL,
@@ -70,27 +71,28 @@ impl Transcript {
     }
 }
 
-/// Where a handshake takes place: on which connection, between whom.
+/// The connection and parties that handshake signatures are bound to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parties {
     /// E_s, the connection's exporter value for sessions.
     pub exporter: [u8; 32],
     /// The node's root key.
     pub node: PublicKey,
-    /// Who wants the session.
+    /// The persona that requests the session.
     pub persona: PublicKey,
 }
 
 impl Parties {
-    /// Signs the transcript up to here.
+    /// Signs the transcript.
     pub fn sign(&self, transcript: Transcript, key: &SigningKey) -> Signature {
         key.sign(transcript.signature_use(), &self.payload(transcript))
     }
 
-    /// [SES-9] Each side MUST verify each signature before it uses the message.
+    /// Verifies a signature over the transcript. Each side MUST do so before it uses the message
+    /// (`[SES-9]`).
     ///
     /// # Errors
-    /// [`SignatureError`].
+    /// See [`SignatureError`].
     pub fn verify(
         &self,
         transcript: Transcript,
@@ -105,7 +107,7 @@ impl Parties {
     }
 }
 
-/// The five targets that need no token, by their last element.
+/// The five targets that need no token, named after their last element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionTarget {
     /// `0xI:session:hello`
@@ -121,7 +123,7 @@ pub enum SessionTarget {
 }
 
 impl SessionTarget {
-    /// The target with this text; `None` for every other.
+    /// Returns the session target with this text, if there is one.
     pub fn of(target: &str) -> Option<Self> {
         match target {
             binding::SESSION_HELLO => Some(Self::Hello),
@@ -133,38 +135,38 @@ impl SessionTarget {
         }
     }
 
-    /// Whether what succeeds has an effect, which is journalled.
+    /// Returns whether a successful request has an effect, and is therefore journalled.
     pub const fn has_effect(self) -> bool {
         matches!(self, Self::Consent | Self::Renew | Self::Revoke)
     }
 }
 
-/// The field that carries a signature of the handshake.
+/// Returns the field that carries a handshake signature.
 pub fn signature_field(signature: &Signature) -> Field {
     literal(binding::SESSION_SIGNATURE, signature.0.to_vec())
 }
 
-/// The field that carries what only the node can read.
+/// Returns the field that carries the cookie, which only the node can read.
 pub fn cookie_field(cookie: Vec<u8>) -> Field {
     literal(binding::SESSION_COOKIE, cookie)
 }
 
-/// The field in which the answer to a consent says what the grant is.
+/// Returns the field that describes the grant in the response to a consent.
 pub fn granted_field(granted: &Granted) -> Field {
     literal(binding::SESSION_GRANT, granted.to_bytes())
 }
 
-/// The grant that the answer to a consent says.
+/// Returns the grant described in the response to a consent.
 pub fn granted_of(layer: &Layer) -> Option<Granted> {
     Granted::from_bytes(unique_private_field(layer, binding::SESSION_GRANT)?).ok()
 }
 
-/// The signature that a layer carries: among its private fields, once.
+/// Returns a layer's handshake signature, which must be private and appear exactly once.
 pub fn signature_of(layer: &Layer) -> Option<Signature> {
     Some(Signature(unique_private_field(layer, binding::SESSION_SIGNATURE)?.try_into().ok()?))
 }
 
-/// The cookie that a layer carries.
+/// Returns the cookie that a layer carries.
 pub fn cookie_of(layer: &Layer) -> Option<&[u8]> {
     let cookie = unique_private_field(layer, binding::SESSION_COOKIE)?;
     (1..=limits::SESSION_COOKIE_MAX).contains(&(cookie.len() as u64)).then_some(cookie)
@@ -181,7 +183,7 @@ fn literal(name: &'static str, value: Vec<u8>) -> Field {
     Field { name: Name::literal(name), value: value.into() }
 }
 
-/// i of a renewal's only message.
+/// The step of a renewal's only message.
 const RENEWAL: u8 = 6;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The stored form of a message, `.cmtp` files: `cmtp-spec/spec/12-stored.md`.
+//! The `.cmtp` file format for stored messages (`cmtp-spec/spec/12-stored.md`).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,26 +13,26 @@ use crate::trust::{Unverified, Verified};
 use crate::varint;
 
 impl Unverified<Message> {
-    /// Reads a stored message.
+    /// Decodes a stored message.
     ///
     /// # Errors
-    /// [`StoredError`], with the byte and the layer where reading ended.
+    /// Returns [`StoredError`] with the byte offset and layer at which decoding failed.
     pub fn from_stored(file: impl Into<Bytes>) -> Result<Self, StoredError> {
         let file = file.into();
         let in_header = |error| StoredError { error, place: None };
-        // [STO-4] A file above `stored-max` bytes MUST be refused.
+        // [STO-4] A file above `stored-max` bytes MUST be rejected.
         if file.len() as u64 > limits::STORED_MAX {
             return Err(in_header(Kind::LimitExceeded.at(0)));
         }
         let magic = binding::STORED_MAGIC;
-        // [STO-10] A file that does not begin with the magic bytes MUST be refused.
+        // [STO-10] A file that does not start with the magic bytes MUST be rejected.
         let rest = file.strip_prefix(&magic).ok_or(in_header(Kind::BadMagic.at(0)))?;
         let after_magic = magic.len() as u64;
         let header = match varint::read(rest) {
             varint::Read::Value(version, length) if version == u64::from(binding::VERSION) => {
                 magic.len() + length
             }
-            // [STO-6] Another version MUST be refused with an error that names it.
+            // [STO-6] Another version MUST be rejected with an error that names it.
             varint::Read::Value(..) => return Err(in_header(Kind::UnknownVersion.at(after_magic))),
             varint::Read::Incomplete => return Err(in_header(Kind::EndsEarly.at(after_magic))),
             varint::Read::NotMinimal => return Err(in_header(Kind::NotMinimal.at(after_magic))),
@@ -42,7 +42,7 @@ impl Unverified<Message> {
 }
 
 impl Message {
-    /// Writes the stored form.
+    /// Encodes the message in stored form.
     pub fn to_stored(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_slice(&binding::STORED_MAGIC);
@@ -60,10 +60,11 @@ impl Message {
 }
 
 impl Verified<Replay> {
-    /// The message as it is to be saved: with `heads`, so that a later change can be named.
+    /// Returns the message prepared for saving. It includes `heads`, so that a verifier can
+    /// identify an altered layer.
     pub fn to_saved(&self) -> Message {
         let mut message = self.message.clone();
-        // [STO-5] Who stores an answer SHOULD add `heads`, for up to `heads-max` layers.
+        // [STO-5] A stored response SHOULD include `heads`, for up to `heads-max` layers.
         if self.heads.len() as u64 <= limits::HEADS_MAX {
             message.seal.heads = Some(self.heads.clone());
         }
@@ -72,13 +73,13 @@ impl Verified<Replay> {
     }
 }
 
-/// Bytes that are no stored message, and where reading ended.
+/// An error from decoding a stored message, and its location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{error}", PlacePrefix(*place))]
 pub struct StoredError {
-    /// What is wrong, and at which byte of the file.
+    /// The error and its byte offset in the file.
     pub error: DecodeError,
-    /// Which part of the message was being read; `None` in the file's header.
+    /// The part of the message being decoded, or `None` for the file's header.
     pub place: Option<Place>,
 }
 
@@ -109,7 +110,7 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
         let place = Some(place);
         let frame = reader.next_frame().map_err(|error| StoredError { error, place })?;
         let here = |kind: Kind| StoredError { error: kind.at(start), place };
-        // [STO-2] It MUST NOT hold unknown frames.
+        // [STO-2] A stored message MUST NOT contain unknown frames.
         if reader.skipped() > 0 {
             return Err(here(Kind::UnknownInFile));
         }
@@ -118,7 +119,7 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
             Some(Part::Seal(seal)) => sealed = Some(*seal),
-            // AUTH has no place in a stored message; the assembler refused it.
+            // The assembler has already rejected AUTH in a stored message.
             Some(Part::Auth(_)) | None => {}
         }
     }

@@ -4,7 +4,7 @@ use cmtp_spec::{Status, binding, limits};
 
 use crate::fqmn::{Fqmn, OPCODE_PREFIX};
 
-/// The NATS subject that a target maps to.
+/// Returns the NATS subject that a target maps to.
 ///
 /// ```
 /// # use cmtp_codec::{Fqmn, subject};
@@ -15,10 +15,10 @@ use crate::fqmn::{Fqmn, OPCODE_PREFIX};
 ///
 /// # Errors
 ///
-/// The subject would be longer than `subject-max`.
+/// Fails if the subject would be longer than `subject-max`.
 pub fn subject(fqmn: &Fqmn) -> Result<String, SubjectTooLong> {
     let mut subject = String::from(binding::SUBJECT_PREFIX);
-    // [FQN-10] The mapping MUST NOT depend on anything but opcode and resource: elements are these and no arguments.
+    // [FQN-10] The mapping MUST depend only on opcode and resource. `elements` omits arguments.
     let mut elements = fqmn.elements();
     if let Some(opcode) = elements.next() {
         let name = opcode.to_string().to_ascii_lowercase();
@@ -26,7 +26,7 @@ pub fn subject(fqmn: &Fqmn) -> Result<String, SubjectTooLong> {
     }
     for element in elements {
         subject.push('.');
-        // [FQN-10] Two targets have the same subject only if they are equal: `.` and `=` stand in no token unescaped.
+        // [FQN-10] Escaping `.` and `=` ensures that different targets have different subjects.
         for byte in element.decoded().bytes() {
             match byte {
                 b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' => subject.push(char::from(byte)),
@@ -34,20 +34,20 @@ pub fn subject(fqmn: &Fqmn) -> Result<String, SubjectTooLong> {
             }
         }
     }
-    // [FQN-11] A subject longer than `subject-max` bytes MUST be refused with status 414.
+    // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.
     if is_too_long(&subject) { Err(SubjectTooLong { length: subject.len() }) } else { Ok(subject) }
 }
 
-/// Checks a subject that a configuration names.
+/// Validates a configured subject.
 ///
 /// # Errors
 ///
-/// The first thing that makes it unusable.
+/// Returns the first problem found.
 pub fn check_subject(subject: &str) -> Result<(), SubjectError> {
     if is_too_long(subject) {
         return Err(SubjectTooLong { length: subject.len() }.into());
     }
-    // [NAT-2] A subject MUST NOT begin with `$` or `_INBOX`, and MUST NOT hold …
+    // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, and MUST NOT contain …
     if subject.starts_with('$') || subject.starts_with(INBOX) {
         return Err(SubjectError::Internal);
     }
@@ -55,7 +55,7 @@ pub fn check_subject(subject: &str) -> Result<(), SubjectError> {
     if subject.split('.').any(str::is_empty) {
         return Err(SubjectError::EmptyToken);
     }
-    // [NAT-2] … a wildcard, white space or a control character.
+    // [NAT-2] … a wildcard, whitespace or a control character.
     let unusable = |c: char| matches!(c, '*' | '>') || c.is_whitespace() || c.is_control();
     match subject.char_indices().find(|&(_, character)| unusable(character)) {
         Some((offset, character)) => Err(SubjectError::Character { character, offset }),
@@ -63,40 +63,40 @@ pub fn check_subject(subject: &str) -> Result<(), SubjectError> {
     }
 }
 
-/// A subject longer than `subject-max`.
+/// The error for a subject longer than `subject-max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the subject has {length} bytes and may have {}; shorten the target", limits::SUBJECT_MAX)]
 pub struct SubjectTooLong {
-    /// Bytes that the subject has, prefix included.
+    /// The subject's length in bytes, including the prefix.
     pub length: usize,
 }
 
 impl SubjectTooLong {
-    /// The status with which a node refuses the request.
+    /// Returns the status with which a node rejects the request.
     pub const fn status(&self) -> Status {
         Status::TARGET_TOO_LONG
     }
 }
 
-/// Why a configured subject can't be used.
+/// An error from validating a configured subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubjectError {
-    /// FQN-11.
+    /// The subject is too long (FQN-11).
     #[error(transparent)]
     TooLong(#[from] SubjectTooLong),
-    /// NAT-2: belongs to NATS itself.
+    /// The subject is reserved for NATS (NAT-2).
     #[error("subjects that begin with $ or _INBOX belong to NATS itself; choose another")]
     Internal,
-    /// NAT-2: nothing between two dots or at an end.
+    /// A token is empty (NAT-2).
     #[error("an empty token; take the dot away or write something")]
     EmptyToken,
-    /// NAT-2: a character that no subject may have.
+    /// The subject contains a wildcard, whitespace or a control character (NAT-2).
     #[error("byte {offset}: {character:?} can't stand in a subject that is published to")]
     Character {
-        /// The culprit.
+        /// The invalid character.
         character: char,
-        /// Bytes before it.
+        /// Its byte offset.
         offset: usize,
     },
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::fqmn::tests::targets;
 
-    /// The inverse of the mapping, which a mapping that is injective has.
+    /// Inverts the mapping, which shows that it is injective.
     fn target_of(subject: &str) -> String {
         let mut tokens = subject.strip_prefix(binding::SUBJECT_PREFIX).unwrap().split('.');
         let letters = tokens.next().unwrap().to_ascii_uppercase();

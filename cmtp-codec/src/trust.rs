@@ -1,18 +1,21 @@
-//! Trust is a type: what acts on something takes it [`Verified`], and only a `verify` makes one.
+//! Wrappers that track verification in the type system.
+//!
+//! Code that acts on a value requires it to be [`Verified`], and only this crate's verification
+//! functions can construct that.
 
 use std::ops::Deref;
 
-/// Something that was checked.
+/// A value that has passed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified<T>(T);
 
 impl<T> Verified<T> {
-    /// To be called by a `verify` once it is sure.
+    /// Wraps a value. Call this only after all checks have passed.
     pub(crate) const fn new(value: T) -> Self {
         Self(value)
     }
 
-    /// The value; that it was checked is forgotten.
+    /// Unwraps the value, discarding the proof of verification.
     pub fn into_inner(self) -> T {
         self.0
     }
@@ -26,22 +29,22 @@ impl<T> Deref for Verified<T> {
     }
 }
 
-/// Something that came from elsewhere and was not checked.
+/// An untrusted value that has not been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unverified<T>(T);
 
 impl<T> Unverified<T> {
-    /// Marks `value` as not checked.
+    /// Marks `value` as unverified.
     pub const fn new(value: T) -> Self {
         Self(value)
     }
 
-    /// Looks at the value although nobody checked it: for display and diagnosis, never to act on.
+    /// Borrows the unverified value. Use it for display and diagnostics, never to act on.
     pub const fn untrusted(&self) -> &T {
         &self.0
     }
 
-    /// Takes the value although nobody checked it.
+    /// Unwraps the value without verifying it.
     pub fn into_untrusted(self) -> T {
         self.0
     }

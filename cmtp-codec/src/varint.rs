@@ -2,21 +2,23 @@
 
 use bytes::BufMut;
 
-/// The largest value that fits.
+/// The largest value that a varint can encode.
 pub const MAX: u64 = (1 << 62) - 1;
 
-/// What the first bytes of a buffer hold. Closed: reading has these three outcomes.
+/// The result of [`read`].
+///
+/// Exhaustive, because there are only these three outcomes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// A value and the number of its bytes.
+    /// A value and its encoded length in bytes.
     Value(u64, usize),
     /// More bytes are needed.
     Incomplete,
-    /// A value that a shorter form could hold.
+    /// The value is not in its shortest form.
     NotMinimal,
 }
 
-/// Reads a varint at the start of `input`, which may go on behind it.
+/// Decodes a varint at the start of `input`, ignoring any bytes after it.
 ///
 /// ```
 /// use cmtp_codec::varint::{Read, read};
@@ -35,18 +37,18 @@ pub fn read(input: &[u8]) -> Read {
     let Some(bytes) = input.get(1..length) else { return Read::Incomplete };
     let value =
         bytes.iter().fold(u64::from(first & 0x3f), |value, &byte| value << 8 | u64::from(byte));
-    // [CNV-1] A varint MUST be in the shortest form that holds its value.
+    // [CNV-1] A varint MUST use the shortest possible form.
     if length_of(value) == length { Read::Value(value, length) } else { Read::NotMinimal }
 }
 
 /// Writes `value` in its shortest form.
 ///
-/// Values above [`MAX`] can't be written; every number that reaches this is bounded below it by its type or by a check
-/// on the way in, and a debug build asserts it.
+/// `value` must not exceed [`MAX`], which debug builds assert. Every caller bounds it by its type
+/// or by an earlier check.
 #[inline(always)]
 pub(crate) fn write(value: u64, out: &mut impl BufMut) {
     debug_assert!(value <= MAX);
-    // Of a length that the compiler knows each, which takes one store and no call.
+    // Each arm has a constant length, so it compiles to one store without a call.
     match length_of(value) {
         1 => out.put_slice(&[value as u8]),
         2 => out.put_slice(&(value as u16 | 1 << 14).to_be_bytes()),
@@ -55,7 +57,7 @@ pub(crate) fn write(value: u64, out: &mut impl BufMut) {
     }
 }
 
-/// The number of bytes that `value` takes.
+/// Returns the encoded length of `value` in bytes.
 #[inline]
 pub(crate) const fn length_of(value: u64) -> usize {
     match value {

@@ -1,4 +1,5 @@
-//! Verifies a message as its parts come: `cmtp-spec/spec/12-stored.md`, `cmtp-spec/spec/13-receipts.md`.
+//! Incremental message verification (`cmtp-spec/spec/12-stored.md`,
+//! `cmtp-spec/spec/13-receipts.md`).
 
 #[cfg(not(target_arch = "wasm32"))]
 mod journalled;
@@ -26,17 +27,20 @@ use crate::session::SessionTarget;
 use crate::trust::Verified;
 use crate::verify::process::{Clock, Resolutions};
 
-/// A message under verification: it takes layers and seals in their order, and each once.
+/// An incremental verifier for one message. Pass it each layer and seal once, in order.
 ///
-/// What came before an interim seal that it took is the sealing node's word from then on, though the message goes on.
-/// Layers are not kept unless [`Verifier::keeping`] asks for it; without that six bytes stay of each.
+/// Once an interim seal is accepted, the sealing node has attested all layers before it, even
+/// though the message continues.
+///
+/// Layers are stored only if [`Verifier::keeping`] is set. Otherwise the verifier retains only a
+/// [`StepTaken`] of a few bytes per layer.
 ///
 /// ```
 /// use std::sync::Arc;
 ///
 /// use cmtp_codec::{KeyList, Message, PublicKey, Unverified, Verified, Verifier};
 ///
-/// /// What `Unverified<Message>::verify` does, but for `heads` and the place of a fault.
+/// /// Like `Unverified<Message>::verify`, except for `heads` and the location of errors.
 /// fn verify(
 ///     message: Message,
 ///     root: PublicKey,
@@ -55,7 +59,8 @@ pub struct Verifier {
     root: Option<PublicKey>,
     keys: Option<Arc<Verified<KeyList>>>,
     chain: Chain,
-    /// [PRC-4] Carried along: to look for it under each seal would take time by the square of a stream's length.
+    /// [PRC-4] The running status. Searching for it at each seal would be quadratic in the stream's
+    /// length.
     status: Status,
     request: Option<OriginFields>,
     steps: Vec<StepTaken>,
@@ -67,7 +72,7 @@ pub struct Verifier {
     retained: Option<Retained>,
 }
 
-/// What is asked for, as the origin says it, where that is not withheld.
+/// The fields of the origin that seals are checked against.
 #[derive(Clone, Copy, Debug)]
 struct OriginFields {
     opcode: Opcode,
@@ -83,18 +88,18 @@ struct Retained {
     interims: Vec<(u32, Seal)>,
 }
 
-/// What a whole message turned out to be.
+/// The result of verifying a complete message.
 #[derive(Debug)]
 pub struct Judgement {
     /// The number of layers.
     pub layers: u32,
     /// The status of the message.
     pub status: Status,
-    /// What the message proves.
+    /// The verdict on the message's authenticity.
     pub verdict: Verdict,
-    /// What is known of its entry in the log.
+    /// The evidence that the message's entry is in the log.
     pub standing: LogInclusion,
-    /// Whether the steps are those that the opcode demands.
+    /// Whether the steps follow the opcode's process.
     pub process: ProcessVerdict,
     /// The final seal.
     pub seal: Seal,
@@ -102,8 +107,9 @@ pub struct Judgement {
 }
 
 impl Verifier {
-    /// Begins a message. `root` is the node's root key that the caller trusts and `keys` its key list; without `root`
-    /// the best verdict is [`Verdict::Consistent`].
+    /// Creates a verifier. `root` is the node's trusted root key, and `keys` is its key list.
+    ///
+    /// Without `root`, the best possible verdict is [`Verdict::Consistent`].
     pub fn new(root: Option<PublicKey>, keys: Option<Arc<Verified<KeyList>>>) -> Self {
         let verifier = Self {
             root,
@@ -130,42 +136,44 @@ impl Verifier {
         self
     }
 
-    /// Judges by this key list from here on: the node replaced the one before.
+    /// Switches to a new key list, after the node has replaced its list.
     pub fn renew(&mut self, keys: Arc<Verified<KeyList>>) {
-        // [RCP-8] Only these can seal, so only their clocks need watching.
+        // [RCP-8] Only layer keys can seal, so only their clocks are tracked.
         for listed in keys.keys.iter().filter(|listed| listed.key_use == KeyUse::LAYER) {
             self.watch(listed.key);
         }
         self.keys = Some(keys);
     }
 
-    /// Judges a proof by the logs and witnesses of `policy`, too; for a new verifier.
+    /// Also evaluates inclusion proofs against the logs and witnesses of `policy`. Call this before
+    /// the first layer.
     #[must_use]
     pub fn under(mut self, policy: Arc<Policy>) -> Self {
         self.policy = Some(policy);
         self
     }
 
-    /// Keeps all that is taken from here on, so that the judgement can become a [`Replay`]; for a new verifier.
+    /// Stores all layers and seals, so that the result can become a [`Replay`]. Call this before
+    /// the first layer.
     #[must_use]
     pub fn keeping(mut self) -> Self {
         self.retained = Some(Retained::default());
         self
     }
 
-    /// Drops what was kept so far, and keeps no more.
+    /// Discards the stored layers and stops storing new ones.
     pub fn forget(&mut self) {
         self.retained = None;
     }
 
-    /// Does not verify a statement's signature again that is among `known`; for a new verifier.
+    /// Uses `known` as the cache of verified statements. Call this before the first layer.
     #[must_use]
     pub fn knowing(mut self, known: Arc<KnownStatements>) -> Self {
         self.known = known;
         self
     }
 
-    /// Watches the clock of a key that seals, where no key list names it.
+    /// Tracks the clock of a sealing key that may not be in a key list.
     pub(crate) fn sealed_by(mut self, key: PublicKey) -> Self {
         self.watch(key);
         self
@@ -177,15 +185,15 @@ impl Verifier {
         }
     }
 
-    /// The number of layers so far.
+    /// Returns the number of layers so far.
     pub const fn layers(&self) -> u32 {
         self.chain.length()
     }
 
-    /// Takes the next layer, and checks its signature or its core.
+    /// Verifies the next layer's signature or core, and returns its hash.
     ///
     /// # Errors
-    /// [`Invalid`]: the message is invalid, whatever follows.
+    /// Returns [`Invalid`] if the message is invalid, regardless of what follows.
     pub fn link(&mut self, link: Link) -> Result<Digest, Invalid> {
         let hash = self.check_link(&link)?;
         if let Some(retained) = &mut self.retained {
@@ -195,9 +203,9 @@ impl Verifier {
         Ok(hash)
     }
 
-    /// Takes layer 0 from whoever made it, and so has hashed it: `chain` holds it and nothing else. For a new verifier.
+    /// Starts a new verifier from a locally built origin, without hashing it again.
     ///
-    /// With another chain than that of `origin` no seal would hold.
+    /// `chain` must contain only `origin`. Otherwise no seal will verify.
     #[must_use]
     pub fn after_own(mut self, origin: Layer, chain: &Chain) -> Self {
         let link = Link::Layer(origin);
@@ -210,10 +218,10 @@ impl Verifier {
         self
     }
 
-    /// Takes an interim seal over the layers so far.
+    /// Verifies an interim seal over the layers so far.
     ///
     /// # Errors
-    /// [`Invalid`]: the message is invalid, whatever follows.
+    /// Returns [`Invalid`] if the message is invalid, regardless of what follows.
     pub fn interim(&mut self, seal: Seal) -> Result<(), Invalid> {
         self.check_interim(&seal)?;
         if let Some(retained) = &mut self.retained {
@@ -222,10 +230,10 @@ impl Verifier {
         Ok(())
     }
 
-    /// Takes the final seal.
+    /// Verifies the final seal and returns the result.
     ///
     /// # Errors
-    /// [`Invalid`]: the message is invalid.
+    /// Returns [`Invalid`] if the message is invalid.
     pub fn seal(self, seal: Seal) -> Result<Verified<Judgement>, Invalid> {
         let verdict = self.check_seal(&seal)?;
         let standing = self.check_inclusion(&seal)?;
@@ -250,7 +258,7 @@ impl Verifier {
         Ok(hash)
     }
 
-    /// Keeps of a layer what the seal is judged by.
+    /// Records the properties of a layer that the seal checks need.
     fn track(&mut self, number: u32, link: &Link) {
         let (step, status, position) = (link.step(), link.status(), self.steps.len());
         if status != Status::NONE {
@@ -278,12 +286,12 @@ impl Verifier {
         self.check_receipt(seal, true).map_err(at)?;
         match (&self.root, &self.keys) {
             (Some(root), Some(keys)) => check_key(root, keys, seal).map_err(at),
-            // Without a list the final seal decides.
+            // Without a key list, the final seal decides.
             _ => Ok(()),
         }
     }
 
-    /// Checks all that the final seal says, and what it proves.
+    /// Verifies the final seal and returns the verdict.
     pub(crate) fn check_seal(&self, seal: &Seal) -> Result<Verdict, Invalid> {
         let at = |fault| Invalid { place: Place::Seal, fault };
         // [HSH-5] A receiver MUST compute F and MUST treat a difference as a broken chain.
@@ -294,8 +302,8 @@ impl Verifier {
         let last = self.steps.last().ok_or(at(Fault::Empty))?;
         let rejected_with =
             |statuses: &[Status]| last.step == Step::ADMIT && statuses.contains(&last.status);
-        // [RCP-10] `unlogged` is for a refusal by admit with status 401 or 511, and for the handshake, unless it had an effect;
-        // where the origin is withheld nobody can tell.
+        // [RCP-10] `unlogged` is allowed if admit rejected with 401 or 511, and for handshake
+        // requests without effect. It cannot be checked if the origin is withheld.
         let is_rejected = last.step == Step::ADMIT && last.status >= Status::BAD_REQUEST;
         let session_target = self.request.and_then(|request| request.session);
         let may_be_unlogged = rejected_with(&[Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED])
@@ -306,28 +314,28 @@ impl Verifier {
         }
         // [RCP-7] A verifier MUST NOT call a message authentic without a trusted root key.
         let Some(root) = &self.root else { return Ok(Verdict::Consistent) };
-        // [RCP-8] A list with another root, a SEAL key that the list does not have, R0 without a list: invalid.
+        // [RCP-8] Invalid if the list has another root or lacks the SEAL's key, or R0 has no list.
         match &self.keys {
             Some(keys) => check_key(root, keys, seal).map_err(at)?,
             None if seal.unlogged => return Ok(Verdict::Consistent),
             None => return Err(at(Fault::NoKeyList)),
         }
-        // [RCP-9] An origin that names another audience, unless it was forwarded, or refused for just that.
+        // [RCP-9] Another audience is invalid, unless the request was forwarded or rejected for it.
         let is_exempt = self.forwarded || rejected_with(&[Status::WRONG_AUDIENCE]);
         if self.request.is_some_and(|request| request.audience != Some(*root)) && !is_exempt {
             return Err(Invalid { place: Place::Layer(0), fault: Fault::OtherAudience });
         }
-        // [RCP-16] Nor one by a marked key, unless its proof is under a mark.
+        // [RCP-16] A seal by a marked key is authentic only with a proof under a mark.
         let is_trusted =
             self.keys.as_ref().is_some_and(|keys| keys.trusts_seal(&seal.key, seal.proof.as_ref()));
-        // [RCP-7] Nor one with `unlogged`.
+        // [RCP-7] An `unlogged` seal is never authentic.
         Ok(if seal.unlogged || !is_trusted { Verdict::Consistent } else { Verdict::Authentic })
     }
 
-    /// Checks R0 of a seal over the layers so far.
+    /// Verifies the R0 of a seal over the layers so far.
     fn check_receipt(&self, seal: &Seal, interim: bool) -> Result<(), Fault> {
         let Some(receipt) = &seal.receipt else { return Ok(()) };
-        // [RCP-14] The entry type of an INTERIM MUST be `segment`, that of a SEAL another.
+        // [RCP-14] The entry type MUST be `segment` for an INTERIM, and MUST NOT be for a SEAL.
         if receipt.is_for_interim() != interim {
             return Err(Fault::EntryType);
         }
@@ -336,7 +344,7 @@ impl Verifier {
         receipt.verify_knowing(&seal.key, &entry, &self.known).map_err(Fault::Receipt)
     }
 
-    /// [RCP-4] Where the origin is not withheld, opcode and message id MUST be those of its fields.
+    /// [RCP-4] Checks that opcode and message ID match the origin, unless it is withheld.
     fn check_request(&self, opcode: Opcode, message_id: [u8; 16]) -> Result<(), Fault> {
         let is_other = |request: OriginFields| {
             request.opcode != opcode || request.message_id != Some(message_id)
@@ -346,7 +354,7 @@ impl Verifier {
 }
 
 impl Verified<Judgement> {
-    /// The whole message, where the verifier was told to keep it.
+    /// Returns the complete message, if [`Verifier::keeping`] was set.
     pub fn into_replay(self) -> Option<Verified<Replay>> {
         let Judgement { verdict, standing, process, seal, retained, .. } = self.into_inner();
         let Retained { links, heads, interims } = retained?;
@@ -366,13 +374,13 @@ impl OriginFields {
     }
 }
 
-/// Whether the trusted node may seal with that key.
+/// Checks that the seal's key is a layer key of the trusted node.
 fn check_key(root: &PublicKey, keys: &Verified<KeyList>, seal: &Seal) -> Result<(), Fault> {
     if keys.root != *root {
         return Err(Fault::OtherNode);
     }
     let allowed = match &seal.receipt {
-        // [RCP-8] Valid at its R0's time, where there is one.
+        // [RCP-8] If there is an R0, the key must be valid at its time.
         Some(receipt) => keys.allows(KeyUse::LAYER, &seal.key, receipt.statement.time),
         None => keys.lists(KeyUse::LAYER, &seal.key),
     };

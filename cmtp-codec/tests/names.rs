@@ -1,7 +1,7 @@
 //! Every public path of the crate. If one is removed or moved, this file does not compile.
 
-#![expect(unused_imports, reason = "naming them is the test")]
-#![expect(deprecated, reason = "former names are public paths, too")]
+#![expect(unused_imports, reason = "the imports are the test")]
+#![expect(deprecated, reason = "deprecated names are also public paths")]
 
 use cmtp_codec::{
     AnsweredKeys, Ask, AskError, Asked, Assembler, Auth, BecameWrite, Body, BusAnswer, BusRequest,

@@ -1,9 +1,10 @@
-//! CMTP's numbers and words, as Rust constants.
+//! The CMTP registry as Rust constants.
 //!
-//! The protocol itself is the text beside this crate: chapters in `spec/`, numbers in `registry/*.toml`, test vectors
-//! in `vectors/`. This crate only repeats the registry; it parses nothing, allocates nothing and depends on nothing.
+//! The protocol is defined by the files next to this crate: the chapters in `spec/`, the registry
+//! in `registry/*.toml` and the test vectors in `vectors/`. This crate only mirrors the registry.
+//! It has no parser, no allocations and no dependencies.
 //!
-//! Start from [`FrameType`], [`Step`] and [`Opcode`]; lengths and counts are in [`limits`].
+//! Start with [`FrameType`], [`Step`] and [`Opcode`]. Size and count limits are in [`limits`].
 #![no_std]
 
 mod generated;
@@ -12,7 +13,8 @@ pub use generated::*;
 
 use core::fmt;
 
-/// A registry of numbers that a peer may send: known values are constants, unknown ones live.
+/// Defines a newtype for numbers that a peer may send. Registered values become constants, and
+/// unknown values remain representable.
 macro_rules! registry {
     ($(#[$doc:meta])* $type:ident: $repr:ident { $($constant:ident = $number:expr, $name:expr, $note:expr;)* }) => {
         $(#[$doc])*
@@ -22,10 +24,10 @@ macro_rules! registry {
         impl $type {
             $(#[doc = $note] pub const $constant: Self = Self($number);)*
 
-            /// Every registered value, in the registry's order.
+            /// All registered values, in registry order.
             pub const ALL: &[Self] = &[$(Self::$constant),*];
 
-            /// The registered name, or `None` for a number that is not registered.
+            /// Returns the registered name, or `None` if the number is not registered.
             pub const fn name(self) -> Option<&'static str> {
                 match self {
                     $(Self::$constant => Some($name),)*
@@ -33,7 +35,7 @@ macro_rules! registry {
                 }
             }
 
-            /// The value that is registered under `name`.
+            /// Returns the value registered under `name`.
             pub fn from_name(name: &str) -> Option<Self> {
                 match name {
                     $($name => Some(Self::$constant),)*
@@ -63,25 +65,26 @@ pub(crate) use registry;
 /// An entry of the static field table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its number on the wire.
+    /// The field's index on the wire.
     pub index: FieldIndex,
-    /// Its name, which is what is hashed.
+    /// The field's name. Hashes cover the name, not the index.
     pub name: &'static str,
-    /// What its value must be.
+    /// The type of the value.
     pub kind: FieldKind,
-    /// Whether it stands among the public or the private fields.
+    /// Whether the field is public or private.
     pub class: FieldClass,
-    /// In which layers it counts.
+    /// The steps in whose layers the field applies.
     pub steps: FieldSteps,
 }
 
 impl Field {
-    /// Whether this is one of CMTP's own fields, whose kind, class and uniqueness bind (`spec/03-layers.md`).
+    /// Returns whether this is one of CMTP's own fields, whose kind, class and uniqueness are
+    /// enforced (`spec/03-layers.md`).
     pub const fn is_own(&self) -> bool {
         self.index.0 >= FieldIndex::MESSAGE_ID.0
     }
 
-    /// Whether the field says anything in a layer of this step.
+    /// Returns whether the field applies in a layer of this step.
     pub fn counts_in(&self, step: Step) -> bool {
         match self.steps {
             FieldSteps::All => true,
@@ -92,7 +95,7 @@ impl Field {
 }
 
 impl FieldIndex {
-    /// The entry of the static table, or `None` for a number that it does not have.
+    /// Returns the static table's entry for this index, if there is one.
     pub const fn field(self) -> Option<Field> {
         if self.0 < BY_INDEX.len() as u64 { BY_INDEX[self.0 as usize] } else { None }
     }
@@ -108,7 +111,9 @@ const BY_INDEX: [Option<Field>; 64] = {
     table
 };
 
-/// What a field's value must be: `spec/03-layers.md`. Closed, because the field table is frozen for version 0.
+/// The type of a field value (`spec/03-layers.md`).
+///
+/// Exhaustive, because the field table is frozen for version 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldKind {
     /// Any bytes.
@@ -117,7 +122,7 @@ pub enum FieldKind {
     Text,
     /// A JSON array (RFC 8259).
     Json,
-    /// Nothing: the field's presence is the statement.
+    /// An empty value. Only the field's presence matters.
     Flag,
     /// 8 bytes, big-endian.
     Number,
@@ -137,41 +142,46 @@ pub enum FieldKind {
     Scheme,
 }
 
-/// Whether a field is hashed together with others in the clear, or alone so that it can be withheld. Closed: a layer
-/// has these two lists and no third.
+/// The hashing class of a field, which determines whether it can be withheld on its own.
+///
+/// Exhaustive, because a layer has exactly two field lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldClass {
-    /// One leaf with all other public fields.
+    /// Hashed into one leaf with all other public fields.
     Public,
-    /// A leaf of its own.
+    /// Hashed into its own leaf, so that it can be withheld.
     Private,
 }
 
-/// The layers in which a field counts: `spec/03-layers.md`. Closed, because the field table is frozen for version 0.
+/// The layers in which a field applies (`spec/03-layers.md`).
+///
+/// Exhaustive, because the field table is frozen for version 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldSteps {
-    /// Those of every step.
+    /// All layers.
     All,
-    /// Those that a node or a service added.
+    /// Layers added by a node or a service.
     AllButOrigin,
-    /// Those of these steps.
+    /// Layers of the listed steps.
     Only(&'static [Step]),
 }
 
-/// Whether a request may be sent again: `spec/08-statuses.md`. Closed: these four cover every case by their meaning.
+/// The retry rule of a status (`spec/08-statuses.md`).
+///
+/// Exhaustive, because these four rules cover every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// No.
+    /// Do not retry.
     Never,
     /// The same origin bytes may be sent again.
     Same,
     /// The same origin bytes may be sent again after `retry-after`.
     Later,
-    /// A new request, once the remedy is done.
+    /// A new request may be sent after applying the remedy.
     New,
 }
 
-/// A word that tells a program what to do next: `spec/08-statuses.md`.
+/// A machine-readable hint on how to recover from an error (`spec/08-statuses.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Remedy(pub &'static str);
 
@@ -181,27 +191,30 @@ impl fmt::Display for Remedy {
     }
 }
 
-/// The grammar of a process: `spec/07-processes.md`. Closed: a matcher must know every form.
+/// The grammar of a process (`spec/07-processes.md`).
+///
+/// Exhaustive, because a matcher must handle every form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
     /// A layer of this step.
     Step(Step),
     /// A layer of this step, signed by its actor.
     Signed(Step),
-    /// One after the other.
+    /// All parts, in order.
     Seq(&'static [Process]),
-    /// One of these.
+    /// One of the alternatives.
     Alt(&'static [Process]),
-    /// Any number of times.
+    /// Zero or more repetitions.
     Star(&'static Process),
     /// At most once.
     Opt(&'static Process),
-    /// The whole of it, or a beginning whose last layer has a status of 400 or more.
+    /// The complete process, or a prefix whose last layer has a status of 400 or more.
     Stop(&'static Process),
 }
 
 impl Opcode {
-    /// The opcode that a target begins with, up to its first `:` or its end; 0 where that is none of the table: chapter 13.
+    /// Returns the opcode in the first element of `target`, or 0 if that element is not a
+    /// registered opcode (`spec/13-receipts.md`).
     pub fn of_target(target: &str) -> Self {
         let first = target.split(':').next().unwrap_or_default();
         Self::from_name(first).unwrap_or(Self(0))

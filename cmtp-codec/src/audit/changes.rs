@@ -7,13 +7,15 @@ use crate::chain::Link;
 use crate::hash::Digest;
 use crate::journal::{Commit, Record};
 
-/// [AUD-15] Whether the entry at `offset` is a `changes` entry that no whole, successful write follows in its commit.
+/// [AUD-15] Returns whether the entry at `offset` is a `changes` entry that is not followed by a
+/// complete, successful write in the same commit.
 pub(crate) fn is_orphaned(commit: &Commit, offset: usize) -> bool {
     commit.pieces[offset].entry.entry_type == EntryType::CHANGES
         && preceding(commit, offset + 1).is_none()
 }
 
-/// Returns F of the `changes` entry before `offset`, if the entry at `offset` is a whole, successful write.
+/// Returns F of the `changes` entry before `offset`, if the entry at `offset` is a complete,
+/// successful write.
 pub(crate) fn preceding(commit: &Commit, offset: usize) -> Option<Digest> {
     let (write, before) = (commit.pieces.get(offset)?, commit.pieces.get(offset.checked_sub(1)?)?);
     let is_whole = write.begin == commit.first.saturating_add(offset as u64);
@@ -34,7 +36,7 @@ pub(crate) fn check_named(
     };
     let named = assemble.layer().map(|layer| layer.literal(binding::CONTRACT_CHANGES));
     let is_paired = match (named, changes) {
-        // Only the core of an erased layer is left, and it names nothing.
+        // An erased layer has only its core, which has no fields to compare.
         (None, Some(_)) => true,
         (Some(Some(named)), changes) => changes.is_some_and(|it| it.to_string() == named),
         (Some(None), Some(_)) => return Some(orphaned),

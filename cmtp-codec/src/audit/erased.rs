@@ -1,4 +1,4 @@
-//! Erased messages against the entries that say that they were.
+//! Matching of erased messages with the notes that record their erasure.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,19 @@ use crate::audit::finding::{Finding, What};
 use crate::hash::Digest;
 use crate::journal::{Expired, Expiry, Hidden, Record};
 
-/// The messages of which something is erased.
+/// The messages that are partly or fully erased.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Erased {
-    /// By F.
+    /// Keyed by the seal hash F.
     messages: BTreeMap<Digest, ErasedMessage>,
-    /// Those that are emptied, which may be nearly all.
+    /// Emptied messages, stored compactly because they may be nearly the whole journal.
     expired: Expired,
 }
 
 /// An erased message.
 #[derive(Clone, Copy, Debug)]
 struct ErasedMessage {
-    /// Index of the entry that ends it.
+    /// Index of the message's last entry.
     index: u64,
     opcode: Opcode,
     message_id: [u8; 16],
@@ -30,7 +30,7 @@ struct ErasedMessage {
 }
 
 impl Erased {
-    /// A message of which the content is erased, and the cores with `cores_too`; `end` is its last piece.
+    /// Adds a message whose content is erased. `end` is its last record.
     pub(crate) fn add(&mut self, index: u64, end: &Record, cores_erased: bool) {
         if end.hidden == Hidden::EMPTIED {
             return self.expired.emptied(index);
@@ -48,12 +48,12 @@ impl Erased {
         self.messages.insert(end.seal, message);
     }
 
-    /// [CON-15] An entry `changes` without its key, which an entry `expired` has to name.
+    /// [CON-15] Adds a `changes` entry whose key is destroyed. An `expired` entry must list it.
     pub(crate) fn lost_changes(&mut self, index: u64) {
         self.expired.emptied(index);
     }
 
-    /// An entry that says that messages expired.
+    /// Processes an `expired` entry.
     pub(crate) fn add_expiry_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
         let Some(expiry) = Expiry::read(index, note) else {
             return Some(Finding::at(index, What::BadExpiry));
@@ -62,7 +62,7 @@ impl Erased {
         None
     }
 
-    /// An entry that says that a message was erased.
+    /// Processes a `redacted` or `forgotten` entry.
     pub(crate) fn add_erasure_note(&mut self, index: u64, note: &Record) -> Option<Finding> {
         let entry = &note.entry;
         if !self.messages.contains_key(&entry.seal) && self.expired.note_erasure(note) {
@@ -70,7 +70,7 @@ impl Erased {
         }
         let forgotten = entry.entry_type == EntryType::FORGOTTEN;
         let message = self.messages.get_mut(&entry.seal);
-        // [AUD-8] Such an entry MUST be for a message whose keys are gone …
+        // [AUD-8] The entry MUST refer to a message whose keys are destroyed.
         let Some(message) = message.filter(|message| message.cores_erased || !forgotten) else {
             return Some(Finding::at(index, What::NotErased));
         };
@@ -80,12 +80,12 @@ impl Erased {
         is_other.then(|| Finding::at(index, What::OtherErased))
     }
 
-    /// What was erased without a word.
+    /// Returns a finding for each erasure that no note records.
     pub(crate) fn finish(&self) -> impl Iterator<Item = Finding> {
-        // [AUD-8] … and keys that are gone MUST have such an entry.
+        // [AUD-8] Destroyed keys MUST have a matching entry.
         let erased = self.messages.values().filter_map(|message| {
             let what = match message {
-                // [RET-5] An entry `expired` stands for an entry `forgotten` of each message that it names.
+                // [RET-5] An `expired` entry counts as `forgotten` for each message it lists.
                 _ if self.expired.is_noted(message.index) => return None,
                 ErasedMessage { cores_erased: true, has_forgotten_note: false, .. } => {
                     What::ForgottenSilently

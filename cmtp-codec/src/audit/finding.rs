@@ -1,4 +1,4 @@
-//! What an auditor finds.
+//! Audit findings.
 
 use std::fmt;
 
@@ -8,24 +8,24 @@ use crate::key::SignatureError;
 use crate::log::Tile;
 use crate::message::{Deviation, Fault, Place};
 
-/// Something that does not hold, and where.
+/// A violation found by an audit, and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Index of the first entry that it concerns; `None` where it concerns the log as a whole.
+    /// Index of the first affected entry, or `None` if the finding concerns the whole log.
     pub index: Option<u64>,
-    /// The layer of the entry's message, where one is to blame.
+    /// The layer at fault in the entry's message, if any.
     pub layer: Option<u32>,
-    /// What it is.
+    /// The kind of violation.
     pub what: What,
 }
 
 impl Finding {
-    /// What concerns an entry.
+    /// Creates a finding about the entry at `index`.
     pub const fn at(index: u64, what: What) -> Self {
         Self { index: Some(index), layer: None, what }
     }
 
-    /// What concerns the log as a whole.
+    /// Creates a finding about the whole log.
     pub const fn of_log(what: What) -> Self {
         Self { index: None, layer: None, what }
     }
@@ -41,26 +41,28 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What does not hold.
+/// The kind of a [`Finding`].
+///
+/// The `Display` texts appear in JSON output, so they are stable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum What {
-    /// The files of the journal.
+    /// The journal files are damaged or inconsistent.
     #[error("the journal's files: {0}")]
     Files(&'static str),
-    /// An entry whose bytes are none.
+    /// The bytes do not decode as an entry.
     #[error("its bytes are no entry")]
     NoEntry,
-    /// Its time.
+    /// The entry is older than the previous entry.
     #[error("its time is before that of the entry before it")]
     TimeWentBack,
-    /// Its time and the commit's.
+    /// The entry's time differs from its commit's.
     #[error("its time is not that of its commit")]
     OtherTime,
-    /// Its flag `async` and the commit's mode.
+    /// The entry's `async` flag contradicts its commit's mode.
     #[error("its flag `async` and the mode of its commit disagree")]
     OtherMode,
-    /// The entry and the log's tile.
+    /// The entry does not match its leaf in the log's tile.
     #[error("it is not the leaf that the log holds there")]
     OtherLeaf,
     /// The log has more entries than the journal.
@@ -69,175 +71,175 @@ pub enum What {
          while the node wrote to it, of which `cmtpd backup` makes a whole copy"
     )]
     Missing {
-        /// Entries under the checkpoint.
+        /// Number of entries that the checkpoint covers.
         size: u64,
     },
-    /// A tile that is not there, or is none.
+    /// A tile is missing or has the wrong size.
     #[error("the log's tile {0} is missing or not of its size")]
     NoTile(TileName),
-    /// A tile above the leaves.
+    /// A tile above the leaves does not match the tiles below it.
     #[error("the log's tile {0} is not what the tiles below it make")]
     OtherTile(TileName),
-    /// The root.
+    /// The computed tree hash does not match a checkpoint.
     #[error("the tree of {size} entries has another root than the {by}")]
     OtherRoot {
-        /// Entries in the tree.
+        /// Number of entries in the tree.
         size: u64,
-        /// Who says otherwise.
+        /// The checkpoint that has a different root.
         by: RootOf,
     },
-    /// The tiles, where the entries have the signed root.
+    /// The entries match the signed root, but the tiles do not.
     #[error(
         "the checkpoint is over the entries as the journal has them: a tile was changed, no entry"
     )]
     TileAtFault,
-    /// The log is shorter than it was.
+    /// The log has fewer entries than a previously seen checkpoint.
     #[error("the log has {size} entries and had {kept} when this auditor looked last")]
     Shrunk {
-        /// Entries now.
+        /// Current number of entries.
         size: u64,
-        /// Entries then.
+        /// Number of entries seen before.
         kept: u64,
     },
-    /// The signature over a commit.
+    /// The commit's signature is invalid.
     #[error("R0 of its commit: {0}")]
     Statement(SignatureError),
-    /// The key of a commit.
+    /// The node had no valid layer key at the commit's time.
     #[error("R0 of its commit is by none of the node's layer keys at its time")]
     ForeignKey,
-    /// A commit that lost its end.
+    /// Entries are missing from the end of a commit.
     #[error(
         "its commit was signed with more entries, of which the first that is missing is this one"
     )]
     CutCommit,
-    /// The first entry, or a later one that opens a log.
+    /// The `opened` entry of a log is missing or invalid.
     #[error(
         "no entry `opened` that begins this log, or one without a higher number than the log before it"
     )]
     NotOpened,
-    /// A note whose content is not what F says.
+    /// A note's content does not hash to its F.
     #[error("its content is not what its F is the digest of")]
     OtherNote,
-    /// A note that can't be read any more.
+    /// A note's encryption key is destroyed.
     #[error(
         "the key of what the node noted here is destroyed: nothing of its own notes may be erased"
     )]
     NoteGone,
-    /// A key list in a note.
+    /// A key list is invalid or belongs to another node.
     #[error("the key list that it notes is not one of this node")]
     BadKeyList,
-    /// The key list that the auditor was given.
+    /// The supplied key list differs from the last one recorded in the log.
     #[error("the node's latest key list, noted here, is not the one that was given")]
     OtherKeyList,
-    /// A record that can't be read with its keys.
+    /// A record does not decrypt with its keys.
     #[error("its record is not what its keys hide")]
     OtherRecord,
-    /// A record.
+    /// A record's content is invalid.
     #[error("{0}")]
     Record(RecordError),
-    /// A core that is not that of its layer.
+    /// A stored core does not match its layer.
     #[error("the layer and its core differ")]
     OtherCore,
-    /// A message.
+    /// A message fails verification.
     #[error("{0}: {1}")]
     Message(Place, Fault),
-    /// The process.
+    /// A message deviates from its opcode's process.
     #[error("the process: {0}")]
     Process(Deviation),
-    /// A node layer's time.
+    /// The time of a node layer is too far from its entry's.
     #[error("the node's layer is {seconds} seconds away from its entry")]
     Skew {
-        /// How far.
+        /// The time difference.
         seconds: u64,
     },
-    /// A piece of no message.
+    /// A record refers to a first entry at which no open message starts.
     #[error("its message does not begin where it says")]
     NoBeginning,
-    /// A piece of another message.
+    /// A record's message ID or opcode differs from that of the message's first entry.
     #[error("its message began with another id or opcode")]
     OtherBeginning,
-    /// An intent that nothing closes.
+    /// An intent has no outcome within `id-window`.
     #[error("an intent without an outcome, and the log goes on")]
     NoOutcome,
-    /// An outcome of a message whose beginning is no intent, or an intent that ends as something else.
+    /// An outcome ends a message that has no intent, or an intent ends with another entry type.
     #[error("its message began with an intent and does not end with an outcome, or the reverse")]
     NoIntent,
-    /// Content that is gone.
+    /// Content was erased without a note.
     #[error("its content was erased, and no entry says so")]
     ErasedSilently,
-    /// Cores that are gone.
+    /// Cores were erased without a note.
     #[error("its cores were erased, and no entry says so")]
     ForgottenSilently,
-    /// An entry that says that a message was erased that was not.
+    /// An erasure note refers to a message that was not erased.
     #[error("it says that a message was erased, and none with this F was")]
     NotErased,
-    /// An entry that says that a message was erased and names it wrongly.
+    /// An erasure note has the wrong message ID or opcode.
     #[error("the message that it says was erased has another id or opcode")]
     OtherErased,
-    /// An entry `expired` that is malformed.
+    /// An `expired` entry is malformed.
     #[error("it says that messages expired, and does not name entries before it")]
     BadExpiry,
-    /// Somebody was promised another entry at this index.
+    /// A receipt attests a different entry at this index, which proves a split view.
     #[error(
         "{receipt}: the node promised another entry at this index: the log and this receipt prove that it told two stories"
     )]
     OtherPromised {
-        /// Whose promise.
+        /// Name of the receipt.
         receipt: String,
     },
-    /// Somebody was promised an entry that is not there.
+    /// A receipt attests an entry that is missing from the log.
     #[error(
         "{receipt}: the node promised this entry, its time is past, and it is not there: an omission, which this receipt proves"
     )]
     Omitted {
-        /// Whose promise.
+        /// Name of the receipt.
         receipt: String,
     },
-    /// Two promises at one index.
+    /// Two receipts attest different entries at the same index, which proves a split view.
     #[error(
         "{first} and {second} are promises of different entries at this index: together they prove that the node told two stories"
     )]
     Equivocation {
-        /// One.
+        /// Name of the first receipt.
         first: String,
-        /// The other.
+        /// Name of the second receipt.
         second: String,
     },
-    /// A receipt that is not of this log.
+    /// A receipt belongs to another log.
     #[error("{receipt}: it is a receipt of the log {origin}")]
     OtherLog {
-        /// The receipt.
+        /// Name of the receipt.
         receipt: String,
-        /// Its log.
+        /// Origin of the receipt's log.
         origin: String,
     },
-    /// Policies that decide otherwise than the node did.
+    /// The node's access decision differs from the result of its policies.
     #[error("the node says {recorded:?} of who asked, and its policies say {judged:?}")]
     OtherDecision {
-        /// What the node recorded.
+        /// The decision that the node recorded.
         recorded: String,
-        /// What its policies say.
+        /// The decision of the policies.
         judged: String,
     },
-    /// A name that policies deny what it stands for.
+    /// The node resolved a name to a target that its policies deny.
     #[error("the node let a name stand for {target}, and its policies say {judged:?} of it")]
     DeniedName {
-        /// What the name stands for.
+        /// The target that the name resolved to.
         target: String,
-        /// What the policies say.
+        /// The decision of the policies.
         judged: String,
     },
-    /// A write that the writes before it don't lead to.
+    /// The result of a write does not follow from the earlier writes.
     #[error(
         "the node says {recorded:?} of a write, and by the writes before it that is {decided:?}"
     )]
     OtherWrite {
-        /// What the node answered.
+        /// The result that the node recorded.
         recorded: String,
-        /// What the auditor comes to.
+        /// The result that the auditor computed.
         decided: String,
     },
-    /// A batch key, a contract's method or a contract's read that policies deny.
+    /// A request reached a batch key, contract method or contract read that the policies deny.
     #[error("the node let the request reach {target:?}, and its policies say {judged:?} of that")]
     DeniedTarget {
         /// The target that the request reached.
@@ -260,21 +262,21 @@ pub enum What {
         /// Index of the call's first outcome.
         first: u64,
     },
-    /// Policies that nobody has.
+    /// A decision refers to a policy set that is neither in the journal nor supplied.
     #[error(
         "it was decided by policies that neither the journal notes nor the auditor was given: {0}"
     )]
     UnknownPolicies(Digest),
-    /// No policies, where there are some.
+    /// The node decided by scope alone, although the journal records policies.
     #[error("the node says that the scope alone decided, and the journal notes policies before it")]
     NoPolicies,
-    /// The checkpoint.
+    /// The checkpoint is invalid.
     #[error("the checkpoint: {0}")]
     Checkpoint(String),
 }
 
 impl What {
-    /// A word for programs.
+    /// Returns a stable, machine-readable name.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Files(_) => "files",
@@ -331,7 +333,7 @@ impl What {
     }
 }
 
-/// A tile as findings name it.
+/// A tile, formatted as `LEVEL/NUMBER[.p/WIDTH]` in findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TileName(pub Tile);
 
@@ -343,12 +345,14 @@ impl fmt::Display for TileName {
     }
 }
 
-/// Who names a root. Closed: an auditor knows these two.
+/// The source of an expected tree hash.
+///
+/// Exhaustive, because an auditor has exactly these two sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RootOf {
-    /// The log's checkpoint.
+    /// The log's current checkpoint.
     Checkpoint,
-    /// The checkpoint that this auditor kept.
+    /// A checkpoint that the auditor stored earlier.
     Kept,
 }
 

@@ -1,4 +1,4 @@
-//! Messages, piece by piece, as the log has them.
+//! Verification of messages whose records are interleaved in the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::seal::Seal;
 use crate::trust::Verified;
 use crate::verify::Verifier;
 
-/// The messages that have begun and not ended.
+/// The open messages, keyed by the index of their first entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Messages {
     open: BTreeMap<u64, OpenMessage>,
@@ -35,7 +35,7 @@ struct OpenMessage {
     time: u64,
     content_erased: bool,
     cores_erased: bool,
-    /// `None` where nothing more can be said of the message: no keys, or it was found to be wrong.
+    /// `None` once verification has stopped, because keys are missing or a check failed.
     check: Option<MessageCheck>,
 }
 
@@ -46,7 +46,7 @@ struct MessageCheck {
     clock_was_behind: bool,
 }
 
-/// Who seals, and what is known of the node.
+/// The sealing key and the auditor's knowledge of the node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SealContext<'a> {
     pub(crate) key: PublicKey,
@@ -55,20 +55,20 @@ pub(crate) struct SealContext<'a> {
     pub(crate) known: &'a Arc<KnownStatements>,
     /// Whether the auditor trusts the node's root key.
     pub(crate) is_trusted: bool,
-    /// Whether there are records and their keys.
+    /// Whether the records and their encryption keys are available.
     pub(crate) reads_records: bool,
 }
 
-/// A piece, where it stands, and its R0.
+/// A record with its log index and receipt (R0).
 pub(crate) struct LoggedRecord<'a> {
     pub(crate) index: u64,
     pub(crate) record: &'a Record,
     pub(crate) receipt: Receipt,
-    /// Whether its entry was found to be another than the log's, so that nothing more is to be said of it.
+    /// Whether the entry differs from the log's leaf. If so, the record is not checked further.
     pub(crate) is_mismatch: bool,
-    /// Layers that are older than this may be much older than the entry, too.
+    /// Layers older than this time are exempt from the skew check.
     pub(crate) excused_before: u64,
-    /// F of the `changes` entry that it follows.
+    /// F of the preceding `changes` entry, if any.
     pub(crate) changes: Option<Digest>,
 }
 
@@ -102,9 +102,9 @@ impl Messages {
         findings
     }
 
-    /// Intents that are older than any write may be, now that the log is at `time`.
+    /// Returns a finding for each intent that is overdue at log time `time`.
     pub(crate) fn overdue(&self, time: u64) -> impl Iterator<Item = Finding> {
-        // [AUD-7] An intent that nothing closed within an id window of the log's last entry.
+        // [AUD-7] An intent is overdue if it is still open `id-window` before the last entry.
         let is_overdue = move |open: &OpenMessage| {
             open.entry_type == EntryType::INTENT
                 && open.time.saturating_add(limits::ID_WINDOW * SECOND) < time
@@ -142,16 +142,16 @@ impl OpenMessage {
         }
     }
 
-    /// What can be said without the record.
+    /// Runs the checks that need only the entry, not the record's content.
     fn check_entry(&self, logged: &LoggedRecord<'_>) -> Vec<Finding> {
         let (index, entry) = (logged.index, &logged.record.entry);
         let is_first = logged.record.begin == index;
         let mut findings = Vec::new();
-        // [AUD-7] The pieces of a message MUST have one id and one opcode …
+        // [AUD-7] All records of a message MUST have the same ID and opcode.
         if (self.opcode, self.message_id) != (entry.opcode, entry.message_id) {
             findings.push(Finding::at(index, What::OtherBeginning));
         }
-        // … and an intent MUST end with an outcome, and only an intent with a later one.
+        // [AUD-7] An intent MUST end with an outcome, and a later outcome MUST end an intent.
         let is_outcome = entry.entry_type == EntryType::OUTCOME;
         let ends = entry.ends_message() && !is_first;
         if ends && is_outcome != (self.entry_type == EntryType::INTENT) {
@@ -160,12 +160,12 @@ impl OpenMessage {
         findings
     }
 
-    /// Reads the piece's layers, and has them verified.
+    /// Decrypts and verifies the record's layers.
     fn read(&mut self, logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Option<Finding> {
         let hidden = &logged.record.hidden;
         self.content_erased |= hidden.keys.content() == EncryptionKeys::DESTROYED;
         self.cores_erased |= hidden.keys.cores() == EncryptionKeys::DESTROYED;
-        // What is forgotten can't be gone on with.
+        // The chain cannot be followed past a forgotten record.
         if self.cores_erased && self.content_erased {
             self.check = None;
         }
@@ -214,7 +214,7 @@ impl MessageCheck {
         context: SealContext<'_>,
     ) -> Result<(), Finding> {
         let (index, entry) = (logged.index, &logged.record.entry);
-        // A message may go on under another key list than it began with.
+        // The key list may change while a message is open.
         if let Some(keys) = context.keys
             && !self.verifier.keys().is_some_and(|known| Arc::ptr_eq(known, keys))
         {
@@ -235,7 +235,7 @@ impl MessageCheck {
             };
             self.verifier.check_link(&link).map_err(|invalid| to_finding(index, invalid))?;
             self.grades.count(grade);
-            // [AUD-5] The cores of a record MUST be those of its layers.
+            // [AUD-5] The cores of a record MUST match its layers.
             let is_same = |cores: &Vec<Link>| {
                 cores.get(offset) == Some(&redacted(self.verifier.chain(), &link))
             };
@@ -267,7 +267,7 @@ impl MessageCheck {
             .verifier
             .seal(seal(logged, context))
             .map_err(|invalid| to_finding(index, invalid))?;
-        // [AUD-6] The process of each message MUST be that of its opcode.
+        // [AUD-6] Each message MUST follow the process of its opcode.
         if let ProcessVerdict::Breaks(deviation) = &judgement.process {
             let layer = match deviation {
                 Deviation::Time { layer }
@@ -287,7 +287,8 @@ fn seal(logged: &LoggedRecord<'_>, context: SealContext<'_>) -> Seal {
     Seal { receipt, ..Seal::new(context.key, logged.record.entry.seal) }
 }
 
-/// The layers of a piece, from its content where it is there, and the cores that then have to be theirs; else its cores alone.
+/// Returns a record's layers and the stored cores that they must match. If the content is erased,
+/// returns the cores in place of the layers.
 fn links(
     logged: &LoggedRecord<'_>,
     number: u32,
@@ -295,7 +296,7 @@ fn links(
     let (index, record) = (logged.index, logged.record);
     let parse = |key: &[u8], plain: Option<Bytes>| match plain {
         None if key == EncryptionKeys::DESTROYED => Ok(None),
-        // [AUD-5] A record that its keys don't open MUST be reported.
+        // [AUD-5] A record that does not decrypt with its keys MUST be reported.
         None => Err(Finding::at(index, What::OtherRecord)),
         Some(frames) => {
             let links = read_links(frames, number);
@@ -307,7 +308,7 @@ fn links(
     let cores = parse(hidden.keys.cores(), hidden.cores(&record.entry.seal))?;
     Ok(match content {
         Some(content) => (content, cores),
-        // It was checked before that one of both is there.
+        // The caller has checked that at least one of the two keys exists.
         None => (cores.unwrap_or_default(), None),
     })
 }
@@ -316,8 +317,10 @@ const fn other_core(index: u64, layer: u32) -> Finding {
     Finding { index: Some(index), layer: Some(layer), what: What::OtherCore }
 }
 
-/// [RCP-15] An auditor MUST report a node layer whose time is more than `clock-skew-max` from that of its first entry. Where the
-/// node's clock was behind its journal, or moved meanwhile, that is no fault; whether it was so is given back.
+/// [RCP-15] Checks that a node layer's time is within `clock-skew-max` of its first entry.
+///
+/// Returns `true` if the skew is larger but exempt, because the node's clock lagged its journal or
+/// jumped.
 fn check_time(
     logged: &LoggedRecord<'_>,
     context: SealContext<'_>,

@@ -1,4 +1,4 @@
-//! What callers were promised, against what the log holds.
+//! Comparison of callers' receipts with the log.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use crate::log::parse_log_origin;
 use crate::message::Replay;
 use crate::trust::Verified;
 
-/// Receipts of callers, by the index that each names.
+/// Callers' receipts, keyed by log index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerReceipts {
     by_index: BTreeMap<u64, Vec<ExpectedEntry>>,
-    /// Receipts of modes that promise no index.
+    /// Number of receipts that attest no index.
     pub(crate) without_index: u64,
-    /// Receipts that hold.
+    /// Number of receipts that match the log.
     pub(crate) matched: u64,
-    /// Receipts whose merge delay is not over.
+    /// Number of receipts whose merge delay has not passed.
     pub(crate) pending: u64,
 }
 
@@ -27,12 +27,13 @@ struct ExpectedEntry {
     name: String,
     leaf: Digest,
     log_number: u32,
-    /// Microseconds since 1970 at which the entry has to be there.
+    /// Time by which the entry must be in the log, in microseconds since 1970.
     deadline: u64,
 }
 
 impl CallerReceipts {
-    /// Adds what a message's receipts promise; `name` is what findings call it, `node` whose log it is, by its key list.
+    /// Adds the receipts of a message, which findings refer to as `name`. `node` and `keys` are the
+    /// audited node's root key and key list.
     pub(crate) fn add(
         &mut self,
         name: &str,
@@ -45,14 +46,14 @@ impl CallerReceipts {
         let interims = message.interims.iter().map(|(layers, seal)| (*layers, seal));
         let layers = u32::try_from(message.links.len()).unwrap_or(u32::MAX);
         for (layers, seal) in interims.chain([(layers, &message.seal)]) {
-            // [AUD-13] One by a marked key without a proof under a mark MUST prove nothing against the node.
+            // [AUD-13] A marked key's receipt proves nothing without a proof under a mark.
             let is_trusted =
                 keys.is_none_or(|keys| keys.trusts_seal(&seal.key, seal.proof.as_ref()));
             let Some(receipt) = seal.receipt.as_ref().filter(|_| is_trusted) else {
                 self.without_index += 1;
                 continue;
             };
-            // [AUD-10] Receipts of mode `wal` alone name an index.
+            // [AUD-10] Only receipts in mode `wal` have an index.
             let Some(index) = receipt.index() else {
                 self.without_index += 1;
                 continue;
@@ -74,7 +75,7 @@ impl CallerReceipts {
             let others = self.by_index.entry(index).or_default();
             let other =
                 others.iter().find(|other| other.leaf != leaf && other.log_number == log_number);
-            // [AUD-11] Two promises of different entries at one index of one log.
+            // [AUD-11] Two receipts attest different entries at the same index of one log.
             if let Some(other) = other {
                 let (first, second) = (other.name.clone(), name.to_owned());
                 findings.push(Finding::at(index, What::Equivocation { first, second }));
@@ -84,7 +85,7 @@ impl CallerReceipts {
         findings
     }
 
-    /// The log's entry at an index.
+    /// Compares the log's entry at `index` with the receipts for that index.
     pub(crate) fn check(
         &mut self,
         index: u64,
@@ -98,7 +99,7 @@ impl CallerReceipts {
         let mut findings = Vec::new();
         for expected in self.by_index.remove(&index).unwrap_or_default() {
             let receipt = expected.name;
-            // [AUD-10] That leaf has to be there; what a restored backup lost is an omission, and no second story.
+            // [AUD-10] The leaf must match. Loss in a restore is an omission, not a split view.
             if expected.leaf == leaf {
                 self.matched += 1;
             } else if expected.log_number < log_number {
@@ -110,7 +111,8 @@ impl CallerReceipts {
         findings
     }
 
-    /// What the log does not reach; `now` is the auditor's clock, microseconds since 1970.
+    /// Reports overdue receipts beyond the end of the log. `now` is the auditor's clock, in
+    /// microseconds since 1970.
     pub(crate) fn finish(&mut self, now: u64) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (index, entries) in std::mem::take(&mut self.by_index) {

@@ -1,14 +1,16 @@
-//! Reports of auditors: C2SP signed notes of lines that say what was looked at and what was found.
+//! Signed audit reports: C2SP signed notes that list an audit's coverage and findings.
 
 use data_encoding::BASE64;
 
 use crate::key::{PublicKey, Signature, SigningKey};
 use crate::log::{NoteKind, VerifierKey, VerifierKeyError};
 
-/// Signs a report: `lines` behind the line that makes it one, so that nothing else that the key signs can be taken for it.
+/// Signs `lines` as an audit report.
+///
+/// A fixed first line provides domain separation from everything else that the key signs.
 ///
 /// # Errors
-/// [`VerifierKeyError`]: a key that nobody may use.
+/// Returns [`VerifierKeyError`] if the key is unusable.
 pub fn sign_report(lines: &str, key: &SigningKey) -> Result<String, VerifierKeyError> {
     let by = VerifierKey::new(key.public().to_string(), NoteKind::Ed25519, key.public())?;
     let text = format!("{FIRST_LINE}\n{}\n", lines.trim_end_matches('\n'));
@@ -17,7 +19,7 @@ pub fn sign_report(lines: &str, key: &SigningKey) -> Result<String, VerifierKeyE
     Ok(format!("{text}\n{DASH}{} {}\n", by.name(), BASE64.encode(&bytes)))
 }
 
-/// The lines of a report, and who signed it; `None` where it is none, or was changed.
+/// Verifies a report and returns its signer and lines, or `None` if it is malformed or altered.
 pub fn read_report(note: &str) -> Option<(PublicKey, &str)> {
     let (text, signature) = note.rsplit_once(&format!("\n\n{DASH}"))?;
     let (name, bytes) = signature.strip_suffix('\n')?.split_once(' ')?;
@@ -34,7 +36,7 @@ pub fn read_report(note: &str) -> Option<(PublicKey, &str)> {
 }
 
 const FIRST_LINE: &str = "cmtp audit report v0";
-/// What a signature line of a note begins with.
+/// Prefix of a signature line in a note.
 const DASH: &str = "\u{2014} ";
 
 #[cfg(test)]

@@ -1,70 +1,73 @@
-//! What an auditor looked at.
+//! Audit statistics.
 
 use std::fmt;
 
 use crate::hash::Digest;
 use crate::message::Grade;
 
-/// Counts of an audit.
+/// The counters of an audit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     /// Entries that were read.
     pub entries: u64,
-    /// Entries under the log's checkpoint; 0 where there is none.
+    /// Entries covered by the log's checkpoint, or 0 if there is no checkpoint.
     pub logged: u64,
     /// The tree hash of the entries.
     pub root: Option<Digest>,
     /// Commits whose signature was checked.
     pub commits: u64,
-    /// Messages that were read from their records, all that is left of them, and verified.
+    /// Messages whose remaining records were read and verified.
     pub messages: u64,
     /// Messages that have not ended.
     pub open: u64,
-    /// Layers, by who stands for them.
+    /// Layers, by grade.
     pub grades: Grades,
-    /// Messages whose content is erased; their cores were verified.
+    /// Messages whose content is erased. Their cores were verified.
     pub redacted: u64,
     /// Messages whose content and cores are erased.
     pub forgotten: u64,
-    /// Messages whose records were not checked: forgotten, or without their keys.
+    /// Messages whose records were not checked, because they are forgotten or their keys are
+    /// unavailable.
     pub not_checked: u64,
-    /// Messages that were sealed while the node's clock was behind its journal, or moved: when that was only their layers say.
+    /// Messages sealed while the node's clock lagged its journal or jumped. Only their layers show
+    /// when they were sealed.
     pub clock_behind: u64,
-    /// Decisions of policies, and of writes, that were judged again.
+    /// Policy decisions and write results that were re-evaluated.
     pub decisions: u64,
-    /// Messages whose decision could not be judged again: they can't be read, nobody has their policies, or they may rest on what was erased.
+    /// Messages whose decision could not be re-evaluated, because they are unreadable, their
+    /// policies are unavailable, or they may depend on erased data.
     pub decisions_not_checked: u64,
     /// Contract writes that were executed again.
     pub executed: u64,
-    /// Contract writes that were to be executed again and could not be.
+    /// Contract writes that should have been executed again but could not be.
     pub not_executed: u64,
     /// Completed writes that could not be decided or executed again. Each is reported as an [`Unchecked`](super::Unchecked).
     pub writes_not_checked: u64,
-    /// Callers' receipts whose entry is where they say.
+    /// Callers' receipts that match their entry in the log.
     pub receipts: u64,
-    /// Callers' receipts that can't be checked yet, their merge delay not being over.
+    /// Callers' receipts that cannot be checked until their merge delay has passed.
     pub receipts_pending: u64,
-    /// Callers' receipts that name no index.
+    /// Callers' receipts that attest no index.
     pub receipts_without_index: u64,
-    /// What was found.
+    /// Number of findings.
     pub findings: u64,
-    /// Entries that the log is known to have had once, where a copy of it ends before them; else 0.
+    /// The log's known size if the audited copy is shorter, otherwise 0.
     pub known: u64,
-    /// Entries that the log before this one is known to have had, where not all of them are in this one; else 0.
+    /// The previous log's known size if some of its entries are missing from this log, otherwise 0.
     pub lost: u64,
 }
 
-/// Layers, by who stands for them.
+/// Layer counts by [`Grade`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Grades {
     /// Signed by the caller.
     pub caller: u64,
     /// Signed by a service.
     pub service: u64,
-    /// Vouched by the node.
+    /// Attested by the node.
     pub node: u64,
-    /// Unproved.
+    /// Neither signed nor under an authentic seal.
     pub unproved: u64,
 }
 
@@ -86,7 +89,7 @@ impl Grades {
     }
 }
 
-/// Names and counts, a line each: what a report holds.
+/// Formats one `name count` pair per line, as in a report.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, count) in self.all_counts() {

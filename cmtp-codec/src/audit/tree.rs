@@ -1,4 +1,4 @@
-//! Entries against the log: tiles, checkpoint, and the checkpoint that was kept.
+//! Comparison of entries with the log's tiles, its checkpoint and earlier checkpoints.
 
 use std::collections::VecDeque;
 
@@ -6,42 +6,43 @@ use crate::audit::finding::{Finding, RootOf, TileName, What};
 use crate::hash::Digest;
 use crate::log::{Levels, Tile};
 
-/// A tree hash and how many entries it is over.
+/// The size and hash of a Merkle tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TreeHead {
-    /// Entries.
+    /// Number of entries.
     pub size: u64,
-    /// RFC 6962's tree hash.
+    /// The RFC 6962 tree hash.
     pub root: Digest,
 }
 
-/// The tree of the entries as they come, beside what the log says of them.
+/// A tree that is rebuilt from the entries and compared with the published log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TreeCheck {
     log: Option<TreeHead>,
     known: Vec<KnownHead>,
-    /// Entries that a log is known to have had which another followed, where some of them are not in that one.
+    /// Known size of a previous log, if some of its entries are missing from its successor.
     pub(crate) lost: u64,
     entries: Levels,
-    /// The tree of the tiles' leaves, once an entry was another.
+    /// The tree over the tiles' leaves. Built only after an entry has differed from its leaf.
     tiles: Option<Levels>,
-    /// Leaf hashes of the log ahead of the entries; `None` where the tile is missing.
+    /// The log's leaf hashes for upcoming entries. `None` if the tile is missing.
     ahead: VecDeque<Option<Digest>>,
-    /// Leaves that the tiles so far stand for.
+    /// Number of leaves covered by the tiles supplied so far.
     supplied: u64,
-    /// Tiles above the leaves, to be compared.
+    /// Computed tiles above the leaves that await comparison.
     computed: VecDeque<ComputedTile>,
 }
 
-/// What is known of the tree from before.
+/// A previously seen tree head.
 #[derive(Clone, Copy, Debug)]
 struct KnownHead {
-    /// Number of its log; the highest there is where it is of any.
+    /// Number of its log, or `u32::MAX` if it applies to all of the node's logs.
     number: u32,
     head: TreeHead,
 }
 
-/// A tile above the leaves, as the entries make it, and as the tiles below make it where they differ from those.
+/// A tile above the leaves, computed from the entries, and also from the leaf tiles if those
+/// differ.
 #[derive(Clone, Debug)]
 struct ComputedTile {
     tile: Tile,
@@ -50,30 +51,32 @@ struct ComputedTile {
 }
 
 impl TreeCheck {
-    /// Takes what the checkpoint of the log `number` says; how many entries are known of it, or of one that followed it, where
-    /// that is more than there is.
+    /// Sets the current checkpoint of log `number`.
+    ///
+    /// Returns the known size if a larger checkpoint, or one of a later log, was seen before.
     pub(crate) fn set_checkpoint(&mut self, number: u32, head: TreeHead) -> Option<u64> {
         self.log = Some(head);
         let is_later = |known: &KnownHead| (number + 1..u32::MAX).contains(&known.number);
         let is_more = |known: &KnownHead| known.number == number && known.head.size > head.size;
         let more = self.known.iter().filter(|known| is_later(known) || is_more(known));
         let known_size = more.map(|known| known.head.size.max(head.size)).max();
-        // What followed has entries of its own at these places.
+        // A later log has different entries at these indexes.
         self.known.retain(|known| !is_later(known));
         known_size
     }
 
-    /// What a checkpoint of the log `number` said.
+    /// Adds a previously seen checkpoint of log `number`.
     pub(crate) fn add_known(&mut self, number: u32, head: TreeHead) {
         self.known.push(KnownHead { number, head });
     }
 
-    /// What any log of the node began with.
+    /// Adds a mark: a tree that is a prefix of all of the node's logs.
     pub(crate) fn add_mark(&mut self, head: TreeHead) {
         self.add_known(u32::MAX, head);
     }
 
-    /// The next entry opens the log `number`. What one that it follows had behind this place it need not have.
+    /// Records that the next entry opens log `number`. That log need not contain its predecessors'
+    /// entries beyond this index.
     pub(crate) fn opened(&mut self, number: u32) {
         let size = self.entries.size();
         let is_lost = |known: &KnownHead| known.number < number && known.head.size > size;
@@ -87,7 +90,7 @@ impl TreeCheck {
         self.log.map_or(0, |log| log.size)
     }
 
-    /// The log's leaf hashes behind the entries so far, as far as their tiles were handed in.
+    /// Returns the log's leaf hashes for upcoming entries, as far as tiles have been supplied.
     pub(crate) fn ahead(&self) -> impl Iterator<Item = Digest> {
         self.ahead.iter().map_while(|leaf| *leaf)
     }
@@ -96,7 +99,7 @@ impl TreeCheck {
         self.entries.root()
     }
 
-    /// The tile that is to be handed in before the entries below `through`.
+    /// Returns the next tile needed to check the entries below `through`.
     pub(crate) fn wanted(&self, through: u64) -> Option<Tile> {
         if let Some(computed) = self.computed.front() {
             return Some(computed.tile);
@@ -109,7 +112,7 @@ impl TreeCheck {
         Some(Tile { level: 0, number, width: left.min(Tile::FULL) })
     }
 
-    /// Takes a tile that was wanted; `None`: it can't be read.
+    /// Supplies a requested tile. `hashes` is `None` if the tile is unreadable.
     pub(crate) fn tile(&mut self, tile: Tile, hashes: Option<&[Digest]>) -> Option<Finding> {
         let hashes = hashes.filter(|hashes| hashes.len() == tile.width);
         let missing = Finding::at(tile.first_leaf(), What::NoTile(TileName(tile)));
@@ -126,13 +129,13 @@ impl TreeCheck {
         let other = |computed: &[Digest]| {
             computed.iter().zip(hashes).position(|(computed, stored)| computed != stored)
         };
-        // Where the tiles below were changed, and this one was not, that was said of the leaf.
+        // If only the lower tiles were changed, the mismatch was already reported for the leaf.
         let position =
             other(&computed.by_entries)?.max(computed.by_tiles.map_or(Some(0), |it| other(&it))?);
         Some(Finding::at(tile.leaf(position), What::OtherTile(TileName(tile))))
     }
 
-    /// Takes the next entry's leaf hash; whether it is the log's, where the log has one there.
+    /// Appends the next entry's leaf hash. Returns `false` if the log has a different leaf there.
     pub(crate) fn leaf(&mut self, leaf: Digest, findings: &mut Vec<Finding>) -> bool {
         let is_logged = self.entries.size() < self.size();
         let stored = if is_logged { self.ahead.pop_front().flatten() } else { None };
@@ -157,10 +160,10 @@ impl TreeCheck {
         is_same
     }
 
-    /// Compares with the heads that are over as many entries as there are now.
+    /// Compares the tree with all heads of the current size.
     fn check_heads(&mut self, findings: &mut Vec<Finding>) {
         let size = self.entries.size();
-        // [AUD-9] The first entries MUST be those that the kept checkpoint was over.
+        // [AUD-9] The first entries MUST match the stored checkpoint.
         for KnownHead { head: known, .. } in
             self.known.iter().filter(|known| known.head.size == size)
         {
@@ -187,7 +190,8 @@ impl TreeCheck {
         self.queue(above(&self.entries), by_tiles);
     }
 
-    /// Both have the same tiles, or `by_tiles` has none.
+    /// Queues computed tiles for comparison. `by_tiles` is empty or lists the same tiles as
+    /// `by_entries`.
     fn queue(&mut self, by_entries: Vec<(Tile, Vec<Digest>)>, by_tiles: Vec<(Tile, Vec<Digest>)>) {
         let mut by_tiles = by_tiles.into_iter().map(|(_, hashes)| hashes);
         let computed = by_entries.into_iter().map(|(tile, by_entries)| ComputedTile {

@@ -1,4 +1,4 @@
-//! Writes that an auditor was asked to check and could not.
+//! Writes that an audit could not check.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use std::fmt;
 pub struct Unchecked {
     /// Index of its entry.
     pub index: u64,
-    /// Why it was not checked.
+    /// The reason for skipping the write.
     pub reason: UncheckedReason,
 }
 
-/// Why a write was not checked.
+/// The reason why a write was not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum UncheckedReason {
@@ -26,12 +26,13 @@ pub enum UncheckedReason {
     Group,
     /// The auditor's engine hit a limit that differs between engines.
     EngineLimit,
-    /// The node says that a `ttl` ran out earlier than the journal's times show, because its clock was set back.
+    /// The node reports that a `ttl` expired earlier than the journal's times show, because its
+    /// clock was set back.
     ClockSetBack,
 }
 
 impl UncheckedReason {
-    /// A stable name for programs.
+    /// Returns a stable, machine-readable name.
     pub const fn kind(self) -> &'static str {
         match self {
             Self::Unreadable => "unreadable",

@@ -1,9 +1,9 @@
-//! By AWS-LC, whose assembly is the fastest there is.
+//! The AWS-LC backend, chosen for its fast assembly routines.
 
 use aws_lc_rs::digest::{self, Context, SHA256};
 use aws_lc_rs::signature::{self, Ed25519KeyPair, KeyPair as _};
 
-/// SHA-256 of what comes in pieces.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub(crate) struct Sha256(Context);
 
@@ -24,7 +24,7 @@ impl Sha256 {
     }
 }
 
-/// SHA-256 of `bytes`.
+/// Returns the SHA-256 hash of `bytes`.
 #[inline]
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     from_library(digest::digest(&SHA256, bytes))
@@ -37,17 +37,17 @@ fn from_library(digest: digest::Digest) -> [u8; 32] {
     bytes
 }
 
-/// Whether `signature` is by `key` over `bytes`, without the cofactor. The caller has refused keys of small order.
+/// Verifies a signature without the cofactor. The caller must reject small-order keys first.
 #[inline]
 pub(crate) fn verify(key: &[u8; 32], bytes: &[u8], signature: &[u8; 64]) -> bool {
     signature::UnparsedPublicKey::new(&signature::ED25519, key).verify(bytes, signature).is_ok()
 }
 
-/// A secret key, and its public half.
+/// An Ed25519 key pair.
 pub(crate) struct KeyPair(Ed25519KeyPair);
 
 impl KeyPair {
-    /// `None` where the library refuses the seed; no seed is known that it refuses.
+    /// Returns `None` if the library rejects the seed. No such seed is known.
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Option<Self> {
         Ed25519KeyPair::from_seed_unchecked(seed).ok().map(Self)
     }

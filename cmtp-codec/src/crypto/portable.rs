@@ -1,9 +1,9 @@
-//! In Rust alone: for WebAssembly, where AWS-LC can't be built.
+//! The pure Rust backend for WebAssembly, where AWS-LC does not build.
 
 use ed25519_dalek::{Signature, Signer, SigningKey, Verifier, VerifyingKey};
 use sha2::Digest;
 
-/// SHA-256 of what comes in pieces.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub(crate) struct Sha256(sha2::Sha256);
 
@@ -21,22 +21,22 @@ impl Sha256 {
     }
 }
 
-/// SHA-256 of `bytes`.
+/// Returns the SHA-256 hash of `bytes`.
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     sha2::Sha256::digest(bytes).into()
 }
 
-/// Whether `signature` is by `key` over `bytes`, without the cofactor. The caller has refused keys of small order.
+/// Verifies a signature without the cofactor. The caller must reject small-order keys first.
 pub(crate) fn verify(key: &[u8; 32], bytes: &[u8], signature: &[u8; 64]) -> bool {
     VerifyingKey::from_bytes(key)
         .is_ok_and(|key| key.verify(bytes, &Signature::from_bytes(signature)).is_ok())
 }
 
-/// A secret key, and its public half.
+/// An Ed25519 key pair.
 pub(crate) struct KeyPair(SigningKey);
 
 impl KeyPair {
-    /// Always `Some`: any 32 bytes are a seed.
+    /// Always returns `Some`, because any 32 bytes are a valid seed.
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Option<Self> {
         Some(Self(SigningKey::from_bytes(seed)))
     }

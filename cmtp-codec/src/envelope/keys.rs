@@ -1,4 +1,6 @@
-//! How a service gets the keys of a route: an ask, and what comes back, sealed. How it is sealed is not this crate's.
+//! The exchange in which a service obtains a route's keys from a node.
+//!
+//! HPKE sealing and opening happen outside this crate.
 
 use std::fmt;
 
@@ -15,45 +17,46 @@ use crate::keylist::KeyList;
 use crate::trust::{Unverified, Verified};
 use crate::varint;
 
-/// What a service asks a node for keys with; the key id that it asks for is the envelope's.
+/// A service's request for keys. The envelope carries the requested key ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ask {
     /// The node's root key.
     pub node: PublicKey,
-    /// The instance that asks.
+    /// The requesting service instance.
     pub instance: KeyId,
-    /// X25519, made for this ask.
+    /// An X25519 public key, generated for this request.
     pub sealing_key: [u8; 32],
-    /// The service's clock, microseconds since 1970.
+    /// The service's timestamp, in microseconds since 1970.
     pub time: u64,
 }
 
-/// An ask as it came to a node.
+/// A key request as received by a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// What is asked.
+    /// The request.
     pub ask: Ask,
-    /// Who asks: the actor of a service.
+    /// The actor key of the requesting service.
     pub actor: PublicKey,
-    /// The key id that it asks for.
+    /// The requested key ID.
     pub key_id: KeyId,
-    /// SHA-256 of the envelope, which the answer names.
+    /// SHA-256 of the envelope, to which the response refers.
     pub hash: Digest,
 }
 
 impl Ask {
-    /// The envelope of an ask for `key_id`.
+    /// Signs a request for the keys with ID `key_id`.
     pub fn sign(&self, key_id: KeyId, actor: &SigningKey) -> Envelope {
-        // The head of an ask is zero: it continues nothing.
+        // A key request continues no chain, so its head is zero.
         Envelope::sign(BusKind::ASK, key_id, Digest::ZERO, self.to_payload(), actor)
     }
 
-    /// Checks an ask that came to `node` (its root key) at `now`, microseconds since 1970.
+    /// Verifies a key request for the node with root key `node`. `now` is in microseconds since
+    /// 1970.
     ///
-    /// Whether a route with that key id pins the actor is the node's to check (`[NAT-20]`).
+    /// The node must still check that a route with this key ID pins the actor (`[NAT-20]`).
     ///
     /// # Errors
-    /// [`AskError`], with the status that is to be answered.
+    /// Returns [`AskError`], which provides the response status.
     pub fn verify(
         envelope: Unverified<Envelope>,
         node: PublicKey,
@@ -63,15 +66,15 @@ impl Ask {
             return Err(Kind::EnvelopeKind.at(1).into());
         }
         let ask = Self::from_payload(&envelope.untrusted().payload)?;
-        // [NAT-20] A node MUST give keys only for an ask that names it, …
+        // [NAT-20] A node MUST release keys only if the request is addressed to it, …
         if ask.node != node {
             return Err(AskError::OtherNode);
         }
-        // [NAT-20] … whose time is at most `clock-skew-max` from its clock, …
+        // [NAT-20] … its time is within `clock-skew-max` of the node's clock, …
         if now.abs_diff(ask.time) > limits::CLOCK_SKEW_MAX * 1_000_000 {
             return Err(AskError::Time);
         }
-        // [NAT-20] … whose tag is right.
+        // [NAT-20] … and its tag is valid.
         let envelope = envelope.verify(Digest::ZERO, Proof::Signature)?;
         let (actor, key_id, hash) = (envelope.sender, envelope.key_id, envelope.hash());
         Ok(Verified::new(Asked { ask, actor, key_id, hash }))
@@ -94,32 +97,32 @@ impl Ask {
             sealing_key: cursor.array()?,
             time: cursor.time()?,
         };
-        // [NAT-10] Bytes missing or left over.
+        // [NAT-10] The payload must be consumed exactly.
         cursor.finish()?;
         Ok(ask)
     }
 }
 
-/// Why a node gives no keys for an ask.
+/// The reason why a node rejects a key request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// Not an ask.
+    /// The envelope is not a well-formed key request.
     #[error("not an ask for keys: {0}")]
     Malformed(#[from] DecodeError),
-    /// Not by the actor that it names.
+    /// The request is not signed by its sender.
     #[error(transparent)]
     Tag(#[from] EnvelopeError),
-    /// For another node.
+    /// The request is addressed to another node.
     #[error("the ask is for another node")]
     OtherNode,
-    /// An old one, or clocks that differ.
+    /// The request is stale, or the clocks differ.
     #[error("the ask is more than 5 minutes from this node's clock; set the service's clock")]
     Time,
 }
 
 impl AskError {
-    /// The status of the NATS micro error that answers it.
+    /// Returns the status for the NATS micro error response.
     pub const fn status(&self) -> Status {
         // [NAT-20] 400 malformed, 403 tag, time or sender, 404 another node or an unknown id.
         match self {
@@ -130,45 +133,46 @@ impl AskError {
     }
 }
 
-/// What a node answers to an [`Ask`].
+/// A node's response to an [`Ask`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealedKeys {
-    /// Ties the sender to the node; not yet verified.
+    /// The unverified key list that ties the sender to the node.
     pub list: KeyList,
-    /// The encapsulated key of HPKE.
+    /// The HPKE encapsulated key.
     pub encapsulated: [u8; 32],
-    /// Request key and answer key, 32 bytes each, sealed.
+    /// The encrypted request key and response key, 32 bytes each.
     pub sealed: [u8; Self::SEALED],
 }
 
-/// Keys that answer an ask, to be opened with its X25519 key.
+/// A verified response to an [`Ask`], to be opened with that request's X25519 key.
 #[derive(Clone, Debug)]
 pub struct AnsweredKeys {
-    /// The node's layer key, which signed them.
+    /// The node's layer key that signed the response.
     pub sender: PublicKey,
     /// The node's key list.
     pub list: Verified<KeyList>,
-    /// The encapsulated key of HPKE.
+    /// The HPKE encapsulated key.
     pub encapsulated: [u8; 32],
-    /// Request key and answer key, 32 bytes each, sealed.
+    /// The encrypted request key and response key, 32 bytes each.
     pub sealed: [u8; SealedKeys::SEALED],
-    /// SHA-256 of the ask's envelope: `aad` of HPKE.
+    /// SHA-256 of the request's envelope, which is the HPKE `aad`.
     pub ask: Digest,
 }
 
 impl SealedKeys {
-    /// Bytes of two sealed keys: 32 each, and the tag of the cipher.
+    /// Size of the ciphertext: two 32-byte keys and the AEAD tag.
     pub const SEALED: usize = 2 * 32 + 16;
 
-    /// The envelope that answers `asked`, by the node's layer key.
+    /// Signs the response to `asked` with the node's layer key.
     pub fn sign(&self, asked: &Asked, layer_key: &SigningKey) -> Envelope {
         Envelope::sign(BusKind::KEYS, asked.key_id, asked.hash, self.to_payload(), layer_key)
     }
 
-    /// Checks that an envelope answers `ask`, the one for `node` (its root key) that was sent; `now` is in microseconds since 1970.
+    /// Verifies that `envelope` is the response to `ask` from the node with root key `node`. `now`
+    /// is in microseconds since 1970.
     ///
     /// # Errors
-    /// [`KeysError`].
+    /// See [`KeysError`].
     pub fn verify(
         envelope: Unverified<Envelope>,
         ask: &Envelope,
@@ -178,20 +182,20 @@ impl SealedKeys {
         if envelope.untrusted().kind != BusKind::KEYS {
             return Err(Kind::EnvelopeKind.at(1).into());
         }
-        // [NAT-21] The tag is right with the ask's hash as head, …
+        // [NAT-21] The tag is valid with the request's hash as head, …
         let hash = ask.hash();
         let envelope = envelope.verify(hash, Proof::Signature)?;
-        // [NAT-21] … the key id is the one asked for, …
+        // [NAT-21] … the key ID is the requested one, …
         if envelope.key_id != ask.key_id {
             return Err(KeysError::OtherId);
         }
         let keys = Self::from_payload(&envelope.payload)?;
-        // [NAT-21] … the key list is the asked node's …
+        // [NAT-21] … the key list belongs to the addressed node, …
         if keys.list.root != node {
             return Err(KeysError::OtherNode);
         }
         let list = keys.list.verify()?;
-        // [NAT-21] … and has the sender as a layer key valid now.
+        // [NAT-21] … and it lists the sender as a currently valid layer key.
         if !list.allows(KeyUse::LAYER, &envelope.sender, now) {
             return Err(KeysError::ForeignKey);
         }
@@ -219,32 +223,32 @@ impl SealedKeys {
         let list = cursor.sized(limits::KEYS_FRAME_MAX)?;
         let list = KeyList::decode(&cursor.slice(list), 0)?;
         let keys = Self { list, encapsulated: cursor.array()?, sealed: cursor.array()? };
-        // [NAT-10] Bytes missing or left over.
+        // [NAT-10] The payload must be consumed exactly.
         cursor.finish()?;
         Ok(keys)
     }
 }
 
-/// Why keys are not used.
+/// The reason why a service rejects a key response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeysError {
-    /// Not keys.
+    /// The envelope is not a well-formed key response.
     #[error("not keys: {0}")]
     Malformed(#[from] DecodeError),
-    /// They answer another ask, or are not by their sender.
+    /// The response belongs to another request, or is not signed by its sender.
     #[error(transparent)]
     Tag(#[from] EnvelopeError),
-    /// Keys of another route.
+    /// The keys belong to another route.
     #[error("keys of another id than the one asked for")]
     OtherId,
-    /// Another node answered.
+    /// The response comes from another node.
     #[error("keys of another node than the one asked")]
     OtherNode,
-    /// The key list is not by the node's root key.
+    /// The key list is not signed by the node's root key.
     #[error("the key list: {0}")]
     List(#[from] SignatureError),
-    /// The sender is none of the node's layer keys.
+    /// The sender is not one of the node's layer keys.
     #[error("keys by another key than one of the node's layer keys")]
     ForeignKey,
 }

@@ -1,4 +1,4 @@
-//! A request on the bus: all layers so far, the dispatch layer last.
+//! Requests over NATS.
 
 use bytes::{Bytes, BytesMut};
 
@@ -12,10 +12,11 @@ use crate::key::PublicKey;
 use crate::layer::Layer;
 use crate::trust::{Unverified, Verified};
 
-/// What a node gives to a layered service.
+/// A node's request to a layered service: all layers so far, ending with the dispatch layer.
 ///
-/// Verified, it comes from who holds the keys: that the sender is the node, that the subject is the one that it came on, and
-/// that the deadline has not passed, is the service's to check (`[NAT-7]`).
+/// Verification proves that it comes from a holder of the keys. The service must still check that
+/// the sender is the node, that the subject is the one it arrived on, and that the deadline has not
+/// passed (`[NAT-7]`).
 #[derive(Clone, Debug)]
 pub struct BusRequest {
     envelope: Envelope,
@@ -26,17 +27,17 @@ pub struct BusRequest {
 }
 
 impl BusRequest {
-    /// The frames of `layers`, as the payload of a request.
+    /// Encodes `layers` as a request payload.
     pub fn payload<'a>(layers: impl IntoIterator<Item = &'a Layer>) -> Bytes {
         let mut payload = BytesMut::new();
         layers.into_iter().for_each(|layer| layer.encode(&mut payload));
         payload.freeze()
     }
 
-    /// Reads the layers of a request and hashes them; no tag and no signature is checked yet.
+    /// Decodes and hashes the layers of a request without verifying the tag or signatures.
     ///
     /// # Errors
-    /// The first thing that breaks `[NAT-11]`, or a rule of the frames and layers.
+    /// Returns the first violation of `[NAT-11]` or of the frame and layer rules.
     pub fn decode(
         envelope: Unverified<Envelope>,
         body_max: u64,
@@ -55,55 +56,57 @@ impl BusRequest {
         Ok(Unverified::new(Self { envelope, layers, heads, chain }))
     }
 
-    /// The envelope.
+    /// Returns the envelope.
     pub const fn envelope(&self) -> &Envelope {
         &self.envelope
     }
 
-    /// All layers: origin, admit, perhaps resolve, dispatch.
+    /// Returns all layers: origin, admit, any resolve layers, and dispatch.
     pub fn layers(&self) -> &[Layer] {
         &self.layers
     }
 
-    /// The caller's layer.
+    /// Returns the caller's layer.
     pub fn origin(&self) -> &Layer {
         // `check_layers` found at least three.
         &self.layers[0]
     }
 
-    /// The layer that names subject and deadline.
+    /// Returns the dispatch layer, which carries the subject and the deadline.
     pub fn dispatch(&self) -> &Layer {
         &self.layers[self.layers.len() - 1]
     }
 
-    /// L of the dispatch layer: names this request, and what the answer continues.
+    /// Returns the hash L of the dispatch layer. It identifies the request, and the response
+    /// continues from it.
     pub const fn head(&self) -> Digest {
         self.chain.head()
     }
 
-    /// The chain so far, to which the answer is appended.
+    /// Returns the chain to which the response is appended.
     pub const fn chain(&self) -> Chain {
         self.chain
     }
 
-    /// The subject that the node sent it to.
+    /// Returns the subject that the node sent the request to.
     pub fn subject(&self) -> &str {
         self.dispatch().text(FieldIndex::SUBJECT).unwrap_or_default()
     }
 
-    /// Time by which the service must answer, microseconds since 1970.
+    /// Returns the response deadline, in microseconds since 1970.
     pub fn deadline(&self) -> u64 {
         self.dispatch().number(FieldIndex::DEADLINE).unwrap_or_default()
     }
 
-    /// The node that the caller meant, by its root key.
+    /// Returns the root key of the node that the caller addressed.
     pub fn audience(&self) -> Option<PublicKey> {
         self.origin().key(FieldIndex::AUDIENCE)
     }
 
-    /// What is asked for: the target that a name was resolved to, else the origin's own; without arguments.
+    /// Returns the target without arguments: the resolved target if there is one, otherwise the
+    /// origin's.
     pub fn target(&self) -> &str {
-        // A name is resolved in a layer of that step alone: what the caller says of it is no target.
+        // Only a resolve layer can resolve a name. A `resolved` field from the caller is ignored.
         let resolve = self.layers.iter().rfind(|layer| layer.step == Step::RESOLVE);
         let resolved = resolve.and_then(|layer| layer.text(FieldIndex::RESOLVED));
         resolved.or_else(|| self.origin().text(FieldIndex::TARGET)).unwrap_or_default()
@@ -111,16 +114,16 @@ impl BusRequest {
 }
 
 impl Unverified<BusRequest> {
-    /// Checks the tag as `proof` demands, then the signatures of the layers that have one.
+    /// Verifies the tag as `proof` requires, then the signatures of all signed layers.
     ///
     /// # Errors
-    /// [`EnvelopeError`].
+    /// See [`EnvelopeError`].
     pub fn verify(self, proof: Proof<'_>) -> Result<Verified<BusRequest>, EnvelopeError> {
         let request = self.untrusted();
-        // The tag first: a MAC costs a stranger's bytes less than a signature does.
+        // Check the tag first, because a MAC rejects forged input more cheaply than a signature.
         request.envelope.check_tag(request.head(), proof)?;
         for (number, (layer, hash)) in (0..).zip(request.layers.iter().zip(&request.heads)) {
-            // [NAT-7] … the origin's signature holds where it has one.
+            // [NAT-7] If the origin is signed, its signature must be valid.
             if let Some(signature) = &layer.signature {
                 let checked = layer.actor.verify(uses::LAYER, &hash.0, signature);
                 checked.map_err(|error| EnvelopeError::Layer { number, error })?;
@@ -136,7 +139,7 @@ fn check_layers(envelope: &Envelope, layers: &[Layer], heads: &[Digest]) -> Resu
     let in_order = admit.step == Step::ADMIT
         && resolves.iter().all(|layer| layer.step == Step::RESOLVE)
         && dispatch.step == Step::DISPATCH;
-    // [NAT-11] No field that does not count in its layer.
+    // [NAT-11] Every field must apply to its layer.
     if layers.iter().any(|layer| layer.misplaced().is_some()) {
         return Err(MALFORMED);
     }

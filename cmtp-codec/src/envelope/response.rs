@@ -1,4 +1,4 @@
-//! An answer on the bus: the serve layer of a layered service.
+//! Responses over NATS.
 
 use cmtp_spec::{BusKind, Status, Step};
 
@@ -9,10 +9,10 @@ use crate::key::SignatureError;
 use crate::layer::Layer;
 use crate::trust::{Unverified, Verified};
 
-/// What a layered service answers.
+/// The response of a layered service: a single serve layer.
 ///
-/// Verified, it continues its request and comes from the sender; whether the route pins that, and what `[NAT-8]` says of time
-/// and size, is the node's to check.
+/// Verification proves that it continues its request and comes from the sender. The node must still
+/// check that the route pins the sender, and enforce the time and size limits of `[NAT-8]`.
 #[derive(Clone, Debug)]
 pub struct BusAnswer {
     envelope: Envelope,
@@ -20,10 +20,10 @@ pub struct BusAnswer {
 }
 
 impl BusAnswer {
-    /// Reads the layer of an answer; no tag and no signature is checked yet.
+    /// Decodes the layer of a response without verifying the tag or signature.
     ///
     /// # Errors
-    /// The first thing that breaks `[NAT-12]`, or a rule of the frames and layers.
+    /// Returns the first violation of `[NAT-12]` or of the frame and layer rules.
     pub fn decode(
         envelope: Unverified<Envelope>,
         body_max: u64,
@@ -33,10 +33,11 @@ impl BusAnswer {
             return Err(Kind::EnvelopeKind.at(1));
         }
         let malformed = Kind::EnvelopeLayers.at(envelope.offset() as u64);
-        // Any layer but the first: what is checked by number is the same for all of them.
+        // Position checks are the same for all layers after the origin, so any nonzero number
+        // works.
         let layers = envelope.layers(1, body_max)?;
-        // [NAT-12] Exactly one layer: step `serve`, status 200 or more, actor the sender's key, nothing withheld, and no field
-        // that does not count there.
+        // [NAT-12] Exactly one layer, with step `serve`, a status of 200 or more, the sender as
+        // actor, nothing withheld, and no field that does not apply to it.
         let [layer] = <[Layer; 1]>::try_from(layers).map_err(|_other_count| malformed)?;
         let is_valid = layer.step == Step::SERVE
             && layer.status >= Status::OK
@@ -45,29 +46,29 @@ impl BusAnswer {
         if is_valid { Ok(Unverified::new(Self { envelope, layer })) } else { Err(malformed) }
     }
 
-    /// The envelope.
+    /// Returns the envelope.
     pub const fn envelope(&self) -> &Envelope {
         &self.envelope
     }
 
-    /// The serve layer.
+    /// Returns the serve layer.
     pub const fn layer(&self) -> &Layer {
         &self.layer
     }
 
-    /// The serve layer, by itself.
+    /// Consumes the response and returns the serve layer.
     pub fn into_layer(self) -> Layer {
         self.layer
     }
 }
 
 impl Unverified<BusAnswer> {
-    /// Checks the tag for the head of `chain`, as `proof` demands, and the layer's signature where it has one.
+    /// Verifies the tag over the head of `chain`, then the layer's signature if it has one.
     ///
-    /// Gives the answer and the chain that it is appended to.
+    /// Returns the response, and the chain with the serve layer appended.
     ///
     /// # Errors
-    /// [`EnvelopeError`].
+    /// See [`EnvelopeError`].
     pub fn verify(
         self,
         mut chain: Chain,
@@ -77,7 +78,7 @@ impl Unverified<BusAnswer> {
         let response = self.into_untrusted();
         response.envelope.check_tag(chain.head(), proof)?;
         let link = Link::Layer(response.layer);
-        // [NAT-12] Its hash has the dispatch layer's as `prev`; if it is signed, that is over this hash.
+        // [NAT-12] `prev` is the dispatch layer's hash, so a signature binds the request too.
         chain.push(&link).map_err(|error| EnvelopeError::Layer {
             number,
             error: match error {

@@ -1,4 +1,4 @@
-//! The grammar of FQMNs, on nom: the one place that knows it.
+//! The FQMN grammar, implemented with nom.
 
 use cmtp_spec::{Opcode, limits};
 use nom::branch::alt;
@@ -13,7 +13,8 @@ use serde_json::value::RawValue;
 
 use super::{FqmnError, FqmnErrorKind as Kind, OPCODE_PREFIX, read_form};
 
-/// Parts a text before its arguments, which begin at the first element whose first byte is `[`, and says where.
+/// Splits `text` into the target and the arguments with their offset. Arguments start at the first
+/// element that starts with `[`.
 pub(super) fn split_args(text: &str) -> (&str, Option<(usize, &str)>) {
     match text.split_once(ARGS_START) {
         Some((target, _)) => {
@@ -24,19 +25,19 @@ pub(super) fn split_args(text: &str) -> (&str, Option<(usize, &str)>) {
     }
 }
 
-/// Checks a target, whose first opcode it returns.
+/// Validates a target and returns its first opcode.
 pub(super) fn target(text: &str) -> Result<Opcode, FqmnError> {
     check_length(text)?;
     check_structure(&split_elements(text, segment)?)
 }
 
-/// As [`target`], where elements may be wildcards.
+/// Like [`target`], but elements may be wildcards.
 pub(crate) fn pattern(text: &str) -> Result<Opcode, FqmnError> {
     check_length(text)?;
     check_structure(&split_elements(text, alt((wildcard, segment)))?)
 }
 
-/// Checks arguments.
+/// Validates arguments.
 pub(super) fn args(text: &str) -> Result<(), FqmnError> {
     // [FQN-7] Arguments MUST be at most `args-max` bytes and `args-depth-max` levels deep …
     if text.len() as u64 > limits::ARGS_MAX {
@@ -47,7 +48,7 @@ pub(super) fn args(text: &str) -> Result<(), FqmnError> {
         return Err(Kind::ArgsNotArray.at(0));
     }
     check_depth(text)?;
-    // A raw value is kept as text, so nothing but the grammar is checked; serde_json reads it without recursion.
+    // `RawValue` checks only the grammar, and serde_json parses it without recursion.
     if let Err(error) = serde_json::from_str::<&RawValue>(text) {
         let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
         let offset = lines.map(str::len).sum::<usize>() + error.column().saturating_sub(1);
@@ -59,21 +60,21 @@ pub(super) fn args(text: &str) -> Result<(), FqmnError> {
     Ok(())
 }
 
-/// Whether a character is one of the reserved bytes, which a segment carries percent-encoded.
+/// Returns whether a character is reserved, and so must be percent-encoded in a segment.
 pub(super) const fn is_reserved(character: char) -> bool {
     matches!(character, '\0'..=' ' | '\x7f' | '"' | '%' | '*' | ':' | '[' | ']')
 }
 
 fn check_length(text: &str) -> Result<(), FqmnError> {
-    // [FQN-5] An FQMN MUST NOT hold, arguments apart, more than `target-max` bytes. Checked first: what follows is
-    // bounded by it.
+    // [FQN-5] An FQMN MUST NOT exceed `target-max` bytes, excluding arguments. This is checked
+    // first, because it bounds all later work.
     if text.len() as u64 > limits::TARGET_MAX {
         return Err(Kind::TargetTooLong.at(text.len()));
     }
     Ok(())
 }
 
-/// A fault at the beginning of `rest`.
+/// An error at the start of `rest`.
 struct SyntaxError<'a> {
     kind: Kind,
     rest: &'a str,
@@ -81,7 +82,7 @@ struct SyntaxError<'a> {
 
 impl<'a> ParseError<&'a str> for SyntaxError<'a> {
     fn from_error_kind(rest: &'a str, _: ErrorKind) -> Self {
-        // Every parser here takes what is not reserved, so a reserved byte or the end is what stopped it.
+        // The parsers accept all unreserved input, so they stop only at a reserved byte or the end.
         let kind = match rest.bytes().next() {
             None | Some(b':') => Kind::EmptySegment,
             Some(byte) => Kind::Reserved(byte),
@@ -96,12 +97,12 @@ impl<'a> ParseError<&'a str> for SyntaxError<'a> {
 
 type Parsed<'a> = IResult<&'a str, &'a str, SyntaxError<'a>>;
 
-/// All elements of `text`, each as its text.
+/// Splits `text` into its elements.
 fn split_elements<'a>(
     text: &'a str,
     element: impl Parser<&'a str, Output = &'a str, Error = SyntaxError<'a>>,
 ) -> Result<Vec<&'a str>, FqmnError> {
-    // [FQN-2] A parser MUST refuse an empty segment: after a colon there is no way back.
+    // [FQN-2] A parser MUST reject an empty segment, so `cut` forbids backtracking after a colon.
     let parsed = terminated(separated_list1(char(':'), cut(element)), eof).parse(text);
     match parsed {
         Ok((_, elements)) => Ok(elements),
@@ -112,8 +113,8 @@ fn split_elements<'a>(
     }
 }
 
-// [FQN-1] A parser MUST refuse a reserved byte that stands unencoded in a segment. [FQN-2] One that is not UTF-8 once
-// decoded can't come about: the text is UTF-8, and only ASCII is ever encoded.
+// [FQN-1] A parser MUST reject an unencoded reserved byte in a segment.
+// [FQN-2] A decoded segment is always UTF-8, because the input is and only ASCII can be encoded.
 fn segment(input: &str) -> Parsed<'_> {
     recognize(many1_count(alt((take_while1(|c| !is_reserved(c)), encoded)))).parse(input)
 }
@@ -124,7 +125,7 @@ fn encoded(input: &str) -> Parsed<'_> {
     let parsed: Parsed<'_> = take_while_m_n(2, 2, |c: char| c.is_ascii_hexdigit()).parse(digits);
     let Ok((rest, digits)) = parsed else { return fail(Kind::BrokenEncoding) };
     let Ok(byte) = u8::from_str_radix(digits, 16) else { return fail(Kind::BrokenEncoding) };
-    // [FQN-1] A parser MUST refuse an encoded byte that is not reserved …
+    // [FQN-1] A parser MUST reject an encoded byte that is not reserved …
     if !is_reserved(char::from(byte)) {
         return fail(Kind::NeedlessEncoding(byte));
     }
@@ -139,33 +140,33 @@ fn wildcard(input: &str) -> Parsed<'_> {
     terminated(alt((tag(ANY_TAIL), tag(ANY_ELEMENT))), peek(alt((tag(":"), eof)))).parse(input)
 }
 
-/// Checks the rules that look at whole elements; returns the first opcode.
+/// Checks the rules on whole elements and returns the first opcode.
 fn check_structure(elements: &[&str]) -> Result<Opcode, FqmnError> {
     let mut opcodes = Vec::new();
     let mut offset = 0;
     for (number, &element) in elements.iter().enumerate() {
-        // [FQN-5] An FQMN MUST NOT hold more than `target-segments-max` elements (opcodes included) …
+        // [FQN-5] An FQMN MUST NOT exceed `target-segments-max` elements, including opcodes, …
         if number as u64 >= limits::TARGET_SEGMENTS_MAX {
             return Err(Kind::TooManyElements.at(offset));
         }
         // [FQN-3] A segment that is spelled like an opcode is an opcode.
         if let Some(opcode) = Opcode::from_name(element) {
-            // [FQN-5] … more than `target-depth-max` opcodes …
+            // [FQN-5] … or `target-depth-max` opcodes.
             if opcodes.len() as u64 >= limits::TARGET_DEPTH_MAX {
                 return Err(Kind::TooDeep.at(offset));
             }
             let own = own_segment(opcode, number, elements).map_err(|kind| kind.at(offset))?;
-            // [FQN-6] An FQMN MUST NOT hold two opcodes of one family with the same directly following segment.
+            // [FQN-6] Two opcodes of one family MUST NOT be followed by the same segment.
             let family = read_form(opcode);
             if own.is_some() && opcodes.contains(&(family, own)) {
                 return Err(Kind::Cycle.at(offset));
             }
             opcodes.push((family, own));
         } else if number == 0 {
-            // [FQN-9] A node MUST NOT accept sugar on the wire: neither names nor the older spelling begin so.
+            // [FQN-9] A node MUST NOT accept bare names or the legacy spelling on the wire.
             return Err(Kind::NoOpcode.at(0));
         } else if element.strip_prefix(OPCODE_PREFIX).is_some_and(|digits| !is_address(digits)) {
-            // [FQN-3] A segment that begins with `0x` and is neither an opcode nor an address MUST be refused.
+            // [FQN-3] A segment that starts with `0x` MUST be an opcode or an address.
             return Err(Kind::NotAnAddress.at(offset));
         }
         offset += element.len() + 1;
@@ -173,20 +174,20 @@ fn check_structure(elements: &[&str]) -> Result<Opcode, FqmnError> {
     elements.first().and_then(|first| Opcode::from_name(first)).ok_or(Kind::NoOpcode.at(0))
 }
 
-/// The segment that directly follows the opcode at `number`; none where an opcode may stand there and does, or where
-/// a wildcard does.
+/// Returns the segment directly after the opcode at `number`, or `None` if a wildcard or a
+/// permitted opcode follows.
 fn own_segment<'a>(
     opcode: Opcode,
     number: usize,
     elements: &[&'a str],
 ) -> Result<Option<&'a str>, Kind> {
     match elements.get(number + 1).copied() {
-        // [FQN-2] A parser MUST refuse an FQMN without a resource (arguments alone are no resource).
+        // [FQN-2] A parser MUST reject an FQMN without a resource. Arguments do not count as one.
         None if number == 0 => Err(Kind::NoResource),
-        // [FQN-4] An opcode MUST be followed by at least one segment that is not an opcode …
+        // [FQN-4] An opcode MUST be followed by at least one segment that is not an opcode.
         None => Err(Kind::NoSegment),
         Some(next) if Opcode::from_name(next).is_some() => match opcode {
-            // [FQN-4] … there is one exception: `0xE` and `0xEW` MAY be followed directly by an opcode.
+            // [FQN-4] As an exception, `0xE` and `0xEW` MAY be followed directly by an opcode.
             Opcode::E | Opcode::EW => Ok(None),
             _ => Err(Kind::NoSegment),
         },
@@ -195,13 +196,14 @@ fn own_segment<'a>(
     }
 }
 
-/// Whether what follows `0x` makes an address.
+/// Returns whether the text after `0x` forms an address.
 fn is_address(digits: &str) -> bool {
     digits.len() >= ADDRESS_DIGITS_MIN
         && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Brackets outside of strings are counted, whether or not they fit each other: that is the grammar's business.
+/// Checks the nesting depth by counting brackets outside strings. The JSON parser checks that they
+/// match.
 fn check_depth(args: &str) -> Result<(), FqmnError> {
     let mut depth = 0_u64;
     let mut in_string = false;
@@ -222,13 +224,13 @@ fn check_depth(args: &str) -> Result<(), FqmnError> {
     Ok(())
 }
 
-/// Begins the arguments: no element begins with `[`.
+/// Marks the start of the arguments. No element can start with `[`.
 const ARGS_START: &str = ":[";
 
-/// Stands for one element of a pattern.
+/// The wildcard for exactly one element.
 pub(crate) const ANY_ELEMENT: &str = "*";
 
-/// Stands for one element or more at the end of a pattern.
+/// The wildcard for one or more elements at the end of a pattern.
 pub(crate) const ANY_TAIL: &str = "**";
 
 const ADDRESS_DIGITS_MIN: usize = 3;

@@ -1,4 +1,5 @@
-//! A commit: what one signature and one write cover. `cmtp-spec/spec/17-journal.md`.
+//! Commits: batches of records that share one signature and one write
+//! (`cmtp-spec/spec/17-journal.md`).
 
 use std::ops::Range;
 
@@ -16,28 +17,28 @@ use crate::receipt::{Entry, Receipt, Statement};
 pub struct Commit {
     /// Index of the first entry in the log.
     pub first: u64,
-    /// How far the file was known to be durable when this was written, bytes.
+    /// Number of bytes of the file known to be durable when this commit was written.
     pub durable: u64,
-    /// `wal` or `async`.
+    /// The journal mode: `wal` or `async`.
     pub mode: JournalMode,
-    /// Seconds in which the entries will be under a checkpoint; 0 where there was no log.
+    /// Seconds until a checkpoint covers the entries, or 0 if there was no log.
     pub merge_delay: u16,
-    /// Microseconds since 1970.
+    /// The commit time, in microseconds since 1970.
     pub time: u64,
-    /// By the node's layer key over the statement.
+    /// The signature over the statement, by the node's layer key.
     pub signature: Signature,
-    /// What was journalled, in the order of the entries.
+    /// The records, in entry order.
     pub pieces: Vec<Record>,
 }
 
 impl Commit {
-    /// The statement that the signature is over, and the tree of which it names the root.
+    /// Returns the statement that is signed, and the Merkle tree whose root it contains.
     pub fn statement(&self, log_origin: &str) -> (Statement, Tree) {
         let leaves: Vec<Digest> = self.pieces.iter().map(|record| record.entry.leaf()).collect();
         let tree = Tree::new(leaves);
         let statement = Statement {
             log_origin: log_origin.to_owned(),
-            // [RCP-3] In mode `wal` a first index; in every other mode none.
+            // [RCP-3] Only mode `wal` has a first index.
             first_index: (self.mode == JournalMode::WAL).then_some(self.first),
             count: u32::try_from(self.pieces.len()).unwrap_or(u32::MAX),
             root: tree.root(),
@@ -48,20 +49,21 @@ impl Commit {
         (statement, tree)
     }
 
-    /// Number of the log that was opened with this commit, if one was: the commit and those behind it are of that log.
+    /// Returns the number of the log that this commit opens, if any. This commit and later ones
+    /// belong to that log.
     pub fn opened_log(&self) -> Option<u32> {
         let opened = |record: &&Record| record.entry.entry_type == EntryType::OPENED;
         self.pieces.iter().rev().find(opened).map(|record| record.entry.layers)
     }
 
-    /// Signs the statement, and gives each record its R0.
+    /// Signs the statement and returns each record's receipt (R0).
     pub fn sign(&mut self, log_origin: &str, key: &SigningKey) -> Vec<Receipt> {
         let (statement, tree) = self.statement(log_origin);
         self.signature = statement.sign(key);
         self.receipts_for(&statement, &tree)
     }
 
-    /// R0 of each record.
+    /// Returns each record's receipt (R0).
     pub fn receipts(&self, log_origin: &str) -> Vec<Receipt> {
         let (statement, tree) = self.statement(log_origin);
         self.receipts_for(&statement, &tree)
@@ -74,14 +76,14 @@ impl Commit {
         self.pieces.iter().enumerate().map(receipt).collect()
     }
 
-    /// R0 of the record at `offset`.
+    /// Returns the receipt (R0) of the record at `offset`.
     pub fn receipt(&self, log_origin: &str, offset: usize) -> Option<Receipt> {
         let (statement, tree) = self.statement(log_origin);
         let entry = &self.pieces.get(offset)?.entry;
         Some(receipt(&statement, self.signature, &tree, offset, entry))
     }
 
-    /// Writes the bytes of the commit in a write-ahead log to `out`, which is emptied first.
+    /// Clears `out` and encodes the commit into it, in write-ahead log format.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.frame(out, |out| {
             self.pieces.iter().for_each(|record| out.put_slice(&record.entry.to_bytes()));
@@ -89,7 +91,8 @@ impl Commit {
         });
     }
 
-    /// As [`Commit::encode`], as it stands in a records file, beside which entries and keys have files of their own.
+    /// Like [`Commit::encode`], but in the format of a records file, which leaves entries and keys
+    /// to separate files.
     pub fn encode_record(&self, out: &mut Vec<u8>) {
         self.frame(out, |_apart| {});
     }
@@ -125,13 +128,13 @@ impl Commit {
         out.resize(padded, 0);
     }
 
-    /// Bytes of the commit in a write-ahead log, at most.
+    /// Returns an upper bound on the commit's size in a write-ahead log, in bytes.
     pub fn size(&self) -> usize {
         let pieces = self.pieces.iter().map(Record::size).sum::<usize>();
         (PREFIX + HEAD + pieces).next_multiple_of(ALIGN)
     }
 
-    /// Reads a body that a write-ahead log holds.
+    /// Decodes a commit body from a write-ahead log.
     pub fn decode(body: Bytes) -> Option<Self> {
         let mut reader = Reader(body);
         let (mut commit, count) = Self::decode_head(&mut reader)?;
@@ -141,7 +144,7 @@ impl Commit {
         Some(commit)
     }
 
-    /// Reads a body that a records file holds, with the entries and keys that belong to it.
+    /// Decodes a commit body from a records file, given its entries and keys.
     pub fn decode_record(body: Bytes, entries: &[u8], keys: &[u8]) -> Option<Self> {
         let mut reader = Reader(body);
         let (mut commit, count) = Self::decode_head(&mut reader)?;
@@ -149,7 +152,8 @@ impl Commit {
         Some(commit)
     }
 
-    /// What a body begins with: the commit without its records, and how many there are; no room is made for them.
+    /// Decodes only the head of a commit body. Returns the commit without records, and the record
+    /// count, without allocating for them.
     pub fn decode_bare(body: Bytes) -> Option<(Self, usize)> {
         Self::decode_head(&mut Reader(body))
     }
@@ -195,13 +199,14 @@ impl Commit {
 }
 
 impl Record {
-    /// Bytes that the record takes in a commit.
+    /// Returns the record's size in a commit, in bytes.
     pub fn size(&self) -> usize {
         Entry::LENGTH + ROW + self.hidden.size()
     }
 }
 
-/// Where the body of the commit lies that begins at `at`, if a whole one does.
+/// Returns the byte range of the body of the commit at `at`, if that commit is complete and its
+/// checksum matches.
 pub fn framed(file: &[u8], at: usize) -> Option<Range<usize>> {
     let prefix = file.get(at..at.checked_add(PREFIX)?)?;
     let (crc, _) = prefix.strip_prefix(&binding::COMMIT_MAGIC)?.split_first_chunk::<4>()?;
@@ -211,12 +216,12 @@ pub fn framed(file: &[u8], at: usize) -> Option<Range<usize>> {
     crc_matches.then_some(start..end)
 }
 
-/// Bytes of the body behind this beginning of a commit; nothing of it was checked.
+/// Returns the body length in a commit's prefix, without validating anything.
 pub fn body_length(prefix: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*prefix.get(PREFIX - 4..)?.first_chunk()?))
 }
 
-/// R0 of the entry at `offset` of the commit that `statement` is over.
+/// Builds the receipt (R0) for the entry at `offset` in the commit that `statement` covers.
 pub(crate) fn receipt(
     statement: &Statement,
     signature: Signature,
@@ -237,7 +242,7 @@ pub(crate) fn receipt(
     }
 }
 
-/// Bytes that are cut off from the front, and never more than there are.
+/// A bounds-checked reader that splits bytes off the front of a buffer.
 struct Reader(Bytes);
 
 impl Reader {
@@ -247,11 +252,12 @@ impl Reader {
 }
 
 const VERSION: u8 = 0;
-/// Magic, CRC-32, length.
+/// Size of a commit's prefix: magic, CRC-32 and length.
 pub const PREFIX: usize = 16;
-/// Version, mode, merge delay, count, first index, durable, time, signature.
+/// Size of a commit's head: version, mode, merge delay, count, first index, durable length, time
+/// and signature.
 const HEAD: usize = 8 + 3 * 8 + 64;
-/// Begin, two lengths.
+/// Size of a row in the record table: `begin` and two lengths.
 const ROW: usize = 16;
-/// Commits begin at multiples of this, so that one can be looked for behind damage.
+/// Alignment of commits in a file, so that a reader can find the next commit after damage.
 pub const ALIGN: usize = 8;

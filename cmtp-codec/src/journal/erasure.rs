@@ -1,4 +1,4 @@
-//! What a node notes when it erases a message. `cmtp-spec/spec/17-journal.md`, section Erasure.
+//! Notes that record the erasure of a message (`cmtp-spec/spec/17-journal.md`, section Erasure).
 
 use std::fmt::Write;
 
@@ -7,17 +7,17 @@ use cmtp_spec::EntryType;
 use crate::hash::Digest;
 use crate::journal::record::Record;
 
-/// How much of a message is erased.
+/// The extent of an erasure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Degree {
-    /// The content: fields, bodies, salts.
+    /// Erases the content: fields, bodies and salts.
     Redact,
-    /// Content and cores: all but the entries.
+    /// Erases content and cores. Only the entries remain.
     Forget,
 }
 
 impl Degree {
-    /// What a note of this type tells of; `None` for every other type.
+    /// Returns the degree that a note of this type records, or `None` for other entry types.
     pub const fn of(entry_type: EntryType) -> Option<Self> {
         match entry_type {
             EntryType::REDACTED => Some(Self::Redact),
@@ -26,7 +26,7 @@ impl Degree {
         }
     }
 
-    /// The type of the note.
+    /// Returns the entry type of the note.
     pub const fn entry_type(self) -> EntryType {
         match self {
             Self::Redact => EntryType::REDACTED,
@@ -35,29 +35,32 @@ impl Degree {
     }
 }
 
-/// The content of an entry `redacted` or `forgotten`: what of the message the node still has to know.
+/// The content of a `redacted` or `forgotten` entry: the facts about an erased message that the
+/// node still needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasure {
-    /// The message's entries, ascending.
+    /// Indexes of the message's entries, ascending.
     pub pieces: Vec<u64>,
-    /// Of a write that may be sent again: keyed hashes of its caller and id, and of these and L_0.
+    /// For a write that may still be retried: a keyed hash of caller and message ID, and one that
+    /// also covers L_0.
     pub write: Option<(Digest, Digest)>,
-    /// Of a write to State, for each key that it wrote: a keyed hash of where, and the version that it made.
+    /// For a write to State: the keyed hash and new version of each key that it wrote.
     pub state: Vec<(Digest, u64)>,
-    /// Of a write to a name: the entries of earlier ones, which must not count again in its place.
+    /// For a write to a name: the entries of earlier writes, which must not take effect again.
     pub void: Vec<u64>,
-    /// Of a group's write: a keyed hash of the group, until when what was handed back waits, and the answer, which has numbers only.
+    /// For a consumer group's write: a keyed hash of the group, the time until which released
+    /// events are delayed, and the response, which contains only numbers.
     pub group: Option<(Digest, u64, String)>,
 }
 
 impl Erasure {
-    /// What the note of an erasure says; `None` where it can't be read, or is malformed.
+    /// Decrypts and parses an erasure note. Returns `None` if it is unreadable or malformed.
     pub fn read(note: &Record) -> Option<Self> {
         let content = note.hidden.content(&note.entry.seal)?;
         Self::from_text(std::str::from_utf8(&content).ok()?)
     }
 
-    /// The lines.
+    /// Formats the note as text.
     pub fn to_text(&self) -> String {
         // Writing to a string does not fail.
         let mut text = "pieces".to_owned();
@@ -80,7 +83,7 @@ impl Erasure {
         text
     }
 
-    /// Reads the lines; `None` where one is malformed or `pieces` is not the first.
+    /// Parses the note's text. Returns `None` if a line is malformed or `pieces` is not first.
     pub fn from_text(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.split('\n');
         let pieces = lines.next()?.strip_prefix("pieces ")?.split(' ');

@@ -1,4 +1,4 @@
-//! What a node notes when messages expire. `cmtp-spec/spec/17-journal.md`, section Retention.
+//! Notes that record the expiry of messages (`cmtp-spec/spec/17-journal.md`, section Retention).
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -9,28 +9,31 @@ use crate::hash::Digest;
 use crate::journal::erasure::{Degree, Erasure, digest};
 use crate::journal::record::Record;
 
-/// The content of an entry `expired`: which messages, and what of them the node still has to know.
+/// The content of an `expired` entry: the expired messages, and the facts about them that the node
+/// still needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
-    /// Their entries, ascending.
+    /// Index ranges of the messages' entries, ascending.
     pub pieces: Vec<RangeInclusive<u64>>,
-    /// The time in the newest id of a write among them, microseconds since 1970.
+    /// The timestamp in the newest message ID among the writes, in microseconds since 1970.
     pub ids: Option<u64>,
-    /// Keyed hashes of keys and channels, each with the version or number behind which it goes on.
+    /// Keyed hashes of keys and channels, each with its last version or sequence number.
     pub last: Vec<(Digest, u64)>,
-    /// Entries of groups' writes that stay, each with an event of which it says what is not so any more.
+    /// Retained writes of consumer groups, each with an event that it lists as waiting or dead but
+    /// that an expired write has settled.
     pub settled: Vec<(u64, u64)>,
 }
 
 impl Expiry {
-    /// What the entry `index` says; `None` where it is of another type, can't be read or is malformed.
+    /// Decrypts and parses the entry at `index`. Returns `None` if it has another type, or is
+    /// unreadable or malformed.
     pub fn read(index: u64, record: &Record) -> Option<Self> {
         if record.entry.entry_type != EntryType::EXPIRED {
             return None;
         }
         let content = record.hidden.content(&record.entry.seal)?;
         let expiry = Self::from_text(std::str::from_utf8(&content).ok()?)?;
-        // [RET-1] It MUST name only earlier entries.
+        // [RET-1] The note MUST list only earlier entries.
         (*expiry.pieces.last()?.end() < index).then_some(expiry)
     }
 
@@ -62,7 +65,7 @@ impl Expiry {
     }
 }
 
-/// The lines.
+/// Formats the note as text.
 impl fmt::Display for Expiry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("pieces")?;
@@ -74,7 +77,9 @@ impl fmt::Display for Expiry {
     }
 }
 
-/// Emptied messages against the notes that account for them, for who reads a journal in its order: two bits an entry.
+/// A tracker that matches emptied messages with the notes that account for them.
+///
+/// The journal must be read in order. The tracker uses two bits per entry.
 #[derive(Clone, Debug, Default)]
 pub struct Expired {
     emptied: BitSet,
@@ -82,17 +87,17 @@ pub struct Expired {
 }
 
 impl Expired {
-    /// The entry `index` ends a message, and its piece is emptied.
+    /// Records that the entry at `index` ends a message and that its record is emptied.
     pub fn emptied(&mut self, index: u64) {
         self.emptied.insert(index..=index);
     }
 
-    /// Takes what an entry `expired` says.
+    /// Records the ranges of an `expired` entry.
     pub fn note(&mut self, expiry: Expiry) {
         expiry.pieces.into_iter().for_each(|range| self.noted.insert(range));
     }
 
-    /// Takes the note of an erasure, and says whether it is of an emptied message.
+    /// Records an erasure note, and returns whether it refers to an emptied message.
     pub fn note_erasure(&mut self, note: &Record) -> bool {
         let last = Erasure::read(note).and_then(|mut erasure| erasure.pieces.pop());
         let Some(last) = last.filter(|last| self.emptied.contains(*last)) else { return false };
@@ -102,19 +107,19 @@ impl Expired {
         true
     }
 
-    /// Whether a note says that both keys of this entry are destroyed.
+    /// Returns whether a note records that both keys of this entry are destroyed.
     pub fn is_noted(&self, index: u64) -> bool {
         self.noted.contains(index)
     }
 
-    /// The last entries of emptied messages of which no note says so.
+    /// Returns the last entry of each emptied message that no note accounts for.
     pub fn unnoted(&self) -> impl Iterator<Item = u64> {
         let all = 0..self.emptied.0.len() as u64 * WORD;
         all.filter(|&index| self.emptied.contains(index) && !self.is_noted(index))
     }
 }
 
-/// A set of entries that were read.
+/// A set of entry indexes.
 #[derive(Clone, Debug, Default)]
 struct BitSet(Vec<u64>);
 

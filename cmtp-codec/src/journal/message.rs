@@ -1,4 +1,4 @@
-//! A message as it is read back from its pieces.
+//! Reassembly of a message from its journal records.
 
 use bytes::{Bytes, BytesMut};
 use cmtp_spec::{EntryType, limits};
@@ -14,7 +14,7 @@ use crate::message::Message;
 use crate::receipt::Receipt;
 use crate::seal::Seal;
 
-/// Puts a message together again, piece by piece, and checks that it is what was sealed.
+/// Reassembles a message from its records, and checks it against the recorded seal hashes.
 #[derive(Debug)]
 pub struct MessageReader {
     sealers: Vec<PublicKey>,
@@ -22,21 +22,21 @@ pub struct MessageReader {
     links: Vec<Link>,
     interims: Vec<(u32, Seal)>,
     seal: Option<Seal>,
-    /// A piece has neither content nor cores: the chain can't be followed beyond it.
+    /// Whether a record had neither content nor cores, so that the chain cannot be followed.
     lost: bool,
 }
 
 impl MessageReader {
-    /// A message of which no piece was read; `sealers` are the keys that may have sealed it.
+    /// Creates a reader. `sealers` are the keys that may have sealed the message.
     pub const fn new(sealers: Vec<PublicKey>) -> Self {
         let chain = Chain::EMPTY;
         Self { sealers, chain, links: Vec::new(), interims: Vec::new(), seal: None, lost: false }
     }
 
-    /// Takes the next piece of the message.
+    /// Adds the message's next record.
     ///
     /// # Errors
-    /// [`RecordError`] where it was erased, or is not what its entry says.
+    /// Returns [`RecordError`] if the record is erased or does not match its entry.
     pub fn push(&mut self, record: &Record, receipt: Receipt) -> Result<(), RecordError> {
         let keys = &record.hidden.keys;
         if !keys.has_content() || !keys.has_cores() {
@@ -45,11 +45,13 @@ impl MessageReader {
         self.push_left(record, receipt)
     }
 
-    /// Takes the next piece of a message that may be erased, and checks what is left of it: without its content the cores,
-    /// without both nothing more of the message.
+    /// Adds the next record of a message that may be erased, and checks what remains of it.
+    ///
+    /// If the content is erased, the cores are checked. If both are erased, the rest of the chain
+    /// is not checked.
     ///
     /// # Errors
-    /// [`RecordError`] where what is left is not what its entry says.
+    /// Returns [`RecordError`] if the remaining data does not match its entry.
     pub fn push_left(&mut self, record: &Record, receipt: Receipt) -> Result<(), RecordError> {
         let (entry, keys) = (&record.entry, &record.hidden.keys);
         let (content, cores) =
@@ -89,22 +91,23 @@ impl MessageReader {
         Ok(())
     }
 
-    /// Other keys may have sealed what comes next.
+    /// Replaces the keys that may have sealed the following records.
     pub fn sealed_by(&mut self, sealers: Vec<PublicKey>) {
         self.sealers = sealers;
     }
 
-    /// The chain so far.
+    /// Returns the chain so far.
     pub const fn chain(&self) -> Chain {
         self.chain
     }
 
-    /// The layers so far.
+    /// Returns the layers so far.
     pub fn links(&self) -> &[Link] {
         &self.links
     }
 
-    /// The frames of the recorded answer, up to its SEAL, which says that it is recorded.
+    /// Returns the frames of the recorded response, ending with a SEAL that has the `recorded`
+    /// item.
     pub fn answer_frames(mut self) -> Option<Bytes> {
         let mut seal = self.seal.take()?;
         seal.recorded = true;
@@ -122,13 +125,13 @@ impl MessageReader {
         Some(out.freeze())
     }
 
-    /// The whole message, where its seal was reached.
+    /// Returns the complete message, if its final seal was read.
     pub fn into_message(self) -> Option<Message> {
         Some(Message { links: self.links, interims: self.interims, seal: self.seal? })
     }
 }
 
-/// What a link leaves behind when it is redacted; the chain has just taken it.
+/// Returns the redacted form of `link`, which must be the last link of `chain`.
 pub fn redacted(chain: &Chain, link: &Link) -> Link {
     match (link, chain.core()) {
         (Link::Layer(layer), Some(core)) => {
@@ -138,10 +141,10 @@ pub fn redacted(chain: &Chain, link: &Link) -> Link {
     }
 }
 
-/// The links whose frames these are, after `number` others.
+/// Decodes `frames` into links. `number` is the position of the first one.
 ///
 /// # Errors
-/// [`RecordError`] where a frame is malformed or in a wrong place.
+/// Returns [`RecordError`] if a frame is malformed or out of order.
 pub fn read_links(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> {
     let mut assembler = Assembler::new(Source::Stored, limits::STORED_MAX).after(number);
     let mut reader = FrameReader::new(0);
@@ -155,26 +158,26 @@ pub fn read_links(frames: Bytes, number: u32) -> Result<Vec<Link>, RecordError> 
     Ok(links)
 }
 
-/// Why a message can't be read back.
+/// An error from reading a message back from the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// A key is destroyed.
     #[error("the content was erased")]
     Erased,
-    /// A key that is there, or what it hides, was changed.
+    /// A key or its ciphertext was altered.
     #[error("a key does not fit what it hides")]
     OtherKey,
-    /// A frame.
+    /// A frame is malformed.
     #[error("the recorded frames: {0}")]
     Frame(#[from] DecodeError),
-    /// The place of a frame.
+    /// A frame is out of order.
     #[error("the recorded frames: {0}")]
     Place(#[from] DecodeErrorKind),
-    /// A layer.
+    /// A layer does not continue the chain.
     #[error("the recorded layers: {0}")]
     Link(#[from] LinkError),
-    /// Layers, cores or their number.
+    /// The layers, their cores or their count do not match the entry.
     #[error("the recorded layers are not those that were sealed")]
     OtherSeal,
 }

@@ -1,4 +1,4 @@
-//! A record of the journal: an entry, two keys, and what they hide.
+//! Journal records: an entry, two encryption keys and two ciphertexts.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::error::Unspecified;
@@ -7,57 +7,58 @@ use bytes::Bytes;
 use crate::hash::Digest;
 use crate::receipt::Entry;
 
-/// A record of the journal, one for each entry: a piece of a message, which is some of its layers, or a note of the node's own.
+/// The journal's record for one entry: either some layers of a message, or a note that the node
+/// wrote about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The leaf of the log.
+    /// The entry, which is a leaf of the log.
     pub entry: Entry,
-    /// Index of the entry that the message began with; the pieces of a message share it.
+    /// Index of the message's first entry. All records of a message share it.
     pub begin: u64,
-    /// What the entry says nothing of.
+    /// The encrypted data, which the entry does not reveal.
     pub hidden: Hidden,
 }
 
-/// Content and cores, each under a key of its own; where the key is destroyed, nobody can read it any more.
+/// A record's content and cores, each encrypted with its own key. Destroying a key erases the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hidden {
-    /// All that reads it.
+    /// The keys for both ciphertexts.
     pub keys: EncryptionKeys,
-    /// The layers' cores: all that a redacted message keeps.
+    /// The layers' encrypted cores, which are all that remains of a redacted message.
     pub cores: Bytes,
-    /// The layers' frames.
+    /// The layers' encrypted frames.
     pub content: Bytes,
 }
 
-/// The two keys of a record: for its content, and for its cores. All zero: destroyed.
+/// A record's content key and cores key. An all-zero key is destroyed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct EncryptionKeys(
-    /// The content's key, the cores' key.
+    /// The content key, followed by the cores key.
     pub [u8; EncryptionKeys::LENGTH],
 );
 
 impl EncryptionKeys {
-    /// Bytes of both keys.
+    /// Size of both keys in bytes.
     pub const LENGTH: usize = 64;
-    /// As a key: it was destroyed.
+    /// The value of a destroyed key.
     pub const DESTROYED: [u8; KEY] = [0; KEY];
 
-    /// Of the content.
+    /// Returns the content key.
     pub fn content(&self) -> &[u8] {
         &self.0[..KEY]
     }
 
-    /// Of the cores.
+    /// Returns the cores key.
     pub fn cores(&self) -> &[u8] {
         &self.0[KEY..]
     }
 
-    /// Whether the content's key is there.
+    /// Returns whether the content key still exists.
     pub fn has_content(&self) -> bool {
         self.content() != Self::DESTROYED
     }
 
-    /// Whether the cores' key is there.
+    /// Returns whether the cores key still exists.
     pub fn has_cores(&self) -> bool {
         self.cores() != Self::DESTROYED
     }
@@ -70,22 +71,24 @@ impl std::fmt::Debug for EncryptionKeys {
 }
 
 impl Hidden {
-    /// Neither keys nor texts: what retention leaves.
+    /// The state that retention leaves: no keys and no ciphertexts.
     pub const EMPTIED: Self = Self {
         keys: EncryptionKeys([0; EncryptionKeys::LENGTH]),
         cores: Bytes::new(),
         content: Bytes::new(),
     };
 
-    /// Bytes of both texts and their keys.
+    /// Returns the size of both ciphertexts and their keys, in bytes.
     pub const fn size(&self) -> usize {
         EncryptionKeys::LENGTH + self.cores.len() + self.content.len()
     }
 
-    /// Hides both under `keys`, bound to the seal hash `seal`. No other text may ever be hidden under them.
+    /// Encrypts `cores` and `content`, with the seal hash `seal` as associated data.
+    ///
+    /// `keys` must never be used again, because the nonce is fixed.
     ///
     /// # Errors
-    /// What the crypto library says; a text above 64 GiB is all that it refuses.
+    /// Fails only if the crypto library rejects a plaintext, which it does above 64 GiB.
     pub fn hide(
         keys: EncryptionKeys,
         cores: &[u8],
@@ -97,12 +100,13 @@ impl Hidden {
         Ok(Self { keys, cores, content })
     }
 
-    /// The layers' frames, where they were not erased: `None` also where the key is another, or the text was changed.
+    /// Decrypts the layers' frames. Returns `None` if they are erased, the key is wrong or the
+    /// ciphertext was altered.
     pub fn content(&self, seal: &Digest) -> Option<Bytes> {
         decrypt(self.keys.content(), &self.content, seal)
     }
 
-    /// The layers' cores, where they were not erased; `None` as for the content.
+    /// Decrypts the layers' cores. Returns `None` in the same cases as [`Hidden::content`].
     pub fn cores(&self, seal: &Digest) -> Option<Bytes> {
         decrypt(self.keys.cores(), &self.cores, seal)
     }
@@ -127,7 +131,7 @@ fn decrypt(key: &[u8], hidden: &[u8], seal: &Digest) -> Option<Bytes> {
     Some(data.into())
 }
 
-/// Every key hides one text, so the nonce needs not differ.
+/// Returns the fixed nonce, which is safe because each key encrypts only one plaintext.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

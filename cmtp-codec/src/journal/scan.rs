@@ -1,4 +1,5 @@
-//! A whole log file: header, then commits. `cmtp-spec/spec/17-journal.md`.
+//! Parsing of a write-ahead log file: a header followed by commits
+//! (`cmtp-spec/spec/17-journal.md`).
 
 use bytes::{BufMut, Bytes};
 use cmtp_spec::binding;
@@ -6,23 +7,24 @@ use cmtp_spec::binding;
 use crate::journal::commit::{ALIGN, Commit, framed};
 use crate::key::PublicKey;
 
-/// What a file was found to hold.
+/// The result of [`scan`].
 #[derive(Debug)]
 pub struct Scanned {
-    /// The commits, each with its place.
+    /// The commits, each with its byte offset.
     pub commits: Vec<(Commit, u64)>,
-    /// Where the last whole commit ends.
+    /// Byte offset of the end of the last complete commit.
     pub end: u64,
-    /// Bytes behind it that are no whole commit and were never promised to anybody.
+    /// Whether a torn write follows `end`. Those bytes were never durable, so no caller was told
+    /// that they are.
     pub torn: bool,
-    /// What no commit says was durable, up to the end.
+    /// The bytes before `end` that no commit confirms as durable.
     pub last: Bytes,
 }
 
-/// Reads all commits of a file that begins with the entry `first`.
+/// Parses all commits of a file whose first entry has index `first`.
 ///
 /// # Errors
-/// [`Damage`] where a commit that was durable once is not whole.
+/// Returns [`Damage`] if the header is wrong, or a durable commit is damaged or out of order.
 pub fn scan(file: &Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damage> {
     if file.get(..HEADER) != Some(&header(node, first)) {
         return Err(Damage { offset: 0, what: Broken::Header });
@@ -50,14 +52,15 @@ pub fn scan(file: &Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damag
     Ok(scanned)
 }
 
-/// Returns whether this part of a file holds only zeros, as it did when it was allocated.
+/// Returns whether this part of a file contains only zeros, as it did when it was allocated.
 pub fn is_unwritten(bytes: &[u8]) -> bool {
     // The unwritten part is megabytes long. Slices are compared by `memcmp`, which is fast in debug builds too.
     static ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
 }
 
-/// [JRN-7] A torn tail is behind all that was durable: a later commit that says otherwise tells of damage.
+/// [JRN-7] Distinguishes a torn tail from damage. The file is damaged if a later commit says that
+/// the bytes at `at` were durable.
 fn check_tail(file: &Bytes, at: usize, next: u64) -> Result<(), Damage> {
     let magic = &binding::COMMIT_MAGIC[..];
     for later in (at..file.len()).step_by(ALIGN) {
@@ -73,31 +76,31 @@ fn check_tail(file: &Bytes, at: usize, next: u64) -> Result<(), Damage> {
     Ok(())
 }
 
-/// A file of the journal that lost what was durable.
+/// Damage to durable data in a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {offset}: {what}")]
 pub struct Damage {
-    /// Bytes from the beginning of the file.
+    /// Byte offset from the start of the file.
     pub offset: u64,
-    /// What is wrong there.
+    /// The kind of damage.
     pub what: Broken,
 }
 
-/// What is wrong there.
+/// The kind of [`Damage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
-    /// Magic, first index or node.
+    /// The header has the wrong magic, first index or node.
     #[error("the header is not that of this node's journal")]
     Header,
-    /// CRC-32, length or form.
+    /// A commit has a wrong CRC-32, length or format.
     #[error("a commit that was durable is damaged")]
     Commit,
-    /// First index.
+    /// A commit does not decode, or its first index does not follow the previous commit.
     #[error("a commit does not continue the one before")]
     Order,
 }
 
-/// What every file of the journal begins with.
+/// Returns the header that starts every journal file.
 pub fn header(node: &PublicKey, first: u64) -> [u8; HEADER] {
     let mut header = [0; HEADER];
     let mut out = header.as_mut_slice();
@@ -107,7 +110,7 @@ pub fn header(node: &PublicKey, first: u64) -> [u8; HEADER] {
     header
 }
 
-/// Bytes of [`header`].
+/// Size of a [`header`] in bytes.
 pub const HEADER: usize = 64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which keys may have sealed, as a journal itself tells: `cmtp-spec/spec/25-node-keys.md`.
+//! Tracking of sealing keys through the key lists in a journal (`cmtp-spec/spec/25-node-keys.md`).
 
 use cmtp_spec::{EntryType, KeyUse};
 
@@ -9,7 +9,7 @@ use crate::key::PublicKey;
 use crate::keylist::KeyList;
 use crate::trust::Verified;
 
-/// The layer keys of a node while its journal is read, from its first commit on.
+/// A node's layer keys, tracked while its journal is read from the first commit.
 #[derive(Clone, Debug)]
 pub struct Sealers {
     node: PublicKey,
@@ -17,18 +17,19 @@ pub struct Sealers {
 }
 
 impl Sealers {
-    /// Begins with the root key of the node, which seals where no list says otherwise.
+    /// Creates a tracker. The node's root key is the sealing key until a key list is recorded.
     pub const fn new(node: PublicKey) -> Self {
         Self { node, list: None }
     }
 
-    /// [NKY-5] The list in force for a commit is the one that the last `keys` entry up to its end notes.
+    /// [NKY-5] Processes a commit. The last `keys` entry up to the commit's end determines the list
+    /// in force.
     pub fn take(&mut self, commit: &Commit) {
         let noted = commit.pieces.iter().rev().find_map(|record| noted_list(record, &self.node));
         self.list = noted.or_else(|| self.list.take());
     }
 
-    /// The layer keys that are valid at a commit's time.
+    /// Returns the layer keys that are valid at a commit's time.
     pub fn at(&self, time: u64) -> Vec<PublicKey> {
         let Some(list) = &self.list else { return vec![self.node] };
         let valid = list.keys.iter().filter(|listed| {
@@ -38,7 +39,7 @@ impl Sealers {
     }
 }
 
-/// The key list that an entry notes, where it can be read and is the node's.
+/// Returns the key list in a `keys` record, if it is readable and signed by `node`.
 pub(crate) fn noted_list(record: &Record, node: &PublicKey) -> Option<Verified<KeyList>> {
     if record.entry.entry_type != EntryType::KEYS {
         return None;

@@ -1,4 +1,4 @@
-//! Checkpoints: what a log says of itself, and who says so with it. C2SP tlog-checkpoint.
+//! Checkpoints and their signatures (C2SP tlog-checkpoint).
 
 use std::fmt;
 
@@ -11,29 +11,29 @@ use crate::log::note::{NoteSigner, VerifierKey};
 use crate::log::{read_hash, read_number, write_hash};
 use crate::trust::Verified;
 
-/// How large a log is, and the hash of its tree.
+/// The size and tree hash of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The log's origin.
     pub origin: String,
-    /// Leaves of the tree.
+    /// Number of leaves in the tree.
     pub size: u64,
     /// The tree hash.
     pub root: Digest,
 }
 
 impl Checkpoint {
-    /// The text that is signed: three lines.
+    /// Returns the three lines that are signed.
     pub fn text(&self) -> String {
         format!("{}\n{}\n{}\n", self.origin, self.size, write_hash(&self.root))
     }
 
-    /// SHA-256 of the text: what an `opened` entry says of the log that it follows.
+    /// Returns the SHA-256 hash of the text, by which an `opened` entry refers to the previous log.
     pub fn digest(&self) -> Digest {
         Digest::of(self.text().as_bytes())
     }
 
-    /// Signs it as the log `log`, whose name becomes the origin.
+    /// Signs the checkpoint with `log`, whose name replaces the origin.
     pub fn sign(self, log: &NoteSigner) -> SignedCheckpoint {
         // [LOG-3] The name of a log's key is its origin.
         let checkpoint = Self { origin: log.public().name().to_owned(), ..self };
@@ -41,12 +41,12 @@ impl Checkpoint {
         SignedCheckpoint { checkpoint, note }
     }
 
-    /// The line of `key` among signature lines that came with this checkpoint; `None` where it has none.
+    /// Finds and verifies the signature of `key` in `lines`. Returns `None` if there is none.
     ///
-    /// This line, and no other of its name, is what may be kept and passed on: nobody checked those beside it.
+    /// Store and forward only the returned line. Other lines with the same name are not verified.
     ///
     /// # Errors
-    /// [`CheckpointError::Signature`] where there is one in its name that does not verify.
+    /// Returns [`CheckpointError::Signature`] if the key's line does not verify.
     pub fn line_of<'a>(
         &self,
         key: &VerifierKey,
@@ -56,13 +56,13 @@ impl Checkpoint {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        // [RCP-13] 1 to `log-origin-max` bytes, none of them a blank or a plus sign: so it is a name of a key, too.
+        // [RCP-13] 1 to `log-origin-max` bytes without spaces or `+`, so it is a valid key name.
         let is_printable = |byte: u8| byte.is_ascii_graphic() && byte != b'+';
-        // [LOG-4] Three lines and no other.
+        // [LOG-4] Exactly three lines.
         Self::parse_any(text).filter(|it| it.origin.bytes().all(is_printable) && it.text() == text)
     }
 
-    /// That of any log, as C2SP tlog-checkpoint has it: behind the three lines there may be others, of which it says nothing.
+    /// Parses the checkpoint of any C2SP log, ignoring extension lines after the first three.
     fn parse_any(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.split('\n');
         let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);
@@ -74,7 +74,7 @@ impl Checkpoint {
     }
 }
 
-/// The line of `key` among signature lines over `text`.
+/// Finds and verifies the signature of `key` over `text` in `lines`.
 fn line_of<'a>(
     text: &str,
     key: &VerifierKey,
@@ -84,7 +84,7 @@ fn line_of<'a>(
     for line in lines.lines() {
         let signature = signed_note::Signature::from_bytes(line.as_bytes())
             .map_err(|_line| CheckpointError::Malformed)?;
-        // [LOG-15] Lines of other keys are passed over; a bad one of this key is an error.
+        // [LOG-15] Lines of other keys are skipped. An invalid line of this key is an error.
         if (signature.name(), signature.id()) == (key.name(), id) {
             let time = key.check(text, signature.signature())?;
             return Ok(Some(Verified::new(SignatureLine { text: line, time })));
@@ -93,16 +93,16 @@ fn line_of<'a>(
     Ok(None)
 }
 
-/// One line of a note: who signed, and the signature.
+/// A signature line of a note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignatureLine<'a> {
-    /// The line, without its end.
+    /// The line without its newline.
     pub text: &'a str,
-    /// The time that it states, seconds since 1970; 0 for a log's own.
+    /// The cosignature's timestamp in seconds since 1970, or 0 for a log's own signature.
     pub time: u64,
 }
 
-/// A checkpoint with signatures, none of which was checked yet.
+/// A checkpoint with unverified signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedCheckpoint {
     checkpoint: Checkpoint,
@@ -110,19 +110,23 @@ pub struct SignedCheckpoint {
 }
 
 impl SignedCheckpoint {
-    /// Reads a note.
+    /// Parses a node's checkpoint note.
     ///
     /// # Errors
-    /// [`CheckpointError::Malformed`] where it is no checkpoint in one spelling, or longer than `checkpoint-max` bytes.
+    /// Returns [`CheckpointError::Malformed`] if the note is not a canonical checkpoint or exceeds
+    /// `checkpoint-max` bytes.
     pub fn parse(note: &str) -> Result<Self, CheckpointError> {
         Self::parse_with(note, Checkpoint::parse).ok_or(CheckpointError::Malformed)
     }
 
-    /// Reads the note of any log as others serve or send it: C2SP tlog-checkpoint. Signature lines that are longer than those of
-    /// the keys that are known here are passed over: post-quantum ones are.
+    /// Parses the checkpoint note of any C2SP log.
+    ///
+    /// Signature lines that are too long for the supported key types, such as post-quantum
+    /// signatures, are dropped.
     ///
     /// # Errors
-    /// [`CheckpointError::Malformed`] where it is no checkpoint, or longer than [`SignedCheckpoint::FOREIGN_MAX`] bytes.
+    /// Returns [`CheckpointError::Malformed`] if the note is not a checkpoint or exceeds
+    /// [`SignedCheckpoint::FOREIGN_MAX`] bytes.
     pub fn parse_foreign(note: &str) -> Result<Self, CheckpointError> {
         let parse = || {
             let (text, lines) = note.rsplit_once("\n\n")?;
@@ -136,7 +140,8 @@ impl SignedCheckpoint {
         parse().ok_or(CheckpointError::Malformed)
     }
 
-    /// Bytes of a note of others: C2SP signed-note has everybody take 16 signatures of nearly 5 kB.
+    /// Maximum size of a third-party note. C2SP signed-note requires support for 16 signatures of
+    /// nearly 5 kB each.
     pub const FOREIGN_MAX: usize = 1 << 17;
 
     fn parse_with(note: &str, read: fn(&str) -> Option<Checkpoint>) -> Option<Self> {
@@ -149,30 +154,31 @@ impl SignedCheckpoint {
         matches.then(|| Self { checkpoint, note: note.to_owned() })
     }
 
-    /// What is signed: the checkpoint's text, and what a log of others may have behind it.
+    /// Returns the signed text, including any extension lines.
     pub(super) fn text(&self) -> &str {
         self.note.rsplit_once("\n\n").map_or("", |(text, _)| &self.note[..=text.len()])
     }
 
-    /// Whether it says nothing but what a checkpoint is, as those of nodes do.
+    /// Returns whether the checkpoint has the form that nodes use, without extension lines.
     pub fn is_bare(&self) -> bool {
         Checkpoint::parse(self.text()).is_some()
     }
 
-    /// What it says; nobody checked it.
+    /// Returns the checkpoint without verifying any signature.
     pub const fn untrusted(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
-    /// The note.
+    /// Returns the full text of the note.
     pub fn note(&self) -> &str {
         &self.note
     }
 
-    /// Checks the log's own signature.
+    /// Verifies the log's own signature.
     ///
     /// # Errors
-    /// [`CheckpointError`]: another origin than the key's name, no signature by the key, or a bad one.
+    /// Returns [`CheckpointError`] if the origin differs from the key's name, or the signature is
+    /// missing or invalid.
     pub fn verify(&self, log: &VerifierKey) -> Result<Verified<Checkpoint>, CheckpointError> {
         // [LOG-3] The name of a log's key is its origin.
         if log.name() != self.checkpoint.origin {
@@ -184,10 +190,10 @@ impl SignedCheckpoint {
         }
     }
 
-    /// Whether a log of this origin with one of these keys signed it.
+    /// Returns whether one of the keys in `logs` has this origin and signed the checkpoint.
     ///
     /// # Errors
-    /// [`CheckpointError::Signature`] where there is a signature in the name of one of them that is not by it.
+    /// Returns [`CheckpointError::Signature`] if the line of such a key does not verify.
     pub(crate) fn is_signed_by_any(&self, logs: &[VerifierKey]) -> Result<bool, CheckpointError> {
         let mut is_signed = false;
         for log in logs.iter().filter(|log| log.name() == self.checkpoint.origin) {
@@ -196,18 +202,20 @@ impl SignedCheckpoint {
         Ok(is_signed)
     }
 
-    /// When `key` signed it, seconds since 1970 (0 for a log's own signature); `None` where it did not.
+    /// Returns when `key` signed, in seconds since 1970 (0 for a log's own signature), or `None` if
+    /// it did not sign.
     ///
     /// # Errors
-    /// [`CheckpointError::Signature`] where there is a signature in its name that does not verify.
+    /// Returns [`CheckpointError::Signature`] if the key's line does not verify.
     pub fn signed_by(&self, key: &VerifierKey) -> Result<Option<u64>, CheckpointError> {
         Ok(line_of(self.text(), key, self.lines())?.map(|line| line.time))
     }
 
-    /// The same checkpoint with the signature of `key` alone, which is what was checked of the note.
+    /// Returns the checkpoint with only the verified signature of `key`.
     ///
     /// # Errors
-    /// As [`SignedCheckpoint::signed_by`]; [`CheckpointError::NotSigned`] where `key` did not sign it.
+    /// Fails like [`SignedCheckpoint::signed_by`], or with [`CheckpointError::NotSigned`] if `key`
+    /// did not sign.
     pub fn signed_only_by(&self, key: &VerifierKey) -> Result<Self, CheckpointError> {
         let line = line_of(self.text(), key, self.lines())?.ok_or(CheckpointError::NotSigned)?;
         let note = format!("{}\n{}\n", self.text(), line.text);
@@ -218,12 +226,13 @@ impl SignedCheckpoint {
         self.note.rsplit_once("\n\n").map_or("", |(_, lines)| lines)
     }
 
-    /// Adds signature lines of others, as a witness sends them.
+    /// Appends signature lines, such as those that a witness returns.
     ///
     /// # Errors
-    /// [`CheckpointError::Malformed`] where they are none, or the note gets too long.
+    /// Returns [`CheckpointError::Malformed`] if the lines are malformed or the note becomes too
+    /// long.
     pub fn with_signatures(&self, lines: &str) -> Result<Self, CheckpointError> {
-        // The text was judged when it was read.
+        // The text was validated when it was parsed.
         let read = if self.is_bare() { Checkpoint::parse } else { Checkpoint::parse_any };
         Self::parse_with(&format!("{}{lines}", self.note), read).ok_or(CheckpointError::Malformed)
     }
@@ -235,23 +244,24 @@ impl fmt::Display for SignedCheckpoint {
     }
 }
 
-/// Why a checkpoint does not count.
+/// An error from parsing or verifying a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// No checkpoint, or one in another spelling than its own.
+    /// The text is not a checkpoint in canonical form.
     #[error("not a checkpoint (a signed note of origin, size and root)")]
     Malformed,
-    /// The checkpoint of another log.
+    /// The checkpoint belongs to another log.
     #[error("the checkpoint is of another log")]
     OtherOrigin,
-    /// Not signed by the log.
+    /// The log's signature is missing.
     #[error("the checkpoint is not signed by the log's key")]
     NotSigned,
-    /// A signature in the key's name that is not by it.
+    /// A signature line has the key's name and ID but does not verify.
     #[error("the checkpoint's signature: {0}")]
     Signature(#[from] SignatureError),
 }
 
-/// Bytes of a signature line by a key that is known here, with the longest name: 104 of them are base64.
+/// Maximum size of a signature line for a supported key with the longest name. 104 of these bytes
+/// are base64.
 const LINE_MAX: usize = 400;

@@ -1,4 +1,4 @@
-//! That a log only grew: a checkpoint with the proof from an earlier one. As in the body of C2SP add-checkpoint.
+//! Consistency proofs, in the format of a C2SP add-checkpoint request body.
 
 use std::fmt;
 
@@ -10,30 +10,30 @@ use crate::log::note::VerifierKey;
 use crate::log::{read_number, read_path, tlog_hash, write_hash};
 use crate::trust::Verified;
 
-/// A checkpoint, and the proof that its tree begins with an earlier one.
+/// A checkpoint with a proof that an earlier tree is a prefix of its tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Growth {
-    /// Leaves of the earlier tree.
+    /// Size of the earlier tree.
     pub old: u64,
-    /// The consistency proof; empty where the earlier tree had no leaf, or as many.
+    /// The consistency proof. Empty if the earlier tree is empty or has the same size.
     pub path: Vec<Digest>,
     /// The checkpoint.
     pub checkpoint: SignedCheckpoint,
 }
 
 impl Growth {
-    /// Reads one; nothing of it was checked then.
+    /// Parses a proof without verifying it.
     ///
     /// # Errors
-    /// [`GrowthError::Malformed`] where it is none in its one spelling.
+    /// Returns [`GrowthError::Malformed`] if the text is not a proof in canonical form.
     pub fn parse(text: &str) -> Result<Self, GrowthError> {
         Self::parse_with(text, SignedCheckpoint::parse)
     }
 
-    /// Reads that of any log, as a witness is sent it.
+    /// Parses a proof from any C2SP log, as a witness receives it.
     ///
     /// # Errors
-    /// As [`Growth::parse`].
+    /// Fails like [`Growth::parse`].
     pub fn parse_foreign(text: &str) -> Result<Self, GrowthError> {
         Self::parse_with(text, SignedCheckpoint::parse_foreign)
     }
@@ -52,10 +52,11 @@ impl Growth {
         Ok(Self { old, path, checkpoint: read(checkpoint)? })
     }
 
-    /// Checks the log's signature, and that nothing of what it had at `known` was changed; without `known`, the signature.
+    /// Verifies the log's signature and, if `known` is given, that the log extends that checkpoint.
     ///
     /// # Errors
-    /// [`GrowthError`]; [`GrowthError::Smaller`] and [`GrowthError::Forked`] are what no honest log does.
+    /// See [`GrowthError`]. An honest log never causes [`GrowthError::Smaller`] or
+    /// [`GrowthError::Forked`].
     pub fn verify(
         &self,
         known: Option<&Checkpoint>,
@@ -69,13 +70,13 @@ impl Growth {
         if checkpoint.size < known.size {
             return Err(GrowthError::Smaller { known: known.size, size: checkpoint.size });
         }
-        // [LOG-7] From the tree that the receiver knows, and no other.
+        // [LOG-7] The proof must start at the tree that the receiver knows.
         if self.old != known.size {
             return Err(GrowthError::OtherSize { known: known.size, old: self.old });
         }
         let same = known.size == checkpoint.size && known.root == checkpoint.root;
         let was_empty = known.size == 0 && tlog_hash(&known.root) == EMPTY_HASH;
-        // A tree without leaves has one root.
+        // An empty tree has only one valid root.
         let grew_from_empty = was_empty && checkpoint.size > 0;
         let is_consistent = if same || grew_from_empty {
             self.path.is_empty()
@@ -102,22 +103,22 @@ impl fmt::Display for Growth {
     }
 }
 
-/// Why a log can't be said to have only grown.
+/// An error from parsing or verifying a consistency proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GrowthError {
-    /// Not `old`, hashes and a checkpoint.
+    /// The text is not an `old` line followed by hashes and a checkpoint.
     #[error("not a consistency proof and a checkpoint")]
     Malformed,
-    /// The checkpoint.
+    /// The checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// A proof from another size than the one that is known.
+    /// The proof does not start at the known size.
     #[error("the proof is from {old} entries, and {known} are known")]
     OtherSize {
-        /// What is known.
+        /// The known size.
         known: u64,
-        /// What the proof begins with.
+        /// The size at which the proof starts.
         old: u64,
     },
     /// The log lost entries.
@@ -125,19 +126,19 @@ pub enum GrowthError {
         "the log has {size} entries and once had {known}: it was cut, or restored from a backup"
     )]
     Smaller {
-        /// What is known.
+        /// The known size.
         known: u64,
-        /// What the checkpoint says.
+        /// The checkpoint's size.
         size: u64,
     },
-    /// The log tells two stories.
+    /// The log was rewritten or presents a split view.
     #[error(
         "the log's first {known} of {size} entries are not those that it had: it was rewritten, or it shows others another log"
     )]
     Forked {
-        /// What is known.
+        /// The known size.
         known: u64,
-        /// What the checkpoint says.
+        /// The checkpoint's size.
         size: u64,
     },
 }

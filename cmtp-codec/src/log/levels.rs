@@ -1,41 +1,41 @@
-//! The right edge of a log's tree, tile by tile: RFC 6962's hashes, cut as C2SP tlog-tiles cuts them.
+//! The right edge of a log's RFC 6962 tree, divided into tiles as in C2SP tlog-tiles.
 
 use crate::hash::Digest;
 use crate::log::tile::tile_path;
 use crate::merkle::Tree;
 
-/// A tile of hashes: its level, its number, and how many hashes it has, 256 where it is full.
+/// The coordinates of a tile of hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tile {
-    /// 0 for the tiles of leaf hashes.
+    /// The level, where level 0 contains the leaf hashes.
     pub level: u8,
-    /// Its number in the level.
+    /// The tile's index within its level.
     pub number: u64,
-    /// Hashes in it: 1 to [`Tile::FULL`].
+    /// Number of hashes, from 1 to [`Tile::FULL`].
     pub width: usize,
 }
 
 impl Tile {
-    /// Hashes of a full tile.
+    /// Number of hashes in a full tile.
     pub const FULL: usize = 256;
 
-    /// Where it stands below its log: C2SP tlog-tiles.
+    /// Returns the tile's path relative to the log's prefix (C2SP tlog-tiles).
     pub fn path(self) -> String {
         tile_path(&self.to_tlog_tile(false))
     }
 
-    /// Where the entries of a tile of leaves stand, beside it.
+    /// Returns the path of the entry bundle for this leaf tile.
     pub fn bundle_path(self) -> String {
         tile_path(&self.to_tlog_tile(true))
     }
 
-    /// The full tile, of which a narrower one is the beginning.
+    /// Returns the full-width tile at the same position.
     #[must_use]
     pub const fn full(self) -> Self {
         Self { width: Self::FULL, ..self }
     }
 
-    /// The tile of leaves that holds the leaf `index` of a log of `size`.
+    /// Returns the leaf tile that contains leaf `index` in a log of `size` leaves.
     pub fn of_leaf(index: u64, size: u64) -> Self {
         let number = index / Self::FULL as u64;
         let left = size.saturating_sub(number.saturating_mul(Self::FULL as u64));
@@ -49,19 +49,19 @@ impl Tile {
         tlog_tiles::Tile::new(HEIGHT, level, self.number, width, is_data)
     }
 
-    /// Index of the first leaf under it.
+    /// Returns the index of the first leaf under the tile.
     pub fn first_leaf(self) -> u64 {
         self.leaf(0)
     }
 
-    /// Index of the first leaf under the hash at `place`.
+    /// Returns the index of the first leaf under the hash at position `place`.
     pub fn leaf(self, place: usize) -> u64 {
         let hashes = self.number.saturating_mul(Self::FULL as u64).saturating_add(place as u64);
         hashes.saturating_mul(1 << (u32::from(self.level).min(MAX_LEVEL) * BITS))
     }
 }
 
-/// The hashes of the tile that is not full yet, for each level: all that is needed of a tree to go on with it.
+/// The partial tile of each level, which is all the state needed to append to a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
     size: u64,
@@ -69,12 +69,13 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// The number of leaves.
+    /// Returns the number of leaves.
     pub const fn size(&self) -> u64 {
         self.size
     }
 
-    /// The edge of a tree of `size` leaves, by the hashes of each level's last tile; `None` where such a tree has others.
+    /// Restores the edge of a tree of `size` leaves from each level's partial tile. Returns `None`
+    /// if their widths do not match `size`.
     pub fn restore(size: u64, levels: Vec<Vec<Digest>>) -> Option<Self> {
         let width = |level: u32| size.checked_shr(level * BITS).unwrap_or(0) % Tile::FULL as u64;
         let matches = (0..).zip(&levels).all(|(level, it)| it.len() as u64 == width(level));
@@ -82,7 +83,7 @@ impl Levels {
         (matches && size.checked_shr(above).unwrap_or(0) == 0).then_some(Self { size, levels })
     }
 
-    /// Adds a leaf hash; `full` sees each tile that it fills, the lowest level first.
+    /// Appends a leaf hash, and calls `full` for each tile that it completes, lowest level first.
     pub fn push(&mut self, leaf: Digest, mut full: impl FnMut(Tile, &[Digest])) {
         let (mut hash, mut level) = (leaf, 0);
         self.size += 1;
@@ -108,11 +109,11 @@ impl Levels {
         }
     }
 
-    /// The tree hash of all leaves so far.
+    /// Returns the tree hash of all leaves so far.
     pub fn root(&self) -> Digest {
         let mut below: Option<Digest> = None;
         for hashes in &self.levels {
-            // What is not a full tile yet is the odd last node of the level above it.
+            // A partial tile's root acts as the last node of the level above.
             let hashes: Vec<_> = hashes.iter().copied().chain(below).collect();
             if !hashes.is_empty() {
                 below = Some(Tree::new(hashes).root());
@@ -121,7 +122,7 @@ impl Levels {
         below.unwrap_or_else(|| Tree::new(Vec::new()).root())
     }
 
-    /// The tiles that are not full, the lowest level first, with their hashes.
+    /// Returns the partial tiles with their hashes, lowest level first.
     pub fn partial(&self) -> impl Iterator<Item = (Tile, &[Digest])> {
         let tile = |(level, hashes): (u8, &'_ Vec<Digest>)| {
             let below = (u32::from(level) + 1) * BITS;
@@ -133,11 +134,11 @@ impl Levels {
     }
 }
 
-/// Leaves under a hash grow by this many bits with each level.
+/// Tile height: each level multiplies the leaves under a hash by 2^`BITS`.
 const BITS: u32 = Tile::FULL.ilog2();
-/// The same, as the library wants it.
+/// [`BITS`] in the type that `tlog_tiles` expects.
 const HEIGHT: u8 = 8;
-/// Hashes above it would stand for more leaves than an index can name.
+/// The highest level. Above it, a hash would cover more leaves than a `u64` can index.
 const MAX_LEVEL: u32 = 7;
 
 #[cfg(test)]

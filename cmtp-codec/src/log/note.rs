@@ -1,4 +1,4 @@
-//! Keys that sign notes: C2SP signed-note and tlog-cosignature.
+//! Keys for signed notes (C2SP signed-note and tlog-cosignature).
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,13 +9,13 @@ use signed_note::{is_key_name_valid, key_id};
 use crate::key::{PublicKey, Signature, SignatureError, SigningKey};
 use crate::log::checkpoint::{Checkpoint, SignedCheckpoint};
 
-/// What a signature is over.
+/// The signature type of a note key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum NoteKind {
-    /// The note's text: a log's own signature (type 0x01).
+    /// A log's own signature over the note's text (type 0x01).
     Ed25519,
-    /// The text and a time: a witness's, cosignature/v1 (type 0x04).
+    /// A witness's cosignature/v1 over the text and a timestamp (type 0x04).
     Cosignature,
 }
 
@@ -28,7 +28,7 @@ impl NoteKind {
     }
 }
 
-/// A key under a name, as it is handed around: `name+id+key`.
+/// A named public key, with the text form `name+id+key`.
 ///
 /// ```
 /// use cmtp_codec::log::{NoteKind, VerifierKey};
@@ -47,11 +47,11 @@ pub struct VerifierKey {
 }
 
 impl VerifierKey {
-    /// A key under a name.
+    /// Creates a named key.
     ///
     /// # Errors
-    /// [`VerifierKeyError::Name`] where the name is empty or has a blank or a plus, [`VerifierKeyError::Key`] where nobody
-    /// may use the key.
+    /// Returns [`VerifierKeyError::Name`] if the name is empty, too long, or contains whitespace or
+    /// `+`. Returns [`VerifierKeyError::Key`] if the key is unusable.
     pub fn new(
         name: impl Into<String>,
         kind: NoteKind,
@@ -65,22 +65,22 @@ impl VerifierKey {
         Ok(Self { name, kind, key })
     }
 
-    /// The name; that of a log is its origin.
+    /// Returns the name. A log key's name is the log's origin.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What its signatures are over.
+    /// Returns the signature type.
     pub const fn kind(&self) -> NoteKind {
         self.kind
     }
 
-    /// The key.
+    /// Returns the public key.
     pub const fn key(&self) -> PublicKey {
         self.key
     }
 
-    /// The number by which a note names the key, beside the name.
+    /// Returns the key ID, which identifies the key in a note together with the name.
     pub fn id(&self) -> u32 {
         key_id(&self.name, &self.encoded())
     }
@@ -91,7 +91,8 @@ impl VerifierKey {
         encoded
     }
 
-    /// The time that the signature states, seconds since 1970, where it is good: 0 for a log's own.
+    /// Verifies a signature and returns its timestamp in seconds since 1970, or 0 for a log's own
+    /// signature.
     pub(super) fn check(&self, text: &str, signature: &[u8]) -> Result<u64, SignatureError> {
         let (time, signature) = match self.kind {
             NoteKind::Ed25519 => (None, signature),
@@ -135,11 +136,12 @@ impl FromStr for VerifierKey {
     }
 }
 
-/// Signs checkpoints under a name.
+/// A named signing key for checkpoints.
 ///
-/// Nothing that it signs can be taken for a signature of chapter 5, nor the other way, even where one key makes both. What
-/// chapter 5 signs begins with `cmtp/0` and a blank. What is signed here begins with `cosignature/v1`, or with a whole line
-/// that is the signer's name, and a name has no blanks: the byte behind its sixth is none.
+/// Its signatures cannot be confused with those of chapter 5, even if one key makes both. Chapter 5
+/// signs messages that start with `cmtp/0` and a space. A message signed here starts with
+/// `cosignature/v1` or with a line that is the signer's name. Names contain no spaces, so the
+/// seventh byte is never a space.
 #[derive(Debug)]
 pub struct NoteSigner {
     public: VerifierKey,
@@ -147,10 +149,10 @@ pub struct NoteSigner {
 }
 
 impl NoteSigner {
-    /// A signer. It owns the key, so that the key signs nothing else by accident.
+    /// Creates a signer. It takes ownership of the key to prevent accidental use elsewhere.
     ///
     /// # Errors
-    /// As [`VerifierKey::new`].
+    /// Fails like [`VerifierKey::new`].
     pub fn new(
         name: impl Into<String>,
         kind: NoteKind,
@@ -159,14 +161,16 @@ impl NoteSigner {
         Ok(Self { public: VerifierKey::new(name, kind, key.public())?, key })
     }
 
-    /// By which others verify.
+    /// Returns the verifier key.
     pub const fn public(&self) -> &VerifierKey {
         &self.public
     }
 
-    /// The signature line for a checkpoint; `time`, in seconds since 1970, is what a cosignature states.
+    /// Returns the signature line for a checkpoint. `time` is a cosignature's timestamp, in seconds
+    /// since 1970.
     ///
-    /// A log signs its own checkpoints only: the line of a signer of [`NoteKind::Ed25519`] is always over its name as origin.
+    /// A log signs only its own checkpoints, so a [`NoteKind::Ed25519`] signer always uses its name
+    /// as the origin.
     pub fn sign(&self, checkpoint: &Checkpoint, time: u64) -> String {
         let text = match self.public.kind {
             NoteKind::Ed25519 => {
@@ -178,7 +182,8 @@ impl NoteSigner {
         self.line(&text, time)
     }
 
-    /// The signature line of a witness for what a log signed, whatever stands behind the checkpoint's own lines.
+    /// Returns a witness's signature line over the full text that the log signed, including
+    /// extension lines.
     pub fn cosign(&self, checkpoint: &SignedCheckpoint, time: u64) -> String {
         match self.public.kind {
             NoteKind::Ed25519 => self.sign(checkpoint.untrusted(), time),
@@ -203,26 +208,26 @@ fn signed_text(text: &str, time: Option<u64>) -> String {
     }
 }
 
-/// Why a text is no verifier key.
+/// An error from creating or parsing a [`VerifierKey`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifierKeyError {
-    /// Other than `name+id+key`.
+    /// The text is not of the form `name+id+key`.
     #[error("not a verifier key (expected NAME+8 hexadecimal digits+base64)")]
     Form,
-    /// A name that no note can have.
+    /// The name is invalid.
     #[error("a key's name is 1 to {NAME_MAX} bytes without blanks and plus signs")]
     Name,
-    /// Another algorithm.
+    /// The signature type is unsupported.
     #[error("a key of type {0:#04x}; known are 0x01 (Ed25519) and 0x04 (cosignature/v1)")]
     Kind(u8),
-    /// The id is not that of name and key.
+    /// The ID does not match the name and key.
     #[error("the id is not that of this name and key; a digit may be missing")]
     Id,
-    /// A key that nobody may use.
+    /// The key fails [`PublicKey::check`].
     #[error(transparent)]
     Key(#[from] SignatureError),
 }
 
-/// Bytes of a name: as long as an origin may be.
+/// Maximum length of a name in bytes, the same as for a log origin.
 const NAME_MAX: usize = cmtp_spec::limits::LOG_ORIGIN_MAX as usize;

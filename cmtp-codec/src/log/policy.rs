@@ -1,4 +1,4 @@
-//! Whose word is asked for: C2SP tlog-policy.
+//! Witness policies (C2SP tlog-policy).
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use crate::log::checkpoint::{CheckpointError, SignedCheckpoint};
 use crate::log::note::{NoteKind, VerifierKey, VerifierKeyError};
 use crate::log::read_number;
 
-/// Logs that are trusted to be what they say, and witnesses of which enough have to have seen the same.
+/// A set of trusted logs, and the quorum of witnesses that must cosign their checkpoints.
 ///
 /// ```text
 /// log example.com/log+12345678+AQ…
@@ -20,19 +20,19 @@ use crate::log::read_number;
 pub struct Policy {
     /// The logs' keys.
     pub logs: Vec<VerifierKey>,
-    /// Keys of logs and witnesses, as they are written, whose signatures nobody checks here: they count as none.
+    /// Log and witness keys of an unsupported type, as text. Their signatures never count.
     unchecked: Vec<String>,
-    /// Whether one of them is a log's.
+    /// Whether `unchecked` includes a log key.
     has_unchecked_log: bool,
     witnesses: BTreeMap<String, Witness>,
     groups: BTreeMap<String, Group>,
-    /// A witness or a group; `None` where the policy asks for no witness.
+    /// The name of a witness or group, or `None` if no witness is required.
     quorum: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Witness {
-    /// `None` where its signatures can't be checked.
+    /// `None` if the key type is unsupported.
     key: Option<VerifierKey>,
     url: Option<String>,
 }
@@ -43,25 +43,27 @@ struct Group {
     members: Vec<String>,
 }
 
-/// Who cosigned a checkpoint, of those that a policy names.
+/// The result of evaluating a checkpoint's signatures against a [`Policy`].
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Cosigned {
-    /// Names of the witnesses, each with the time of its cosignature, seconds since 1970.
+    /// Names of the witnesses that cosigned, with timestamps in seconds since 1970.
     pub witnesses: Vec<(String, u64)>,
-    /// Whether they are as many as the policy asks for.
+    /// Whether the witnesses form a quorum.
     pub is_quorum: bool,
-    /// Whether one of the policy's logs signed, too; true where it names none, as the log may be known otherwise.
+    /// Whether one of the policy's logs signed. Also true if the policy lists no log, because the
+    /// log's key may be known from elsewhere.
     pub is_log: bool,
 }
 
 impl Policy {
-    /// Who of the policy's witnesses signed, and whether that is enough; and whether one of its logs did.
+    /// Verifies the checkpoint's signatures against the policy's witnesses, quorum and logs.
     ///
     /// # Errors
-    /// [`CheckpointError::Signature`] where a signature in a witness's or a log's name is not by it.
+    /// Returns [`CheckpointError::Signature`] if the line of a listed witness or log does not
+    /// verify.
     pub fn judge(&self, checkpoint: &SignedCheckpoint) -> Result<Cosigned, CheckpointError> {
         let mut witnesses = Vec::new();
-        // [LOG-13] Each witness counts once, however many of its lines there are.
+        // [LOG-13] Each witness counts once, regardless of how many lines it has.
         for (name, witness) in &self.witnesses {
             let signed = witness.key.as_ref().map(|key| checkpoint.signed_by(key)).transpose()?;
             witnesses.extend(signed.flatten().map(|time| (name.clone(), time)));
@@ -69,25 +71,26 @@ impl Policy {
         let signed = |name: &str| witnesses.iter().any(|(witness, _)| witness == name);
         let is_quorum =
             self.quorum.as_ref().is_none_or(|quorum| self.is_satisfied(quorum, &signed));
-        // [LOG-14] A policy that names logs asks that one of them signed.
+        // [LOG-14] If the policy lists logs, one of them must have signed.
         let lists_no_log = self.logs.is_empty() && !self.has_unchecked_log;
         let is_log = checkpoint.is_signed_by_any(&self.logs)? || lists_no_log;
         Ok(Cosigned { witnesses, is_quorum, is_log })
     }
 
-    /// Name, key and URL of each witness whose signatures can be checked.
+    /// Returns the name, key and URL of each witness with a supported key type.
     pub fn witnesses(&self) -> impl Iterator<Item = (&str, &VerifierKey, Option<&str>)> {
         self.witnesses
             .iter()
             .filter_map(|(name, it)| Some((name.as_str(), it.key.as_ref()?, it.url.as_deref())))
     }
 
-    /// Whether it asks for any witness.
+    /// Returns whether the policy requires any witness.
     pub const fn asks_for_witnesses(&self) -> bool {
         self.quorum.is_some()
     }
 
-    /// Members stand above their group, so that this ends.
+    /// Evaluates a witness or group. The recursion terminates because members are defined before
+    /// their group.
     fn is_satisfied(&self, name: &str, signed: &impl Fn(&str) -> bool) -> bool {
         match self.groups.get(name) {
             None => signed(name),
@@ -108,7 +111,7 @@ impl Policy {
                 if key.kind() != NoteKind::Ed25519 {
                     return Err(PolicyErrorKind::OtherKind);
                 }
-                // A log that follows another has its key under another name.
+                // A successor log may have the same key under another name.
                 if self.logs.contains(&key) {
                     return Err(PolicyErrorKind::Twice);
                 }
@@ -120,7 +123,7 @@ impl Policy {
                     return Err(PolicyErrorKind::OtherKind);
                 }
                 self.check_new(name)?;
-                // [LOG-13] A key MUST count as one witness, whatever names it has.
+                // [LOG-13] A key MUST count as one witness, even under several names.
                 let known = self.witnesses.values().filter_map(|witness| witness.key.as_ref());
                 let mut known = known.map(VerifierKey::key);
                 if key.as_ref().is_some_and(|key| known.any(|it| it == key.key())) {
@@ -130,7 +133,7 @@ impl Policy {
                 self.witnesses.insert(name.to_owned(), Witness { key, url });
             }
             ["group", name, threshold, ref members @ ..] if !members.is_empty() => {
-                // [LOG-12] A name MUST be given above where it is used, and once; a member is one of one group.
+                // [LOG-12] A name MUST be defined once, before use, and be in one group at most.
                 self.check_new(name)?;
                 if members.len() > MEMBERS_MAX {
                     return Err(PolicyErrorKind::TooMany);
@@ -162,12 +165,12 @@ impl Policy {
         Ok(())
     }
 
-    /// [LOG-26] Reads a key; `None` for one of ML-DSA-44, whose signatures count as none.
+    /// [LOG-26] Parses a key. Returns `None` for an ML-DSA-44 key, whose signatures never count.
     fn read_key(&mut self, text: &str) -> Result<Option<VerifierKey>, PolicyErrorKind> {
         match text.parse() {
             Ok(key) => Ok(Some(key)),
             Err(VerifierKeyError::Kind(ML_DSA_44)) => {
-                // The name says nothing of the key.
+                // Compare only the key material, not the name.
                 let key = text.splitn(3, '+').last().unwrap_or(text).to_owned();
                 if self.unchecked.contains(&key) {
                     return Err(PolicyErrorKind::Twice);
@@ -203,10 +206,10 @@ impl FromStr for Policy {
         let mut quorum = None;
         for (line, text) in (1..).zip(text.split('\n')) {
             let words = text.split([' ', '\t']).filter(|word| !word.is_empty());
-            // A line longer than any that is needed is none of the four kinds.
+            // No valid line has more words, so the rest can be ignored.
             let words: Vec<&str> = words.take(MEMBERS_MAX + 4).collect();
             let result = match words[..] {
-                // A tab is all that may stand there of such characters, in comments, too.
+                // Tab is the only control character allowed, even in comments.
                 _ if text.bytes().any(|byte| byte.is_ascii_control() && byte != b'\t') => {
                     Err(PolicyErrorKind::Control)
                 }
@@ -223,60 +226,60 @@ impl FromStr for Policy {
             };
             result.map_err(|kind| PolicyError { line, kind })?;
         }
-        // [LOG-12] A policy that says nothing of a quorum is no policy: silence would be "none".
+        // [LOG-12] The quorum line is required, so that omitting it cannot mean `none`.
         let quorum = quorum.ok_or(PolicyError { line: 0, kind: PolicyErrorKind::NoQuorum })?;
         policy.quorum = (quorum != NONE).then_some(quorum);
         Ok(policy)
     }
 }
 
-/// Why a text is no policy.
+/// An error from parsing a [`Policy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("policy, line {line}: {kind}")]
 pub struct PolicyError {
-    /// Counted from 1; 0 for the whole.
+    /// The line number, starting at 1, or 0 if the error concerns the whole policy.
     pub line: usize,
-    /// What is wrong there.
+    /// The kind of error.
     pub kind: PolicyErrorKind,
 }
 
-/// What is wrong with a line of a policy.
+/// The kind of a [`PolicyError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PolicyErrorKind {
-    /// Not one of the four kinds of lines.
+    /// The line is not a valid `log`, `witness`, `group` or `quorum` line.
     #[error(
         "expected `log KEY`, `witness NAME KEY [URL]`, `group NAME K|any|all MEMBER…` or `quorum NAME|none`"
     )]
     Line,
-    /// A verifier key.
+    /// A verifier key is invalid.
     #[error(transparent)]
     Key(#[from] VerifierKeyError),
-    /// A log with a witness's key, or the other way.
+    /// A log has a witness key, or a witness has a log key.
     #[error("a log has a key of type 0x01, a witness one of type 0x04")]
     OtherKind,
-    /// A name, member, key or quorum that was there before.
+    /// A name, member, key or quorum is repeated, or a name is `none`.
     #[error("a name, a key, a member or the quorum stands twice, or is called `none`")]
     Twice,
-    /// A name that no line above has.
+    /// A name is used before it is defined.
     #[error("a name that no line above gives")]
     Unknown,
-    /// Not 1 to the number of members.
+    /// A threshold is not between 1 and the number of members.
     #[error("expected `any`, `all` or a number from 1 to that of the members")]
     Threshold,
-    /// More than anybody needs.
+    /// The policy has too many lines, or a group has too many members.
     #[error("more than {LINES_MAX} lines, or more than {MEMBERS_MAX} members")]
     TooMany,
-    /// A control character.
+    /// The line contains a control character other than tab.
     #[error("a control character other than a tab")]
     Control,
-    /// No `quorum` line.
+    /// The `quorum` line is missing.
     #[error("there is no `quorum` line; `quorum none` asks for no witness")]
     NoQuorum,
 }
 
 const NONE: &str = "none";
-/// The type of cosignature keys that withstand quantum computers: C2SP tlog-cosignature.
+/// The type of post-quantum cosignature keys (C2SP tlog-cosignature).
 const ML_DSA_44: u8 = 6;
 const LINES_MAX: usize = 1024;
 const MEMBERS_MAX: usize = 64;

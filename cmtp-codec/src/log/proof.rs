@@ -1,4 +1,4 @@
-//! Receipt R1: that an entry stands in a log. C2SP tlog-proof.
+//! Inclusion proofs, also called R1 (C2SP tlog-proof).
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use crate::log::note::VerifierKey;
 use crate::log::{read_number, read_path, tlog_hash, write_hash};
 use crate::trust::Verified;
 
-/// An index, the path from the entry there to the root, and the checkpoint that names the root.
+/// A proof that an entry is in a log: its index, its audit path and a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogProof {
-    /// The entry's place in the log, from 0.
+    /// The entry's zero-based index in the log.
     pub index: u64,
     /// The audit path, from the leaf upwards.
     pub path: Vec<Digest>,
@@ -23,12 +23,13 @@ pub struct LogProof {
 }
 
 impl LogProof {
-    /// Reads a proof; nothing of it was checked then.
+    /// Parses a proof without verifying it.
     ///
     /// # Errors
-    /// [`LogProofError::Malformed`] where it is none in its one spelling; it has no `extra` line.
+    /// Returns [`LogProofError::Malformed`] if the text is not a canonical proof or has an `extra`
+    /// line.
     pub fn parse(text: &str) -> Result<Self, LogProofError> {
-        // [LOG-9] No `extra` line, and no number or hash in a second spelling.
+        // [LOG-9] No `extra` line, and only canonical numbers and hashes.
         let parse = || {
             let rest = text.strip_prefix(binding::TLOG_PROOF_HEADER)?.strip_prefix("\nindex ")?;
             let (head, checkpoint) = rest.split_once("\n\n")?;
@@ -40,10 +41,10 @@ impl LogProof {
         Ok(Self { index, path, checkpoint: SignedCheckpoint::parse(checkpoint)? })
     }
 
-    /// Checks that the entry with this leaf hash stands there, under a checkpoint that the log signed.
+    /// Verifies that `leaf` is at the proof's index, under a checkpoint signed by `log`.
     ///
     /// # Errors
-    /// [`LogProofError`].
+    /// See [`LogProofError`].
     pub fn verify(
         &self,
         leaf: Digest,
@@ -53,7 +54,7 @@ impl LogProof {
         Ok(self.checkpoint.verify(log)?)
     }
 
-    /// Checks that the path leads from the leaf to the root of the checkpoint, whoever signed that.
+    /// Verifies the path from `leaf` to the checkpoint's root, but not the checkpoint's signature.
     pub(crate) fn verify_path(&self, leaf: Digest) -> Result<(), LogProofError> {
         let checkpoint = self.checkpoint.untrusted();
         let path = self.path.iter().map(tlog_hash).collect();
@@ -73,20 +74,20 @@ impl fmt::Display for LogProof {
     }
 }
 
-/// Why a proof proves nothing.
+/// An error from parsing or verifying an inclusion proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogProofError {
-    /// No tlog-proof.
+    /// The text is not a tlog-proof.
     #[error("not a tlog-proof of index, path and checkpoint")]
     Malformed,
-    /// Its checkpoint.
+    /// The checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The path leads elsewhere: another entry, another index, another tree.
+    /// The path belongs to another entry, index or tree.
     #[error("the path does not lead from this entry at index {index} to the checkpoint's root")]
     OtherEntry {
-        /// The index that the proof names.
+        /// The index in the proof.
         index: u64,
     },
 }

@@ -1,4 +1,4 @@
-//! Notes and proofs of trees that are made here.
+//! Tests of notes and proofs over locally built trees.
 
 use cmtp_spec::binding;
 
@@ -19,7 +19,7 @@ fn checkpoint(origin: &str, count: usize) -> Checkpoint {
     Checkpoint { origin: origin.to_owned(), size: count as u64, root }
 }
 
-/// The example of Go's `golang.org/x/mod/sumdb/note`.
+/// The example from Go's `golang.org/x/mod/sumdb/note`.
 #[test]
 fn third_party_note_verifies() {
     let key: VerifierKey =
@@ -89,7 +89,7 @@ fn truncated_or_rewritten_log_is_detected() {
     // [LOG-7]
     let log = signer("cmtp/x/0", NoteKind::Ed25519, 1);
     let known = checkpoint("cmtp/x/0", 4);
-    // The tree of 4 is the left half of the tree of 8: what it lacks is the right half.
+    // The tree of 4 is the left half of the tree of 8, so the proof is the right half.
     let right = Tree::new(leaves(8)[4..].to_vec()).root();
     let growth =
         Growth { old: 4, path: vec![right], checkpoint: checkpoint("cmtp/x/0", 8).sign(&log) };
@@ -166,7 +166,7 @@ fn origins_are_canonical() {
     }
 }
 
-/// A signature line as post-quantum cosigners write them: 2,420 bytes of signature behind id and time.
+/// Builds a post-quantum cosignature line: key ID, time and 2,420 bytes of signature.
 fn long_line(name: &str) -> String {
     format!("\u{2014} {name} {}\n", data_encoding::BASE64.encode(&[6; 4 + 8 + 2420]))
 }
@@ -212,7 +212,7 @@ fn foreign_checkpoint_may_have_extension_lines() {
     let read = SignedCheckpoint::parse_foreign(&note).unwrap();
     assert!(!read.is_bare());
     assert_eq!(*read.verify(log.public()).unwrap(), tree);
-    // A witness signs all of it, and what it keeps is read again.
+    // A witness signs the extension lines too, and its stored note parses again.
     let witness = signer("w.example", NoteKind::Cosignature, 2);
     let kept = read.signed_only_by(log.public()).unwrap();
     let kept = kept.with_signatures(&witness.cosign(&read, 9)).unwrap();

@@ -1,11 +1,12 @@
-//! Names of tiles, and what bundles of entries hold: C2SP tlog-tiles.
+//! Tile paths and entry bundles (C2SP tlog-tiles).
 
 use tlog_tiles::Tile;
 
 use crate::receipt::Entry;
 
-/// The path of a tile below the log's own, `tile/LEVEL/NUMBER[.p/WIDTH]`: without the height, which others put into it.
-/// A tile of data is a bundle of entries.
+/// Returns a tile's path relative to the log's prefix: `tile/LEVEL/NUMBER[.p/WIDTH]`.
+///
+/// Unlike the paths of `tlog_tiles`, it omits the height. A data tile maps to an entry bundle.
 ///
 /// ```
 /// use cmtp_codec::log::{tile_at, tile_path};
@@ -21,13 +22,13 @@ pub fn tile_path(tile: &Tile) -> String {
     path.replacen(from, to, 1)
 }
 
-/// The tile at a path that [`tile_path`] makes; `None` for any other spelling.
+/// Parses a tile path. Returns `None` unless [`tile_path`] would produce exactly this text.
 pub fn tile_at(path: &str) -> Option<Tile> {
     let (prefix, rest) = match path.strip_prefix(ENTRIES) {
         Some(rest) => (WITH_DATA, rest),
         None => (WITH_HEIGHT, path.strip_prefix(TILES)?),
     };
-    // The library panics at a width of 0.
+    // `tlog_tiles` panics on a width of 0.
     let has_no_width = rest.rsplit_once(".p/").is_some_and(|(_, width)| width.starts_with('0'));
     if rest.len() > PATH_MAX || has_no_width {
         return None;
@@ -41,7 +42,7 @@ pub fn tile_at(path: &str) -> Option<Tile> {
     (tile_path(&tile) == path).then_some(tile)
 }
 
-/// Entries as a bundle has them, each behind its length.
+/// Encodes entries as a bundle, each with a length prefix.
 pub fn bundle<'a>(entries: impl IntoIterator<Item = &'a [u8; Entry::LENGTH]>) -> Vec<u8> {
     let mut bundle = Vec::new();
     for entry in entries {
@@ -51,7 +52,7 @@ pub fn bundle<'a>(entries: impl IntoIterator<Item = &'a [u8; Entry::LENGTH]>) ->
     bundle
 }
 
-/// The entries of a bundle; `None` where one has another length than an entry, or more stand there than 256.
+/// Decodes a bundle. Returns `None` if an entry has the wrong length or there are more than 256.
 pub fn read_bundle(bundle: &[u8]) -> Option<Vec<[u8; Entry::LENGTH]>> {
     let (framed, rest) = bundle.as_chunks::<{ LENGTH.len() + Entry::LENGTH }>();
     if !rest.is_empty() || framed.len() > FULL {
@@ -66,12 +67,12 @@ const TILES: &str = "tile/";
 const ENTRIES: &str = "tile/entries/";
 const WITH_HEIGHT: &str = "tile/8/";
 const WITH_DATA: &str = "tile/8/data/";
-/// Entries of a full bundle.
+/// Number of entries in a full bundle.
 const FULL: usize = 256;
-/// An entry's 68 bytes, as a `u16`.
+/// The length prefix of an entry: 68 as a big-endian `u16`.
 const LENGTH: [u8; 2] = [0, Entry::LENGTH as u8];
 const LEVEL_MAX: u8 = 63;
-/// A number of 2^64 and a width; more is refused before it is looked at.
+/// Enough for a 64-bit tile number and a width. Longer paths are rejected without parsing.
 const PATH_MAX: usize = 44;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a write that got to no commit says of its effect: `[PRC-6]` of `cmtp-spec/spec/07-processes.md`.
+//! The effect fields of an uncommitted write (`[PRC-6]` in `cmtp-spec/spec/07-processes.md`).
 
 use cmtp_spec::{FieldIndex, Opcode, Step};
 
@@ -6,20 +6,20 @@ use super::{ProcessError, StepTaken};
 use crate::fqmn::is_write;
 use crate::layer::Layer;
 
-/// Which of the two fields about a write's effect a layer carries.
+/// The fields in which a layer reports the effect of a failed write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EffectFields {
-    /// `outcome-unknown`: whether the write had its effect is not known.
+    /// `outcome-unknown`: the write may or may not have taken effect.
     pub outcome_unknown: bool,
     /// `no-effect`: the write certainly had no effect.
     pub no_effect: bool,
 }
 
 impl EffectFields {
-    /// Neither of them.
+    /// Neither field.
     pub const NONE: Self = Self { outcome_unknown: false, no_effect: false };
 
-    /// What a layer carries.
+    /// Returns the effect fields of `layer`.
     pub fn of(layer: &Layer) -> Self {
         Self {
             outcome_unknown: layer.value(FieldIndex::OUTCOME_UNKNOWN).is_some(),
@@ -28,15 +28,15 @@ impl EffectFields {
     }
 }
 
-/// Checks what layers that are a process, or the beginning of one, say of the effect.
+/// Checks the effect fields of layers that already match their process.
 pub(super) fn check_effect(opcode: Opcode, steps: &[StepTaken]) -> Result<(), ProcessError> {
-    // [PRC-6] Nor are the layers of a forwarded write.
+    // [PRC-6] Forwarded writes are exempt.
     if opcode == Opcode::PW {
         return Ok(());
     }
     let last = steps.len().saturating_sub(1);
     for (layer, current) in steps.iter().enumerate() {
-        // [PRC-6] What a withheld layer carries is not checked. [FLD-7] What an origin says of the effect is no statement.
+        // [PRC-6] Withheld layers are not checked. [FLD-7] These fields do not apply in an origin.
         let Some(effect) = current.effect.filter(|_| current.step != Step::ORIGIN) else {
             continue;
         };
@@ -56,7 +56,7 @@ pub(super) fn check_effect(opcode: Opcode, steps: &[StepTaken]) -> Result<(), Pr
     Ok(())
 }
 
-/// How many of the two fields a layer carries.
+/// The number of effect fields that a layer must carry.
 #[derive(Clone, Copy)]
 enum Requirement {
     Neither,
@@ -68,8 +68,8 @@ impl Requirement {
     fn on_last(opcode: Opcode, steps: &[StepTaken]) -> Self {
         let is_early = |step| matches!(step, Step::ORIGIN | Step::ADMIT | Step::RESOLVE);
         match steps.last() {
-            // [PRC-6] A write that stopped at a dispatch layer or later MUST carry exactly one of the fields; one that
-            // stopped without a dispatch layer, later than at admit and resolve, MAY carry one of the two.
+            // [PRC-6] A write that failed at or after dispatch MUST carry exactly one field. A
+            // write that failed after admit and resolve, without dispatch, MAY carry one.
             Some(last) if is_write(opcode) && last.is_error() && !is_early(last.step) => {
                 let is_dispatched = steps.iter().any(|current| current.step == Step::DISPATCH);
                 if is_dispatched { Self::One } else { Self::AtMostOne }

@@ -1,4 +1,4 @@
-//! What the messages of the handshake say.
+//! The JSON messages of the session handshake.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,16 +17,16 @@ use crate::session::Transcript;
 
 /// A message of the handshake.
 pub trait Message: Serialize + DeserializeOwned {
-    /// The bytes that travel.
+    /// Encodes the message.
     fn to_bytes(&self) -> Vec<u8> {
-        // A structure of texts and numbers is always JSON.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// [SES-6] Reads a message: an object with no other member, none twice, none missing.
+    /// Decodes a message: an object without unknown, duplicate or missing members (`[SES-6]`).
     ///
     /// # Errors
-    /// [`MessageError`].
+    /// See [`MessageError`].
     fn from_bytes(bytes: &[u8]) -> Result<Self, MessageError> {
         if bytes.len() as u64 > limits::SESSION_MESSAGE_MAX {
             return Err(MessageError::TooLong { length: bytes.len() });
@@ -36,79 +36,79 @@ pub trait Message: Serialize + DeserializeOwned {
         Ok(message)
     }
 
-    /// What its members must hold beside their types.
+    /// Checks the constraints that the members' types do not express.
     #[doc(hidden)]
     fn check(&self) -> Result<(), &'static str> {
         Ok(())
     }
 }
 
-/// Why bytes are no such message.
+/// An error from decoding a handshake message.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessageError {
-    /// Longer than `session-message-max`.
+    /// The message exceeds `session-message-max`.
     #[error("{length} bytes, and a message has {} at most", limits::SESSION_MESSAGE_MAX)]
     TooLong {
-        /// Its bytes.
+        /// The message's size in bytes.
         length: usize,
     },
-    /// Not the object that it should be.
+    /// The message is not the expected JSON object.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// A list that is too long, empty or out of order, or a number that is too great.
+    /// A list is too long, empty or out of order, or a value is out of range.
     #[error("{0}")]
     Bounds(&'static str),
 }
 
-/// 32 bytes as base64url without padding.
+/// 32 bytes, serialized as base64url without padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Random(pub [u8; 32]);
 
-/// hello: who wants a session.
+/// The `hello` message, with which a client starts the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Hello {
-    /// The versions that the client speaks, ascending.
+    /// The versions that the client supports, ascending.
     pub versions: Vec<u64>,
-    /// Who it is for.
+    /// The persona that requests the session.
     #[serde(with = "did")]
     pub persona: PublicKey,
-    /// Of the client.
+    /// The client's nonce.
     pub nonce: Random,
 }
 
-/// call: what the node asks for.
+/// The `call` message, in which the node lists its requirements.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Call {
-    /// The highest version that both have.
+    /// The highest version that both sides support.
     pub version: u64,
     /// The node's root key.
     #[serde(with = "did")]
     pub node: PublicKey,
-    /// Of the node.
+    /// The node's nonce.
     pub nonce: Random,
-    /// What it asks for.
+    /// The items that the node requests.
     #[serde(deserialize_with = "objects")]
     pub asks: Vec<Ask>,
 }
 
-/// One thing that a node asks for.
+/// An item that the node requests from the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ask {
     /// `recovery`, or `issuer:NAME`.
     pub what: String,
-    /// Whether there is no session without it.
+    /// Whether the item is required for a session.
     pub required: bool,
 }
 
-/// answer: what the persona gives and wants.
+/// The `answer` message, with the persona's credentials and requested scope.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Answer {
-    /// What is wanted at most; without it all that the node offers.
+    /// The widest scope wanted. If absent, the client accepts all that the node offers.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -118,16 +118,16 @@ pub struct Answer {
     /// The commitment to a recovery key.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "non_null")]
     pub recovery: Option<Random>,
-    /// Tokens of outside issuers.
+    /// Tokens from identity providers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outside: Vec<String>,
 }
 
-/// confirm: what the node offers.
+/// The `confirm` message, with the node's offer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Confirm {
-    /// What tokens of the grant will cover.
+    /// The scope of the grant's tokens.
     #[serde(deserialize_with = "object")]
     pub scope: ScopeTexts,
     /// The groups that policies see.
@@ -135,20 +135,20 @@ pub struct Confirm {
     /// The attributes that policies see.
     #[serde(deserialize_with = "unique_keys")]
     pub attributes: BTreeMap<String, String>,
-    /// How long the grant will last.
+    /// The lifetime of the grant.
     pub grant_seconds: u64,
-    /// How long each token of it will.
+    /// The lifetime of each token.
     pub token_seconds: u64,
 }
 
-/// What a consent made, as the node keeps it.
+/// A grant created by a consent, as the node stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Granted {
-    /// Whose it is.
+    /// The persona that owns the grant.
     #[serde(with = "did")]
     pub persona: PublicKey,
-    /// What its tokens cover.
+    /// The scope of the grant's tokens.
     #[serde(deserialize_with = "object")]
     pub scope: ScopeTexts,
     /// The groups that policies see.
@@ -159,15 +159,15 @@ pub struct Granted {
     /// The commitment to a recovery key.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "non_null")]
     pub recovery: Option<Random>,
-    /// Its first second, since 1970.
+    /// Start of the grant, inclusive, in seconds since 1970.
     pub begun: u64,
-    /// The first second after it.
+    /// End of the grant, exclusive, in seconds since 1970.
     pub ends: u64,
-    /// How long each token lives, in seconds.
+    /// The lifetime of each token.
     pub token_seconds: u64,
 }
 
-/// consent: the persona agrees.
+/// The `consent` message, with which the persona accepts the offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Consent {
@@ -175,37 +175,37 @@ pub struct Consent {
     pub consents: bool,
 }
 
-/// A token of a grant.
+/// A token issued under a grant.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Issued {
     /// The token.
     pub token: String,
-    /// Of which grant it is.
+    /// The grant that the token belongs to.
     pub grant: GrantName,
-    /// The first second after the grant, since 1970.
+    /// End of the grant, exclusive, in seconds since 1970.
     pub ends: u64,
 }
 
-/// renew: another token of a grant.
+/// The `renew` message, which requests another token under a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Renew {
-    /// Which grant.
+    /// The grant to use.
     pub grant: GrantName,
 }
 
-/// Patterns as texts, each parsed when a [`Scope`] is made of them.
+/// A [`Scope`] whose patterns are not parsed yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScopeTexts {
-    /// For reads.
+    /// The patterns for reads.
     pub read: Vec<String>,
-    /// For writes.
+    /// The patterns for writes.
     pub write: Vec<String>,
 }
 
-/// The name of a grant: 16 bytes, shown as 22 characters.
+/// The name of a grant: 16 bytes, displayed as 22 base64url characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GrantName(pub [u8; 16]);
 
@@ -264,15 +264,15 @@ impl Message for Issued {
 impl Message for Renew {}
 
 impl Consent {
-    /// The one consent that there is.
+    /// The only valid consent.
     pub const GIVEN: Self = Self { consents: true };
 }
 
 impl ScopeTexts {
-    /// Reads the patterns.
+    /// Parses the patterns.
     ///
     /// # Errors
-    /// [`ScopeError`].
+    /// See [`ScopeError`].
     pub fn parse(&self) -> Result<Scope, ScopeError> {
         let parse = |texts: &[String]| texts.iter().map(|text| Pattern::parse(text)).collect();
         let read: Result<Vec<_>, _> = parse(&self.read);
@@ -287,26 +287,26 @@ impl From<&Scope> for ScopeTexts {
     }
 }
 
-/// Why texts are no scope.
+/// An error from parsing [`ScopeTexts`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeError {
-    /// One is no pattern.
+    /// A pattern is invalid.
     #[error(transparent)]
     Pattern(#[from] PatternError),
-    /// There are too many.
+    /// There are too many patterns.
     #[error(transparent)]
     TooMany(#[from] TooManyPatterns),
 }
 
 impl GrantName {
-    /// [SES-11] The first 16 bytes of th_5.
+    /// Derives the name from the first 16 bytes of th_5 (`[SES-11]`).
     pub fn of(consent: Transcript) -> Self {
         let mut name = [0; 16];
         name.copy_from_slice(&consent.hash().0[..16]);
         Self(name)
     }
 
-    /// The grant of a session token's `jti`: `G` or `G.N`.
+    /// Extracts the grant from a session token's `jti`, which is `G` or `G.N`.
     pub fn of_jti(jti: &str) -> Option<Self> {
         let (name, number) = jti.split_once('.').map_or((jti, None), |(name, n)| (name, Some(n)));
         let is_number = |n: &str| n.parse::<u64>().is_ok_and(|parsed| parsed.to_string() == n);
@@ -329,7 +329,7 @@ impl FromStr for GrantName {
     }
 }
 
-/// A text that names no grant.
+/// The error for an invalid [`GrantName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a grant's name has 22 letters, digits, - and _")]
 pub struct NotAGrant;
@@ -385,7 +385,7 @@ mod did {
     }
 }
 
-/// [SES-6] A map that has no name twice.
+/// [SES-6] Deserializes a map, rejecting duplicate keys.
 fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
     struct UniqueKeys;
 
@@ -410,7 +410,7 @@ fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, St
     from.deserialize_map(UniqueKeys)
 }
 
-/// Numbers that every reader of JSON has exactly.
+/// Checks that every JSON parser can represent the numbers exactly.
 fn check_safe_integers(numbers: &[u64]) -> Result<(), &'static str> {
     let is_exact = numbers.iter().all(|&number| number < NUMBER_END);
     if is_exact { Ok(()) } else { Err("expected numbers below 2^53") }

@@ -1,6 +1,6 @@
-//! Programs that were written for a type's former name still build.
+//! Checks that code using the deprecated type names still compiles.
 
-#![expect(deprecated, reason = "the former names are what is tested")]
+#![expect(deprecated, reason = "these tests cover the deprecated names")]
 
 use crate::journal::{EncryptionKeys, Piece, PieceError, PieceKeys, Record, RecordError};
 use crate::{LogInclusion, Standing};

@@ -1,7 +1,8 @@
-//! Runs the test vectors `cmtp-spec/vectors/*.json`, whose shapes `cmtp-spec/vectors/README.md` gives.
+//! Runs the test vectors in `cmtp-spec/vectors/*.json`. `cmtp-spec/vectors/README.md` describes
+//! their format.
 //!
-//! Every key of a case is either an input, which its check takes, or an expectation, which the check must find: a key
-//! that is neither fails the case, and so does one that is missing. Nothing is skipped.
+//! Every key of a case is either an input that the check reads or an expected value that it must
+//! produce. Any other key, or a missing one, fails the case. No case is skipped.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -102,18 +103,18 @@ fn every_file_is_run() {
     assert_eq!(found, run);
 }
 
-/// What a case came to: the values that README.md expects of its type, or a stop.
+/// The result of a case: the values that README.md lists for its type, or a [`Stop`].
 type Outcome = Result<Value, Stop>;
 
-/// Why a case gives no value.
+/// The reason why a case produces no value.
 #[derive(Debug)]
 enum Stop {
     Incomplete,
     Invalid {
         why: String,
-        /// The close code, where the error has one.
+        /// The close code, if the error has one.
         close: Option<CloseCode>,
-        /// What is expected of the case all the same.
+        /// Values that the case expects despite the error.
         found: Value,
     },
 }
@@ -123,7 +124,7 @@ impl Stop {
         Self::Invalid { why: why.to_owned(), close: None, found: json!({}) }
     }
 
-    /// The same, with values that are expected though the case is invalid.
+    /// Adds values that are expected even though the case is invalid.
     fn with(self, values: Value) -> Self {
         match self {
             Self::Invalid { why, close, .. } => Self::Invalid { why, close, found: values },
@@ -216,7 +217,7 @@ impl From<KeysError> for Stop {
     }
 }
 
-/// The keys of a case and of its group, and which of them were taken as inputs.
+/// The keys of a case and its group, with a record of those read as inputs.
 struct Case {
     keys: Map<String, Value>,
     taken: RefCell<BTreeSet<String>>,
@@ -272,7 +273,7 @@ impl Case {
         PublicKey(self.array(key))
     }
 
-    /// What is expected: all that was not taken.
+    /// Returns the expected values: all keys that were not read as inputs.
     fn expected(&self) -> Map<String, Value> {
         let taken = self.taken.borrow();
         let left = self.keys.iter().filter(|(key, _)| !taken.contains(*key));
@@ -280,7 +281,7 @@ impl Case {
     }
 }
 
-/// Runs one file and fails with all of its cases that failed.
+/// Runs one file and reports all failed cases together.
 fn run(name: &str) {
     let text = std::fs::read_to_string(vectors_dir().join(name).with_extension("json")).unwrap();
     let file: Value = serde_json::from_str(&text).unwrap();
@@ -371,7 +372,7 @@ fn check_of(group: &str) -> fn(&Case) -> Outcome {
     }
 }
 
-/// What a case expects and the codec does not do.
+/// Returns the differences between the expected values and the codec's results.
 fn differences(case: &Case, check: fn(&Case) -> Outcome) -> Vec<String> {
     let outcome = match panic::catch_unwind(AssertUnwindSafe(|| check(case))) {
         Ok(outcome) => outcome,
@@ -459,7 +460,7 @@ fn to_number<T: TryFrom<u64, Error: std::fmt::Debug>>(value: &Value) -> T {
     number.try_into().unwrap()
 }
 
-/// A number as the files have it: a string from 2^53 on.
+/// Encodes a number as the vector files do: as a string from 2^53 upwards.
 fn number(value: u64) -> Value {
     if value < 1 << 53 { value.into() } else { value.to_string().into() }
 }
@@ -480,11 +481,11 @@ fn to_salt(value: &Value) -> Salt {
     Salt(to_array(value))
 }
 
-/// Files that are no matter of the codec's: the crate that has what they are for reads them.
+/// Vector files that other crates run, because they implement the features under test.
 const OTHER_CRATES: &[&str] = &["caller", "contract", "http-signature", "revoked", "token"];
 
-/// Keys that every case has, or may have.
+/// Keys that any case may have.
 const COMMON: [&str; 7] = ["tcId", "comment", "flags", "result", "rule", "kind", "assumes"];
 
-/// Characters of a value that a failure shows.
+/// Maximum length of a value in a failure message.
 const DISPLAY_MAX: usize = 400;

@@ -1,4 +1,4 @@
-//! Project Wycheproof's cases for Ed25519, all of them, through the check that every signature goes through.
+//! Runs all of Project Wycheproof's Ed25519 cases through the codec's signature check.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -11,8 +11,9 @@ use crate::key::{PublicKey, Signature};
 
 #[test]
 fn ed25519_cases_give_the_expected_result() {
-    // [SIG-1] [SIG-4] The set has no case for which chapter 5 is stricter: none is merely `acceptable`, and a key of small
-    // order (SIG-3) or in a second encoding (SIG-2), for which others differ, stands in none; signature.json has those.
+    // [SIG-1] [SIG-4] Chapter 5 is not stricter on any of these cases. None is merely `acceptable`,
+    // and none has a small-order (SIG-3) or non-canonical (SIG-2) key, on which implementations
+    // differ. signature.json covers those.
     let set = TestSet::load(TestName::Ed25519).unwrap();
     let mut flags: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     let (mut count, mut wrong) = (0, Vec::new());
@@ -20,11 +21,11 @@ fn ed25519_cases_give_the_expected_result() {
         let key = PublicKey(group.key.pk.as_slice().try_into().unwrap());
         assert_eq!(key.check(), Ok(()), "each key of the set is one that chapter 5 takes");
         for test in &group.tests {
-            // What is not 64 bytes long is no signature, before any key is asked.
+            // A signature of the wrong length is rejected before any key is used.
             let signature = <[u8; 64]>::try_from(test.sig.as_slice()).map(Signature);
             let is_accepted =
                 signature.is_ok_and(|signature| key.verify_bytes(&test.msg, &signature).is_ok());
-            // For WebAssembly the other library decides.
+            // WebAssembly uses the portable backend.
             let elsewhere =
                 signature.is_ok_and(|signature| portable::verify(&key.0, &test.msg, &signature.0));
             assert_eq!(elsewhere, is_accepted, "{}", test.tc_id);
@@ -46,7 +47,7 @@ fn ed25519_cases_give_the_expected_result() {
     println!("wycheproof: {count} cases of Ed25519, by flag (accepted, refused): {flags:?}");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(count, set.number_of_tests);
-    // A set that grows by what is not thought of here is looked at.
+    // Fail if the set changes, so that new cases get reviewed.
     let known = [
         TestFlag::CompressedSignature,
         TestFlag::InvalidEncoding,

@@ -1,4 +1,4 @@
-//! What the auditors of a journal ask beyond its messages.
+//! Verifier methods that only journal audits need.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use crate::trust::Verified;
 use crate::verify::Verifier;
 
 impl Verifier {
-    /// The key list that the message is judged by.
+    /// Returns the key list in use.
     pub(crate) const fn keys(&self) -> Option<&Arc<Verified<KeyList>>> {
         self.keys.as_ref()
     }
 
-    /// The chain so far.
+    /// Returns the chain so far.
     pub(crate) const fn chain(&self) -> &Chain {
         &self.chain
     }
 
-    /// Checks the entry of an intent, which has no seal: its F is the head at dispatch.
+    /// Checks an intent entry. An intent has no seal, so its F is the chain's head at dispatch.
     pub(crate) fn check_intent(&self, entry: &Entry) -> Result<(), Fault> {
         self.check_request(entry.opcode, entry.message_id)?;
         let here = (self.chain.head(), self.chain.length(), self.status);

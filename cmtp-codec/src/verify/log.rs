@@ -1,4 +1,4 @@
-//! What the receipts of a message say of its entry in the node's log: `cmtp-spec/spec/18-log.md`.
+//! Verification of a message's inclusion in the node's log (`cmtp-spec/spec/18-log.md`).
 
 use cmtp_spec::JournalMode;
 
@@ -8,13 +8,14 @@ use crate::message::{Fault, Invalid, LogInclusion, Place};
 use crate::seal::Seal;
 
 impl Verifier {
-    /// [LOG-18] Says what is known of the entry in the log, and checks the proof that the seal carries, where it does.
+    /// [LOG-18] Verifies the seal's inclusion proof, if it has one, and returns the level of
+    /// evidence.
     pub(crate) fn check_inclusion(&self, seal: &Seal) -> Result<LogInclusion, Invalid> {
         let at = |fault| Invalid { place: Place::Seal, fault };
         let proof_fault = |error: LogProofError| at(Fault::Proof(error));
         let (receipt, proof) = match (&seal.receipt, &seal.proof) {
             (None, None) => return Ok(LogInclusion::Unlogged),
-            // [LOG-11] Without R0 nothing says which entry the proof is of.
+            // [LOG-11] Without R0, the proof cannot be tied to an entry.
             (None, Some(_)) => return Err(at(Fault::OtherProof)),
             (Some(receipt), None) if receipt.statement.mode == JournalMode::NONE => {
                 return Ok(LogInclusion::Unlogged);
@@ -26,7 +27,7 @@ impl Verifier {
             .map_err(|_text| at(Fault::Proof(LogProofError::Malformed)))?;
         let proof = LogProof::parse(text).map_err(proof_fault)?;
         let origin = proof.checkpoint.untrusted().origin.clone();
-        // [LOG-11] Where R0 names an index, the proof MUST be of that index in the log that R0 names.
+        // [LOG-11] If R0 has an index, the proof MUST be for that index in the same log.
         let names_index = receipt.statement.first_index.is_some();
         let is_other =
             receipt.index() != Some(proof.index) || receipt.statement.log_origin != origin;
@@ -53,10 +54,10 @@ impl Verifier {
         })
     }
 
-    /// By which a checkpoint of this origin may be signed: the node's key list says it, and where none is known, the policy.
-    /// `None` where nobody does.
+    /// Returns the keys that may sign checkpoints of `origin`: from the node's key list if there is
+    /// one, otherwise from the policy. Returns `None` if neither applies.
     fn log_keys(&self, origin: &str) -> Option<Vec<VerifierKey>> {
-        // [LOG-11] The checkpoint MUST be of a log of the node, and signed by a key of its list with use `log`.
+        // [LOG-11] The checkpoint MUST be of one of the node's logs, signed by a listed `log` key.
         if let Some(keys) = &self.keys {
             return Some(keys.log_keys(origin));
         }

@@ -1,4 +1,4 @@
-//! Verifies a message that is there as a whole.
+//! Verification of a complete message.
 
 use std::sync::Arc;
 
@@ -11,21 +11,22 @@ use crate::message::{Fault, Invalid, Message, Place, Replay};
 use crate::trust::{Unverified, Verified};
 
 impl Unverified<Message> {
-    /// Checks everything that the bytes can say: hashes, signatures, seals, receipts, key list.
+    /// Verifies the message's hashes, signatures, seals, receipts and key list.
     ///
-    /// `root` is the node's root key that the caller trusts; without it the best verdict is
+    /// `root` is the node's trusted root key. Without it, the best possible verdict is
     /// [`Verdict::Consistent`](crate::Verdict::Consistent).
     ///
     /// # Errors
-    /// [`Invalid`], with the first place that is wrong.
+    /// Returns [`Invalid`] with the location of the first failure.
     pub fn verify(self, root: Option<&PublicKey>) -> Result<Verified<Replay>, Invalid> {
         self.verify_under(root, None)
     }
 
-    /// As [`Unverified::verify`], and asks whether the witnesses of `policy` saw the entry, too.
+    /// Like [`Unverified::verify`], but also checks whether the witnesses of `policy` cosigned the
+    /// entry's checkpoint.
     ///
     /// # Errors
-    /// [`Invalid`], with the first place that is wrong.
+    /// Returns [`Invalid`] with the location of the first failure.
     pub fn verify_under(
         self,
         root: Option<&PublicKey>,
@@ -34,10 +35,11 @@ impl Unverified<Message> {
         self.verify_knowing(root, policy, None)
     }
 
-    /// As [`Unverified::verify_under`], by the node's latest key list where the message has an older one.
+    /// Like [`Unverified::verify_under`], but uses the key list `latest` if it is newer than the
+    /// message's own.
     ///
     /// # Errors
-    /// [`Invalid`], with the first place that is wrong.
+    /// Returns [`Invalid`] with the location of the first failure.
     pub fn verify_knowing(
         self,
         root: Option<&PublicKey>,
@@ -51,9 +53,9 @@ impl Unverified<Message> {
             Ok(keys) => (keys, None),
             Err(error) => (None, Some(error)),
         };
-        // Whose list is forged is told after all that its layers say.
+        // A forged list is reported only after any errors in the layers.
         let root = root.copied().filter(|_| forged.is_none());
-        // [RCP-17] Of two lists with the trusted root the one with the higher number counts.
+        // [RCP-17] Of two lists with the trusted root, the one with the higher number applies.
         let is_newer = |latest: &Arc<Verified<KeyList>>| {
             Some(latest.root) == root && keys.as_ref().is_none_or(|own| own.number < latest.number)
         };
@@ -73,7 +75,7 @@ impl Unverified<Message> {
     }
 }
 
-/// Takes layers and interim seals in their order; the layer hashes.
+/// Verifies layers and interim seals in order, and returns the layer hashes.
 fn replay(message: &Message, verifier: &mut Verifier) -> Result<Vec<Digest>, Invalid> {
     let mut heads = Vec::with_capacity(message.links.len());
     let mut interims = message.interims.iter().peekable();
@@ -81,13 +83,13 @@ fn replay(message: &Message, verifier: &mut Verifier) -> Result<Vec<Digest>, Inv
     for (number, link) in (0..).zip(&message.links) {
         let hash = verifier.check_link(link)?;
         let recorded = message.seal.heads.as_ref().and_then(|recorded| recorded.get(heads.len()));
-        // [STO-7] `heads` that differ are a broken chain, named by the first layer that differs.
+        // [STO-7] A mismatch with `heads` is a broken chain, reported at the first such layer.
         if recorded.is_some_and(|recorded| *recorded != hash) {
             return Err(Invalid { place: Place::Layer(number), fault: Fault::OtherHead });
         }
         heads.push(hash);
         while let Some((_, seal)) = interims.next_if(|(covered, _)| *covered == number + 1) {
-            // [STO-7] The first layer whose signature or core does not fit, else the interim seal.
+            // [STO-7] An invalid layer takes precedence over an invalid interim seal.
             broken = broken.or(verifier.check_interim(seal).err());
         }
     }

@@ -1,4 +1,5 @@
-//! Whether a message went through the steps that its opcode demands: `cmtp-spec/spec/07-processes.md`.
+//! The verifier's process checks: steps, clock order and name resolution
+//! (`cmtp-spec/spec/07-processes.md`).
 
 use cmtp_spec::{FieldIndex, Opcode};
 
@@ -10,16 +11,16 @@ use crate::message::{Deviation, ProcessVerdict};
 use crate::process;
 use crate::seal::Seal;
 
-/// The time of the last layer of a key that may turn out to be the sealing node's.
+/// The latest layer time of a key that may turn out to be the sealing key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) key: PublicKey,
     latest: u64,
-    /// The first layer with an earlier time than one before it.
+    /// The first layer that is older than its predecessor by this key.
     went_back: Option<usize>,
 }
 
-/// The first layers that resolved a name badly, or to a write.
+/// The first resolve layer without a valid target, and the first that resolved to a write.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Resolutions {
     unresolved: Option<usize>,
@@ -27,7 +28,8 @@ pub(super) struct Resolutions {
 }
 
 impl Verifier {
-    /// Whether the layers are those that the opcode demands: the target's, or R0's where the origin is withheld.
+    /// Checks the layers against the process of the target's opcode, or of R0's opcode if the
+    /// origin is withheld.
     pub(crate) fn process(&self, seal: &Seal) -> ProcessVerdict {
         let receipt_opcode = || seal.receipt.as_ref().map(|receipt| receipt.opcode);
         let opcode = self.request.map(|request| request.opcode).or_else(receipt_opcode);
@@ -44,7 +46,7 @@ impl Verifier {
 
     fn check_order(&self, sealer: &PublicKey) -> Result<(), Deviation> {
         let clock = self.clocks.iter().find(|clock| clock.key == *sealer);
-        // [PRC-7] Not before the time of an earlier layer that the sealing node added.
+        // [PRC-7] The times of the sealing node's layers must not decrease.
         match clock.and_then(|clock| clock.went_back) {
             Some(layer) => Err(Deviation::Time { layer }),
             None => Ok(()),
@@ -79,7 +81,7 @@ impl Resolutions {
     }
 
     fn check(&self, opcode: Opcode) -> Result<(), Deviation> {
-        // [PRC-8] Where the origin's target is a read, `resolved` MUST be a read, too.
+        // [PRC-8] If the origin's target is a read, `resolved` MUST also be a read.
         let to_write = self.to_write.filter(|_| !is_write(opcode));
         match (self.unresolved, to_write) {
             // [PRC-8] A resolve layer with a status below 400 MUST carry `resolved`, a target.

@@ -1,4 +1,4 @@
-//! Bus envelopes.
+//! NATS envelopes.
 
 use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_CHACHA20_POLY1305 as HPKE;
 use rustls::crypto::hpke::{EncapsulatedSecret, Hpke, HpkePrivateKey};
@@ -95,7 +95,7 @@ pub(super) fn keys(case: &Case) -> Outcome {
     }))
 }
 
-/// What the receiver of a case demands.
+/// The authentication that the receiver requires in a case.
 struct Requirement {
     scheme: BusAuth,
     key: MacKey,
@@ -116,7 +116,7 @@ impl Requirement {
         }
     }
 
-    /// The same envelope made here, where that takes no secret key.
+    /// Rebuilds the envelope, unless that needs a signing key.
     fn make(&self, kind: BusKind, received: &Envelope, chain: &Chain) -> Option<Envelope> {
         let payload = received.payload.clone();
         match self.scheme {
@@ -130,7 +130,7 @@ impl Requirement {
     }
 }
 
-/// The chain of the request that an answer of the group is for.
+/// Returns the chain of the request that the group's responses refer to.
 fn requested(case: &Case) -> Chain {
     let payload = case.bytes("request");
     let envelope = Envelope::open(BusKind::REQUEST, PublicKey([0; 32]), payload);
@@ -153,7 +153,7 @@ const BODY_MAX: u64 = limits::BODY_MAX;
 
 #[test]
 fn oversized_envelope_is_rejected_before_parsing() {
-    // [NAT-10] More bytes than the tag's, 51, its `body-max` and `envelope-overhead-max`.
+    // [NAT-10] The limit is the 51-byte header, the tag, `body-max` and `envelope-overhead-max`.
     let longest = usize::try_from(limits::ENVELOPE_OVERHEAD_MAX + 10).unwrap();
     let envelope = |length| {
         let made = Envelope::open(BusKind::REQUEST, PublicKey([0; 32]), vec![0; length]);

@@ -119,22 +119,22 @@ pub(super) fn seal(case: &Case) -> Outcome {
     if computed != seal.hash {
         return Err(Stop::invalid("HSH-5"));
     }
-    // [FRM-17] On a request stream it is the client, which knows what it sent, that compares.
+    // [FRM-17] On a request stream the client does the comparison, as it knows what it sent.
     if frame == FrameType::SEAL && !stored && seal.body_unread != unread {
         return Err(Kind::BodyUnread.into());
     }
     Ok(seal_json(seal))
 }
 
-/// What frames in a row came to.
+/// The parts assembled from a frame sequence.
 pub(super) struct Parts {
     pub(super) parts: Vec<Part>,
-    /// Whether bytes are left that are no whole frame.
+    /// Whether an incomplete frame remains.
     pub(super) is_cut: bool,
 }
 
 impl Parts {
-    /// Reads all frames; each must encode to its bytes again.
+    /// Reads all frames, and checks that each one encodes to the same bytes.
     pub(super) fn read(assembler: &mut Assembler, input: &[u8]) -> Result<Self, Stop> {
         let mut reader = FrameReader::new(0);
         reader.push(input);
@@ -153,7 +153,7 @@ impl Parts {
     }
 }
 
-/// Where the frames of a stream come from; the answer of a request stream begins with layer 1.
+/// Returns the [`Source`] for a stream. On a request stream, the response starts at layer 1.
 pub(super) fn source(stream: &str, layer: u32) -> Source {
     match (stream, layer) {
         ("request", 0) => Source::Request,
@@ -163,7 +163,7 @@ pub(super) fn source(stream: &str, layer: u32) -> Source {
     }
 }
 
-/// An assembler that has read `layers` layers, the origin with `flags` where it has to read one.
+/// Returns an assembler that has read `layers` layers. If it needs an origin, that has `flags`.
 pub(super) fn assembler_at(source: Source, layers: u32, flags: LayerFlags) -> Assembler {
     let mut assembler = Assembler::new(source, cmtp_spec::limits::STORED_MAX);
     while assembler.number() < layers {
@@ -177,7 +177,7 @@ pub(super) fn assembler_at(source: Source, layers: u32, flags: LayerFlags) -> As
     assembler
 }
 
-/// An assembler in which layer 1 has a body and is open.
+/// Returns an assembler in which layer 1 has a body and is open.
 pub(super) fn assembler_in_body(stream: &str, signed: bool) -> Assembler {
     let mut assembler = assembler_at(source(stream, 1), 1, LayerFlags(0));
     let signed = if signed { LayerFlags::SIGNED } else { LayerFlags(0) };
@@ -187,7 +187,7 @@ pub(super) fn assembler_in_body(stream: &str, signed: bool) -> Assembler {
     assembler
 }
 
-/// An origin with the fields that each must have.
+/// Returns an origin with all required fields.
 pub(super) fn origin() -> Layer {
     let mut id = [0; 16];
     (id[6], id[8]) = (0x70, 0x80);
@@ -213,7 +213,7 @@ pub(super) fn to_field(value: &Value) -> Field {
     Field { name, value: to_bytes(&value["value"]).into() }
 }
 
-/// Feeds a fresh reader byte by byte until it says something.
+/// Feeds a new reader one byte at a time until it returns a frame or an error.
 fn byte_by_byte(input: &[u8]) -> Result<Option<Frame>, crate::error::DecodeError> {
     let mut reader = FrameReader::new(0);
     for &byte in input {
@@ -226,7 +226,7 @@ fn byte_by_byte(input: &[u8]) -> Result<Option<Frame>, crate::error::DecodeError
     Ok(None)
 }
 
-/// The type of the first frame, and where its payload begins and ends.
+/// Returns the first frame's type and the start and end of its payload.
 fn header(input: &[u8]) -> (FrameType, usize, usize) {
     let Read::Value(frame_type, first) = varint::read(input) else { panic!("no type") };
     let Read::Value(length, second) = varint::read(&input[first..]) else { panic!("no length") };
@@ -234,7 +234,7 @@ fn header(input: &[u8]) -> (FrameType, usize, usize) {
     (FrameType(frame_type), start, start + usize::try_from(length).unwrap())
 }
 
-/// Gives the frame to an assembler that is where the case says.
+/// Passes the frame to an assembler in the state that the case specifies.
 fn check_placement(
     frame: &Frame,
     stream: &str,
@@ -242,7 +242,7 @@ fn check_placement(
     signed: bool,
 ) -> Result<(), Stop> {
     let mut assembler = match (stream, frame) {
-        // Control streams are the transport's to read: it takes these four and nothing else (FRM-5).
+        // The transport reads control streams, and accepts only these four frames (FRM-5).
         (
             "control",
             Frame::Settings(_) | Frame::Goaway(_) | Frame::Keys(_) | Frame::Checkpoint(_),
@@ -297,10 +297,10 @@ fn decoded(frame: &Frame) -> Value {
     }
 }
 
-/// The frame made anew from what the case expects of it; `None` where that is not all of it.
+/// Rebuilds the frame from the case's expected values. Returns `None` if they are incomplete.
 fn rebuilt(frame: &Frame, decoded: &Value) -> Option<Frame> {
     Some(match frame {
-        // `layer.json` and `core` of `layers.rs` make the first two; signatures are not among what is expected of the third.
+        // `layers.rs` rebuilds the first two. The expected values of the third omit signatures.
         Frame::Layer(_) | Frame::Core(_) | Frame::Checkpoint(_) => return None,
         Frame::Body(_) => Frame::Body(to_bytes(&decoded["bytes"]).into()),
         Frame::End(_) => Frame::End(End {

@@ -56,7 +56,7 @@ pub(super) fn body_frames(case: &Case) -> Outcome {
         other => panic!("one layer expected, {other:?} found"),
     };
     if stream == "stored" {
-        // In a file there is one way to cut a body (STO-3).
+        // A file allows only one way to split a body into frames (STO-3).
         assert!(frames_of(layer).ends_with(&input), "CNV-5");
     }
     let salt = match &layer.body {
@@ -110,7 +110,7 @@ pub(super) fn chain(case: &Case) -> Outcome {
     Ok(json!({ "hashes": hashes }))
 }
 
-/// The one layer whose frames are `input`; it must encode to them again.
+/// Decodes the single layer in `input`, and checks that it encodes to the same bytes.
 pub(super) fn one_link(assembler: &mut Assembler, input: &[u8]) -> Result<Link, Stop> {
     let Parts { mut parts, is_cut } = Parts::read(assembler, input)?;
     match parts.pop() {
@@ -123,9 +123,10 @@ pub(super) fn one_link(assembler: &mut Assembler, input: &[u8]) -> Result<Link, 
     }
 }
 
-/// The core of a link, whose place in a chain and whose signature are checked.
+/// Returns the core of a link, after checking its position and signature.
 ///
-/// As [`Chain::push`], which can't begin in the middle of a chain; `chain.json` and `stored.json` go through it.
+/// This mirrors [`Chain::push`], which cannot start in the middle of a chain. `chain.json` and
+/// `stored.json` test that function itself.
 fn core_at(link: &Link, position: u32, prev: Digest) -> Result<Core, Stop> {
     let (core, signature) = match link {
         Link::Layer(layer) => (layer.core(position, prev), layer.signature),
@@ -176,7 +177,7 @@ fn add_parts(layer: &Layer, found: &mut Value) {
     };
 }
 
-/// The link made from the values that a case expects.
+/// Rebuilds the link from a case's expected values.
 fn rebuilt(parts: &Value, position: u32, prev: Digest) -> Link {
     let (step, actor) = (Step(to_number(&parts["step"])), PublicKey(to_array(&parts["actor"])));
     let flags = LayerFlags(to_number(&parts["layerFlags"]));

@@ -25,7 +25,7 @@ use crate::verify::Verifier;
 pub(super) fn stored(case: &Case) -> Outcome {
     let (input, pin) = (case.bytes("input"), case.value("pin"));
     let pin = (!pin.is_null()).then(|| PublicKey(to_array(pin)));
-    // A rule, which a runner need not compare.
+    // A rule ID, which a runner need not compare.
     case.optional("pinnedRule");
     let policy = case.optional("policy").map(|text| text.as_str().unwrap().parse::<Policy>());
     let policy = policy.transpose()?.map(Arc::new);
@@ -94,7 +94,7 @@ pub(super) fn answer(case: &Case) -> Outcome {
     let seal = sealed.unwrap();
     let unread = seal.body_unread;
     if unread {
-        // [FRM-17] [QUI-17] What was refused without reading the body has one.
+        // [FRM-17] [QUI-17] Applies to a request that was rejected without reading its body.
         if origin.data().is_none() {
             return Err(Kind::BodyUnread.into());
         }
@@ -105,7 +105,7 @@ pub(super) fn answer(case: &Case) -> Outcome {
         Ok(replay) => replay,
         Err(invalid) => return Err(Stop::invalid(&invalid.to_string())),
     };
-    // [STO-5] What is saved reads back and says the same.
+    // [STO-5] The saved message must decode and verify with the same result.
     if !replay.message.seal.skipped {
         let saved = Unverified::from_stored(replay.to_saved().to_stored()).unwrap();
         assert_eq!(saved.verify(None).unwrap().heads, replay.heads);
@@ -117,7 +117,7 @@ pub(super) fn answer(case: &Case) -> Outcome {
     }))
 }
 
-/// All that a client sent: the origin, and whether AUTH came.
+/// Decodes a client's stream into the origin and whether it had AUTH.
 fn read_request(input: &[u8]) -> Result<(Layer, bool), Stop> {
     let mut assembler = Assembler::new(Source::Request, cmtp_spec::limits::BODY_MAX);
     let parts = read_to_end(&mut assembler, input)?;
@@ -165,7 +165,7 @@ fn length(message: &Message) -> u32 {
     u32::try_from(message.links.len()).unwrap()
 }
 
-/// The layer hashes of a message that need not be valid.
+/// Returns the layer hashes of a message, which may be invalid.
 fn heads(message: &Message) -> Vec<Digest> {
     let mut heads: Vec<Digest> = Vec::new();
     for (number, link) in (0..).zip(&message.links) {
@@ -204,7 +204,8 @@ fn bad_layer(verified: &Result<Verified<Replay>, Invalid>) -> Value {
     }
 }
 
-/// The process verdict. Of a message that does not verify the codec gives none; its public parts can all the same.
+/// Returns the process verdict. The codec gives none for an invalid message, so it is then computed
+/// with the public functions.
 fn process(verified: &Result<Verified<Replay>, Invalid>, message: &Message) -> &'static str {
     if let Ok(replay) = verified {
         return match replay.process {

@@ -76,7 +76,7 @@ pub(super) fn process(case: &Case) -> Outcome {
     Ok(json!({ "status": message_status(&steps).0 }))
 }
 
-/// The bytes of a text, which the case gives for people, too.
+/// Returns the input bytes, which the case also gives as readable text.
 fn input(case: &Case) -> Vec<u8> {
     let input = case.bytes("input");
     let text = case.optional("text").and_then(Value::as_str);

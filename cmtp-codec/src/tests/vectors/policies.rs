@@ -1,4 +1,4 @@
-//! What policies call a target, and the listings of policy sets.
+//! Policy names of targets, and listings of policy sets.
 
 use serde_json::{Value, json};
 

@@ -35,7 +35,7 @@ pub(super) fn key_list(case: &Case) -> Outcome {
     assert_eq!(list.to_bytes(), input, "CNV-5");
     let found = list_json(&list);
     assert_eq!(to_list(&found).to_bytes(), input, "made from its parts");
-    // [RCP-2] What it trusts and has seen the receiver knows; the codec has the signature to check.
+    // [RCP-2] The receiver tracks trust and earlier lists. The codec checks only the signature.
     if *trusted != Value::Null && list.root != PublicKey(to_array(trusted)) || list.number < seen {
         return Err(Stop::invalid("RCP-2"));
     }
@@ -65,7 +65,7 @@ pub(super) fn receipt(case: &Case) -> Outcome {
     assert_eq!(receipt.to_bytes(), input, "CNV-5");
     let entry = receipt.entry(status, layers, seal);
     receipt.verify(&key, &entry)?;
-    // [RCP-4] As `Unverified::<Message>::verify` compares them with the origin's fields.
+    // [RCP-4] Mirrors the comparison with the origin in `Unverified::<Message>::verify`.
     let other_opcode = !opcode.is_null() && Opcode(to_number(opcode)) != receipt.opcode;
     if other_opcode || !id.is_null() && to_array(id) != receipt.message_id {
         return Err(ReceiptError::OtherEntry.into());
@@ -88,7 +88,7 @@ pub(super) fn receipt(case: &Case) -> Outcome {
 
 pub(super) fn entry(case: &Case) -> Outcome {
     let input = case.bytes("input");
-    // A log is read by the length of an entry, so that another length is none.
+    // Entries have a fixed length, so any other length is invalid.
     let bytes = input.as_slice().try_into().map_err(|_| Stop::invalid("not 68 bytes"))?;
     let entry = Entry::from_bytes(bytes).ok_or(Stop::invalid("no entry of this version"))?;
     assert_eq!(entry.to_bytes().as_slice(), input, "CNV-5");

@@ -1,4 +1,4 @@
-//! What must hold for all bytes, and for all messages.
+//! Property tests over arbitrary bytes and messages.
 
 use bytes::BytesMut;
 use proptest::collection::vec;
@@ -159,7 +159,8 @@ proptest! {
 
 #[test]
 fn every_flipped_bit_of_a_small_message_is_detected() {
-    // [FRM-15] Item types are covered by nothing: with one bit `heads` would be a `proof`, but for what that holds.
+    // [FRM-15] No hash covers item types. One flipped bit turns `heads` into `proof`, and only the
+    // check of its content catches that.
     let sample = small();
     let file = sample.message.to_stored();
     for at in 0..file.len() {
@@ -177,7 +178,7 @@ fn is_authentic_once_flipped(file: &[u8], at: usize, mask: u8, root: &PublicKey)
     message.verify(Some(root)).is_ok_and(|replay| replay.verdict == Verdict::Authentic)
 }
 
-/// Frames until the error or the end.
+/// Reads frames until the first error or the end of the input.
 fn frames_read<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<Frame>, u64, Option<DecodeError>) {
@@ -200,7 +201,7 @@ fn frames_of(message: &Message) -> Vec<Frame> {
     frames_read([&file[9..]]).0
 }
 
-/// Bytes of which more than noise gets through to the parsers of payloads.
+/// Generates frame-like bytes, which reach the payload parsers more often than random noise.
 fn frame_like() -> impl Strategy<Value = Vec<u8>> {
     let noise = vec(any::<u8>(), 0..80);
     let known = (select(FrameType::ALL), noise.clone()).prop_map(|(frame, payload)| {
@@ -218,7 +219,7 @@ fn frame_like() -> impl Strategy<Value = Vec<u8>> {
     vec(piece, 0..4).prop_map(|pieces| pieces.concat())
 }
 
-/// A change to bytes.
+/// A mutation of a byte string.
 #[derive(Clone, Debug)]
 enum Edit {
     Flip(Index, u8),

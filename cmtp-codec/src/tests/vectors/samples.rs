@@ -1,4 +1,4 @@
-//! Valid messages, made from their parts.
+//! Generators of valid messages.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -30,7 +30,7 @@ pub(super) struct Sample {
     pub(super) heads: Vec<Digest>,
 }
 
-/// Parts to withhold, some of which are not there.
+/// Generates parts to withhold, some of which do not exist.
 pub(super) fn parts() -> impl Strategy<Value = Withheld> {
     prop_oneof![
         (0..12_usize, 0..4_usize).prop_map(|(layer, field)| Withheld::Field { layer, field }),
@@ -39,7 +39,7 @@ pub(super) fn parts() -> impl Strategy<Value = Withheld> {
     ]
 }
 
-/// What a generator adds to a layer.
+/// Random additions to a layer.
 #[derive(Clone, Debug, Default)]
 struct Extras {
     public: Vec<(Name, Vec<u8>)>,
@@ -112,7 +112,7 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
     )
 }
 
-/// A read that was answered, as it is saved.
+/// Returns a successful read in saved form.
 pub(super) fn small() -> Sample {
     let mut work = MessageBuilder::new(false);
     work.add_origin(Extras::default());
@@ -125,7 +125,7 @@ pub(super) fn small() -> Sample {
     sample
 }
 
-/// A message while it is made.
+/// A message under construction.
 struct MessageBuilder {
     keys: SampleKeys,
     write: bool,
@@ -167,7 +167,7 @@ impl MessageBuilder {
             .with_public(Field::bytes(FieldIndex::TARGET, target))
             .with_public(Field::number(FieldIndex::NOT_AFTER, TIME + 1))
             .with_private(self.salt(), Field::bytes(FieldIndex::ARGS, r#"["Dexter"]"#));
-        // [PRC-1] The process of a write demands a signature.
+        // [PRC-1] A write must be signed.
         let signed = extras.signed || self.write;
         self.append_with(origin, Extras { signed, ..extras });
     }
@@ -224,9 +224,9 @@ impl MessageBuilder {
         self.interims.push((self.chain.length(), seal));
     }
 
-    /// Seals; R0 is in a commit of `count` entries, at `offset`.
+    /// Seals the message, with R0 at `offset` in a commit of `count` entries.
     ///
-    /// Without `recorded` and `proof`, which nothing covers: neither F nor R0.
+    /// Omits `recorded` and `proof`, because neither F nor R0 covers them.
     fn seal(self, count: u32, offset: u32) -> Sample {
         let (root, node) = (self.keys.root.public(), self.keys.node.public());
         let mut seal = Seal::new(node, self.chain.seal(&node));

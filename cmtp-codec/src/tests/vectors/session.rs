@@ -1,4 +1,4 @@
-//! Messages of the session handshake, their transcript, and what is offered.
+//! Session handshake messages, transcripts and offers.
 
 use serde_json::{Map, Value, json};
 
@@ -30,7 +30,7 @@ pub(super) fn message(case: &Case) -> Outcome {
     Ok(json!({ "decoded": decoded }))
 }
 
-/// What is read is written and read again.
+/// Decodes a message and checks that it round-trips.
 fn read<M: Message>(input: &[u8]) -> Result<M, Stop> {
     let message = M::from_bytes(input)?;
     let written = message.to_bytes();
@@ -84,7 +84,7 @@ fn recovery(commitment: Option<Random>) -> Option<String> {
     commitment.map(|commitment| hex(commitment.0))
 }
 
-/// Patterns are read where a scope is made of them.
+/// Parses the patterns, which are validated only when a scope is built.
 fn scope(texts: &ScopeTexts) -> Outcome {
     assert_eq!(&ScopeTexts::from(&texts.parse()?), texts);
     Ok(json!({ "read": texts.read, "write": texts.write }))
@@ -148,12 +148,12 @@ pub(super) fn handshake(case: &Case) -> Outcome {
     Ok(json!({ "transcript": hashes, "grant": GrantName::of(transcript[4]) }))
 }
 
-/// th_1 to th_5.
+/// Returns th_1 to th_5.
 fn transcript(messages: &Map<String, Value>) -> Vec<Transcript> {
     let steps = ["hello", "call", "answer", "confirm", "consent"];
     let mut last = Transcript::START;
     let then = |name: &str| {
-        // On its way in a cookie it is its step and its hash.
+        // A cookie carries the transcript as its step and hash.
         last = Transcript::resumed(last.step(), last.hash()).then(&to_bytes(&messages[name]));
         last
     };
@@ -194,7 +194,7 @@ pub(super) fn includes(case: &Case) -> Outcome {
     Ok(json!({ "included": wide.includes(&narrow) }))
 }
 
-/// The node's own code for this runs the same cases in its own crate.
+/// The node's implementation runs the same cases in its own crate.
 pub(super) fn offer(case: &Case) -> Outcome {
     let patterns = |name: &str| case.list(name).iter().map(pattern).collect::<Vec<_>>();
     let (own, wanted) = (patterns("own"), patterns("wanted"));
