@@ -9,6 +9,8 @@
 //! Start with [`Auditor`].
 
 mod changes;
+mod commits;
+mod entries;
 mod erased;
 mod finding;
 mod messages;
@@ -20,11 +22,9 @@ mod unchecked;
 
 use std::sync::Arc;
 
-use cmtp_spec::{EntryFlags, EntryType, JournalMode, KeyUse, limits};
-
 use crate::audit::erased::Erased;
 pub use crate::audit::finding::{Finding, RootOf, TileName, What};
-use crate::audit::messages::{LoggedRecord, Messages, SealContext};
+use crate::audit::messages::Messages;
 use crate::audit::receipts::CallerReceipts;
 pub use crate::audit::report::{read_report, sign_report};
 pub use crate::audit::summary::{Grades, Summary};
@@ -32,13 +32,11 @@ use crate::audit::tree::TreeCheck;
 pub use crate::audit::tree::TreeHead;
 pub use crate::audit::unchecked::{Unchecked, UncheckedReason};
 use crate::hash::Digest;
-use crate::journal::{Commit, EncryptionKeys, Record, noted_list, receipt};
 use crate::key::PublicKey;
 use crate::keylist::{KeyList, Mark};
-use crate::log::{Tile, log_origin};
-use crate::merkle::{self, Tree};
+use crate::log::Tile;
 use crate::message::Replay;
-use crate::receipt::{Entry, KnownStatements, Statement};
+use crate::receipt::KnownStatements;
 use crate::trust::Verified;
 
 /// A streaming verifier for a node's log and journal.
@@ -250,105 +248,6 @@ impl Auditor {
         self.findings.extend(finding);
     }
 
-    /// Checks entries without their commits, for auditing a log without its journal.
-    pub fn entries(&mut self, entries: &[[u8; Entry::LENGTH]]) {
-        for bytes in entries {
-            let leaf = merkle::leaf(bytes);
-            let Some(entry) = Entry::from_bytes(bytes) else {
-                self.tree.leaf(leaf, &mut self.findings);
-                self.findings.push(Finding::at(self.next, What::NoEntry));
-                self.next += 1;
-                continue;
-            };
-            self.switch_log(&entry);
-            self.check_entry(&entry, leaf);
-        }
-    }
-
-    /// Checks the next commit: its entries, signature and records.
-    pub fn commit(&mut self, commit: &Commit) {
-        if commit.first != self.next {
-            self.findings.push(Finding::at(
-                self.next,
-                What::Files("a commit does not continue the one before"),
-            ));
-        }
-        let first = self.next;
-        let excused_before = self.excused_before(commit.time);
-        for record in &commit.pieces {
-            self.switch_log(&record.entry);
-        }
-        let (statement, tree) = commit.statement(&self.origin());
-        let mut mismatches = Vec::with_capacity(commit.pieces.len());
-        let found = self.findings.len();
-        for (record, &leaf) in commit.pieces.iter().zip(tree.leaves()) {
-            let entry = &record.entry;
-            // [AUD-2] An entry MUST have the time and the mode of its commit.
-            if entry.time != commit.time {
-                self.findings.push(Finding::at(self.next, What::OtherTime));
-            }
-            let is_async = entry.flags.0 & EntryFlags::ASYNC.0 != 0;
-            if is_async != (commit.mode == JournalMode::ASYNC) {
-                self.findings.push(Finding::at(self.next, What::OtherMode));
-            }
-            mismatches.push(!self.check_entry(entry, leaf));
-        }
-        self.summary.commits += 1;
-        // [NKY-5] The last `keys` entry up to the commit's end determines the list in force.
-        let own = commit.pieces.iter().zip(&mismatches).filter(|(_, is_mismatch)| !**is_mismatch);
-        let noted = own.rev().find_map(|(record, _)| noted_list(record, &self.node));
-        if let Some(keys) = noted.filter(|_| self.reads_records) {
-            self.keys = Some(Arc::new(keys));
-        }
-        // A changed entry also breaks the commit signature. Report only the precise finding.
-        if self.findings.len() == found {
-            let finding = self.check_statement(first, commit, &statement, tree.leaves());
-            self.findings.extend(finding);
-        }
-        // Cache the statement, so that the commit's messages do not repeat a signature finding.
-        self.statements.add(self.sealer, commit.signature, &statement);
-        // Neighbouring entries prove nothing if an entry or the commit signature is invalid.
-        let is_intact = self.findings.len() == found && !mismatches.contains(&true);
-        for (offset, (record, is_mismatch)) in commit.pieces.iter().zip(mismatches).enumerate() {
-            let index = first + offset as u64;
-            if record.entry.is_of_message() {
-                let receipt = receipt(&statement, commit.signature, &tree, offset, &record.entry);
-                let changes = changes::preceding(commit, offset);
-                self.check_message(&LoggedRecord {
-                    index,
-                    record,
-                    receipt,
-                    is_mismatch,
-                    excused_before,
-                    changes,
-                });
-            } else if !is_mismatch {
-                self.check_note(index, record);
-                if is_intact && changes::is_orphaned(commit, offset) {
-                    self.findings.push(Finding::at(index, What::ChangesWithoutCall));
-                }
-            }
-        }
-    }
-
-    /// [RCP-15] Returns the time before which layers are exempt from the skew check in a commit
-    /// made at `time`.
-    ///
-    /// The exemption applies if the node's clock lagged the log or has recently jumped forward.
-    fn excused_before(&mut self, time: u64) -> u64 {
-        if self.next == 0 {
-            return 0;
-        }
-        if time == self.last_time {
-            return time;
-        }
-        if time > self.last_time.saturating_add(CLOCK_SKEW_MAX) {
-            self.time_jump = Some((self.last_time, time));
-        }
-        let recent = self.time_jump.filter(|(_, to)| time <= to.saturating_add(CLOCK_SKEW_MAX));
-        recent.map_or(0, |(from, _)| from.saturating_add(CLOCK_SKEW_MAX))
-    }
-
     /// Drains the findings made since the last call.
     pub fn findings(&mut self) -> Vec<Finding> {
         self.summary.findings += self.findings.len() as u64;
@@ -385,160 +284,4 @@ impl Auditor {
         let findings = self.findings();
         (self.summary, findings)
     }
-
-    /// [AUD-1] Switches to the next log if `entry` opens one. After a restore from backup, the new
-    /// log starts with an `opened` entry that carries its number.
-    fn switch_log(&mut self, entry: &Entry) {
-        if entry.entry_type != EntryType::OPENED || self.next == 0 {
-            return;
-        }
-        let number = entry.layers;
-        if number <= self.log_number {
-            self.findings.push(Finding::at(self.next, What::NotOpened));
-        }
-        self.log_number = self.log_number.max(number);
-        self.tree.opened(number);
-    }
-
-    /// Appends the next entry to the tree, and returns whether it matches the log's leaf.
-    fn check_entry(&mut self, entry: &Entry, leaf: Digest) -> bool {
-        let index = self.next;
-        self.next += 1;
-        // [AUD-2] [JRN-8] Entry times MUST NOT decrease.
-        if entry.time < self.last_time {
-            self.findings.push(Finding::at(index, What::TimeWentBack));
-        }
-        self.last_time = self.last_time.max(entry.time);
-        // [AUD-1] The log MUST start with an `opened` entry that has the digest of its origin.
-        if index == 0 && !self.opens_log(entry) {
-            self.findings.push(Finding::at(0, What::NotOpened));
-        }
-        if entry.entry_type == EntryType::KEYS {
-            self.logged_keys = Some((index, entry.seal));
-        }
-        let receipt_findings = self.receipts.check(index, self.log_number, || leaf);
-        self.findings.extend(receipt_findings);
-        // [AUD-3] Each entry under the checkpoint MUST match its leaf in the tiles.
-        let is_same = self.tree.leaf(leaf, &mut self.findings);
-        if !is_same {
-            self.findings.push(Finding::at(index, What::OtherLeaf));
-        }
-        is_same
-    }
-
-    fn opens_log(&self, entry: &Entry) -> bool {
-        entry.entry_type == EntryType::OPENED && entry.seal == Digest::of(self.origin().as_bytes())
-    }
-
-    fn origin(&self) -> String {
-        log_origin(&self.node, self.log_number)
-    }
-
-    /// [AUD-2] Checks that the commit is signed by a layer key that was valid at its time.
-    fn check_statement(
-        &mut self,
-        first: u64,
-        commit: &Commit,
-        statement: &Statement,
-        leaves: &[Digest],
-    ) -> Option<Finding> {
-        let mut candidates = vec![self.sealer];
-        if let Some(keys) = &self.keys {
-            let layer = keys.keys.iter().filter(|listed| listed.key_use == KeyUse::LAYER);
-            candidates.extend(layer.map(|listed| listed.key));
-            // A key's expiry applies only from the entry that records its list.
-            let is_later = self.given_keys.is_some_and(|given| {
-                !self.reads_records && self.logged_keys.is_none_or(|(_, noted)| noted != given)
-            });
-            candidates.retain(|key| match is_later {
-                true => keys.lists(KeyUse::LAYER, key),
-                false => keys.allows(KeyUse::LAYER, key, commit.time),
-            });
-            candidates.dedup();
-        }
-        let mut failed = What::ForeignKey;
-        for &key in &candidates {
-            match statement.verify(&key, &commit.signature) {
-                Ok(()) => {
-                    self.sealer = key;
-                    return None;
-                }
-                Err(error) => failed = What::Statement(error),
-            }
-        }
-        if self.is_truncated(&candidates, commit, statement, leaves) {
-            return Some(Finding::at(self.next, What::CutCommit));
-        }
-        Some(Finding::at(first, failed))
-    }
-
-    /// Returns whether the signature covers these entries plus some that follow them in the log.
-    fn is_truncated(
-        &self,
-        keys: &[PublicKey],
-        commit: &Commit,
-        statement: &Statement,
-        leaves: &[Digest],
-    ) -> bool {
-        let mut leaves = leaves.to_vec();
-        self.tree.ahead().any(|leaf| {
-            leaves.push(leaf);
-            let statement = Statement {
-                count: u32::try_from(leaves.len()).unwrap_or(u32::MAX),
-                root: Tree::new(leaves.clone()).root(),
-                ..statement.clone()
-            };
-            keys.iter().any(|key| statement.verify(key, &commit.signature).is_ok())
-        })
-    }
-
-    fn check_message(&mut self, logged: &LoggedRecord<'_>) {
-        let sealer = SealContext {
-            key: self.sealer,
-            root: self.node,
-            keys: self.keys.as_ref(),
-            known: &self.statements,
-            is_trusted: self.is_trusted && self.keys.is_some(),
-            reads_records: self.reads_records,
-        };
-        let findings = self.messages.push(logged, sealer, &mut self.erased, &mut self.summary);
-        self.findings.extend(findings);
-    }
-
-    /// Checks a note: an entry that the node wrote about itself and that is not part of a message.
-    fn check_note(&mut self, index: u64, record: &Record) {
-        let entry = &record.entry;
-        // [AUD-4] [ERA-8] Notes (configuration, revocations, erasures) must not be erased.
-        let is_erased = record.hidden.keys.content() == EncryptionKeys::DESTROYED;
-        if self.reads_records && is_erased && entry.entry_type == EntryType::CHANGES {
-            self.erased.lost_changes(index);
-        } else if self.reads_records && is_erased {
-            self.findings.push(Finding::at(index, What::NoteGone));
-        }
-        if matches!(entry.entry_type, EntryType::REDACTED | EntryType::FORGOTTEN) {
-            if self.reads_records {
-                let finding = self.erased.add_erasure_note(index, record);
-                self.findings.extend(finding);
-            }
-            return;
-        }
-        if !self.reads_records || is_erased {
-            return;
-        }
-        let Some(content) = record.hidden.content(&entry.seal) else {
-            self.findings.push(Finding::at(index, What::OtherRecord));
-            return;
-        };
-        // [AUD-4] F of a note MUST be the digest of its content.
-        if Digest::of(&content) != entry.seal {
-            self.findings.push(Finding::at(index, What::OtherNote));
-        } else if entry.entry_type == EntryType::KEYS && noted_list(record, &self.node).is_none() {
-            self.findings.push(Finding::at(index, What::BadKeyList));
-        } else if entry.entry_type == EntryType::EXPIRED {
-            self.findings.extend(self.erased.add_expiry_note(index, record));
-        }
-    }
 }
-
-/// `clock-skew-max` in microseconds.
-const CLOCK_SKEW_MAX: u64 = limits::CLOCK_SKEW_MAX * 1_000_000;
