@@ -103,7 +103,8 @@ impl Assembler {
     /// # Errors
     /// Returns the violated rule if the frame is invalid or out of order.
     pub fn take(&mut self, frame: Frame) -> Result<Option<Part>, Kind> {
-        // [QUI-19] [STO-1] A frame after SEAL, or after the origin's end, MUST be treated as an error.
+        // [QUI-19] [STO-1] A frame after SEAL, or after the origin's end, MUST be treated as an
+        // error.
         if self.sealed {
             return Err(Kind::AfterSeal);
         }
@@ -243,7 +244,8 @@ impl Assembler {
         if seal.heads.as_ref().is_some_and(|heads| heads.len() as u64 != u64::from(self.number)) {
             return Err(Kind::ItemPayload);
         }
-        // [FRM-17] A SEAL MUST carry `body-unread` if, and only if, layer 0 has the flag of that name.
+        // [FRM-17] A SEAL MUST carry `body-unread` if, and only if, layer 0 has the flag of that
+        // name.
         if self.source == Source::Stored && seal.body_unread != self.unread {
             return Err(Kind::BodyUnread);
         }

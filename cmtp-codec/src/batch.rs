@@ -1,4 +1,4 @@
-//! The body of a State batch: `cmtp-spec/spec/27-state.md`, section Batches.
+//! The body of a State batch (`cmtp-spec/spec/27-state.md`, section Batches).
 //!
 //! The node and the auditor share this parser, so they cannot read one batch differently.
 

@@ -1,4 +1,4 @@
-//! The hash chain of a message: `cmtp-spec/spec/04-hashing.md`.
+//! The hash chain of a message (`cmtp-spec/spec/04-hashing.md`).
 
 use bytes::BytesMut;
 

@@ -1,4 +1,4 @@
-//! The fixed-size struct that is hashed for each layer: `cmtp-spec/spec/04-hashing.md`.
+//! The fixed-size struct that is hashed for each layer (`cmtp-spec/spec/04-hashing.md`).
 
 use bytes::{BufMut, Bytes};
 

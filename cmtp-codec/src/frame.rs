@@ -1,4 +1,4 @@
-//! Frames: `cmtp-spec/spec/02-frames.md`.
+//! Frames (`cmtp-spec/spec/02-frames.md`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Ed25519 keys and signatures, verified strictly: `cmtp-spec/spec/05-signatures.md`.
+//! Ed25519 keys and signatures, verified strictly (`cmtp-spec/spec/05-signatures.md`).
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! RFC 6962 trees over the leaf hashes of one commit: `cmtp-spec/spec/13-receipts.md`.
+//! RFC 6962 trees over the leaf hashes of one commit (`cmtp-spec/spec/13-receipts.md`).
 
 use crate::hash::{Digest, Preimage, SHORT};
 

@@ -108,7 +108,8 @@ impl Root {
     }
 
     fn derive(&self, info: &str, number: u32) -> Result<Zeroizing<[u8; 32]>, SignatureError> {
-        // [IDY-2] The seed MUST be 32 bytes of HKDF-SHA-256 with salt "cmtp/0 identity", the root, and info ‖ u32 n.
+        // [IDY-2] The seed MUST be 32 bytes of HKDF-SHA-256 with salt "cmtp/0 identity", the root,
+        // and info ‖ u32 n.
         let key = Salt::new(HKDF_SHA256, binding::IDENTITY_SALT.as_bytes()).extract(&*self.0);
         let mut seed = Zeroizing::new([0; 32]);
         key.expand(&[info.as_bytes(), &number.to_be_bytes()], HKDF_SHA256)

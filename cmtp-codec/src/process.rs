@@ -135,7 +135,7 @@ pub enum ProcessError {
     Unexpected {
         /// The first layer that does not match.
         layer: usize,
-        /// Its step.
+        /// The layer's step.
         step: Step,
         /// The steps allowed at this position.
         expected: Expected,
@@ -155,7 +155,7 @@ pub enum ProcessError {
     Unsigned {
         /// The layer without a signature.
         layer: usize,
-        /// Its step.
+        /// The layer's step.
         step: Step,
     },
     /// The last segment does not end the stream (PRC-5).
@@ -487,7 +487,7 @@ mod tests {
             (Opcode::S, "origin admit dispatch serve segment/cut"),
             (Opcode::SW, "origin+ admit serve:200 segment segment/complete commit"),
             (Opcode::S, "origin admit serve:200 segment segment:504/cut"),
-            // [PRC-1] Forwarded over one, two and three hops; a stopped hop is checked all the same.
+            // [PRC-1] Forwarded over one, two and three hops; a stopped hop is still checked.
             (Opcode::P, "origin+ admit forward admit serve:200 check"),
             (Opcode::PW, "origin+ admit forward admit dispatch serve:200 commit check"),
             (Opcode::PW, "origin+ admit forward admit:403 check"),

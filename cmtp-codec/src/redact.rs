@@ -1,4 +1,4 @@
-//! Withholding parts of a message without breaking its chain: `cmtp-spec/spec/12-stored.md`.
+//! Withholding parts of a message without breaking its chain (`cmtp-spec/spec/12-stored.md`).
 
 use crate::body::Body;
 use crate::chain::Link;

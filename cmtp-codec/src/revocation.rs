@@ -1,4 +1,4 @@
-//! Revocation statements: `cmtp-spec/spec/21-identities.md`.
+//! Revocation statements (`cmtp-spec/spec/21-identities.md`).
 
 use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};

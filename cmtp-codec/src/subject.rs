@@ -1,4 +1,4 @@
-//! NATS subjects: `cmtp-spec/spec/06-fqmn.md`, section Subjects, and `cmtp-spec/spec/11-nats.md`.
+//! NATS subjects (`cmtp-spec/spec/06-fqmn.md`, section Subjects, and `cmtp-spec/spec/11-nats.md`).
 
 use cmtp_spec::{Status, binding, limits};
 

@@ -1,4 +1,4 @@
-//! Variable-length integers: `cmtp-spec/spec/01-conventions.md`, RFC 9000 section 16.
+//! Variable-length integers (`cmtp-spec/spec/01-conventions.md`, RFC 9000 section 16).
 
 use bytes::BufMut;
 

@@ -253,7 +253,8 @@ pub enum What {
     /// A completed contract write without its `changes` entry.
     #[error("it is a contract call, but the entry before it does not hold the call's changes")]
     CallWithoutChanges,
-    /// A contract write whose execution gives another result. The text describes the first difference.
+    /// A contract write whose execution gives another result. The text describes the first
+    /// difference.
     #[error("{0}")]
     OtherExecution(String),
     /// A signed contract call that the node applied twice.

@@ -42,7 +42,8 @@ pub struct Summary {
     pub executed: u64,
     /// Contract writes that should have been executed again but could not be.
     pub not_executed: u64,
-    /// Completed writes that could not be decided or executed again. Each is reported as an [`Unchecked`](super::Unchecked).
+    /// Completed writes that could not be decided or executed again. Each is reported as an
+    /// [`Unchecked`](super::Unchecked).
     pub writes_not_checked: u64,
     /// Callers' receipts that match their entry in the log.
     pub receipts: u64,

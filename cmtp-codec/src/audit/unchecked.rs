@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unchecked {
-    /// Index of its entry.
+    /// Index of the write's entry.
     pub index: u64,
     /// The reason for skipping the write.
     pub reason: UncheckedReason,
@@ -16,13 +16,13 @@ pub struct Unchecked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum UncheckedReason {
-    /// Its content was erased, has expired or is withheld, or the auditor lacks its key.
+    /// The content was erased, has expired or is withheld, or the auditor lacks its key.
     Unreadable,
-    /// It is readable, but not a write that the auditor knows.
+    /// The write is readable, but the auditor does not recognize it.
     NotUnderstood,
-    /// Its result depends on an earlier write that is unknown.
+    /// The result depends on an earlier write that is unknown.
     AfterGap,
-    /// It records a consumer group's progress.
+    /// The write records a consumer group's progress.
     Group,
     /// The auditor's engine hit a limit that differs between engines.
     EngineLimit,

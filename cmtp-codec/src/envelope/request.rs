@@ -134,7 +134,8 @@ impl Unverified<BusRequest> {
 }
 
 fn check_layers(envelope: &Envelope, layers: &[Layer], heads: &[Digest]) -> Result<(), Kind> {
-    // [NAT-11] An origin, an admit layer, any number of resolve layers and a dispatch layer, in this order.
+    // [NAT-11] An origin, an admit layer, any number of resolve layers and a dispatch layer, in
+    // this order.
     let [_origin, admit, resolves @ .., dispatch] = layers else { return Err(MALFORMED) };
     let in_order = admit.step == Step::ADMIT
         && resolves.iter().all(|layer| layer.step == Step::RESOLVE)
@@ -148,7 +149,8 @@ fn check_layers(envelope: &Envelope, layers: &[Layer], heads: &[Digest]) -> Resu
     if !in_order || !layers[1..].iter().all(by_sender) {
         return Err(MALFORMED);
     }
-    // [NAT-11] The dispatch layer MUST carry `subject`, `deadline`, `head` (the hash of the layer before it) and `bus-auth`.
+    // [NAT-11] The dispatch layer MUST carry `subject`, `deadline`, `head` (the hash of the layer
+    // before it) and `bus-auth`.
     let before = heads.iter().rev().nth(1).copied();
     let complete = dispatch.value(FieldIndex::SUBJECT).is_some()
         && dispatch.value(FieldIndex::DEADLINE).is_some()

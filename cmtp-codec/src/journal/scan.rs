@@ -54,7 +54,8 @@ pub fn scan(file: &Bytes, node: &PublicKey, first: u64) -> Result<Scanned, Damag
 
 /// Returns whether this part of a file contains only zeros, as it did when it was allocated.
 pub fn is_unwritten(bytes: &[u8]) -> bool {
-    // The unwritten part is megabytes long. Slices are compared by `memcmp`, which is fast in debug builds too.
+    // The unwritten part is megabytes long. Slices are compared by `memcmp`, which is fast in debug
+    // builds too.
     static ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
 }

@@ -78,32 +78,32 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
         |(write, way, (resolves, segments), extras, (count, offset), heads)| {
             let mut extras = extras.into_iter();
             let mut next = || extras.next().unwrap();
-            let mut work = MessageBuilder::new(write);
-            work.add_origin(next());
-            work.append_with(work.admit(), next());
+            let mut builder = MessageBuilder::new(write);
+            builder.add_origin(next());
+            builder.append_with(builder.admit(), next());
             for _ in 0..resolves {
                 let name = Field::bytes(FieldIndex::RESOLVED, "0xS:0x001:hello");
-                work.append_with(work.node_layer(Step::RESOLVE).with_public(name), next());
+                builder.append_with(builder.node_layer(Step::RESOLVE).with_public(name), next());
             }
             if way == Step::DISPATCH {
-                work.append(work.node_layer(Step::DISPATCH));
+                builder.append(builder.node_layer(Step::DISPATCH));
             }
             let answer = if way == Step::ASSEMBLE { way } else { Step::SERVE };
-            work.append_with(work.node_layer(answer).with_status(Status::OK), next());
+            builder.append_with(builder.node_layer(answer).with_status(Status::OK), next());
             let segments = if way == Step::ASSEMBLE { 0 } else { segments };
             for number in 1..=segments {
                 let last = if number == segments { LayerFlags::COMPLETE } else { LayerFlags(0) };
                 let extras = next();
                 let interim = extras.interim;
-                work.append_with(work.node_layer(Step::SEGMENT).with_flag(last), extras);
+                builder.append_with(builder.node_layer(Step::SEGMENT).with_flag(last), extras);
                 if interim {
-                    work.interim();
+                    builder.interim();
                 }
             }
             if write {
-                work.append(work.node_layer(Step::COMMIT));
+                builder.append(builder.node_layer(Step::COMMIT));
             }
-            let mut sample = work.seal(count, offset);
+            let mut sample = builder.seal(count, offset);
             if heads {
                 sample.message.seal.heads = Some(sample.heads.clone());
             }
@@ -114,13 +114,13 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
 
 /// Returns a successful read in saved form.
 pub(super) fn small() -> Sample {
-    let mut work = MessageBuilder::new(false);
-    work.add_origin(Extras::default());
-    work.append(work.admit());
-    work.append(
-        work.node_layer(Step::SERVE).with_status(Status::OK).with_body(Salt([3; 16]), "hi"),
+    let mut builder = MessageBuilder::new(false);
+    builder.add_origin(Extras::default());
+    builder.append(builder.admit());
+    builder.append(
+        builder.node_layer(Step::SERVE).with_status(Status::OK).with_body(Salt([3; 16]), "hi"),
     );
-    let mut sample = work.seal(1, 0);
+    let mut sample = builder.seal(1, 0);
     sample.message.seal.heads = Some(sample.heads.clone());
     sample
 }
