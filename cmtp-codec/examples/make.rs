@@ -22,7 +22,7 @@ const NOW: u64 = 1_790_000_000_000_000;
 const MESSAGE_ID: [u8; 16] = *b"\x01\xa0\xc4\x35\xf0\x00\x70\x00\x80\x00\x00\x00\x00\x00\x00\x01";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let file = env::args().nth(1).ok_or("argument: FILE")?;
+    let file = env::args().nth(1).ok_or("usage: make FILE")?;
     let (caller, node) = (SigningKey::from_seed(&[1; 32])?, SigningKey::from_seed(&[2; 32])?);
     let mut chain = Chain::default();
 
@@ -62,7 +62,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let links = vec![Link::Layer(origin), Link::Layer(admit), Link::Layer(serve)];
     let message = Message { links, interims: Vec::new(), seal };
     fs::write(&file, message.to_stored())?;
-    println!("in {file}, of the node {}", node.public());
+    println!("wrote {file}, sealed by node {}", node.public());
     Ok(())
 }
 

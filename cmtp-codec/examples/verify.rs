@@ -21,7 +21,7 @@ fn main() -> ExitCode {
 }
 
 fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
-    let [file, node] = &arguments[..] else { return Err("arguments: FILE DID-OF-THE-NODE".into()) };
+    let [file, node] = &arguments[..] else { return Err("usage: verify FILE NODE_DID".into()) };
     let node: PublicKey = node.parse()?;
     let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
 
@@ -35,13 +35,13 @@ fn verify(arguments: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
 
     // Matching hashes alone prove nothing, because anyone can build such a chain.
     if replay.verdict != Verdict::Authentic {
-        return Err("consistent, and nothing ties it to that node".into());
+        return Err("consistent, but nothing ties the message to that node".into());
     }
     // They also do not prove that no step was skipped.
     match &replay.process {
         ProcessVerdict::Follows => {}
         ProcessVerdict::NotChecked => {
-            println!("the opcode is withheld: its process was not checked")
+            println!("process not checked: the opcode is withheld")
         }
         ProcessVerdict::Breaks(deviation) => return Err(format!("process: {deviation}").into()),
     }

@@ -131,19 +131,19 @@ impl fmt::Debug for Root {
 #[non_exhaustive]
 pub enum WordsError {
     /// The number of words is wrong.
-    #[error("{count} words; a root has {WORDS}")]
+    #[error("expected {WORDS} recovery words, found {count}")]
     Count {
         /// The number of words found.
         count: usize,
     },
     /// A word is not in the BIP-39 list.
-    #[error("word {number} is not in the list of BIP-39 (English); look for a slip of the pen")]
+    #[error("word {number} is not in the English BIP-39 word list; check its spelling")]
     Unknown {
         /// The word's position, starting at 1.
         number: usize,
     },
     /// The checksum is wrong.
-    #[error("the words do not go together: one is another than it was, or two changed places")]
+    #[error("the recovery words have a wrong checksum; check for a wrong word or swapped words")]
     Checksum,
 }
 

@@ -234,22 +234,22 @@ impl SealedKeys {
 #[non_exhaustive]
 pub enum KeysError {
     /// The envelope is not a well-formed key response.
-    #[error("not keys: {0}")]
+    #[error("malformed key response: {0}")]
     Malformed(#[from] DecodeError),
     /// The response belongs to another request, or is not signed by its sender.
     #[error(transparent)]
     Tag(#[from] EnvelopeError),
     /// The keys belong to another route.
-    #[error("keys of another id than the one asked for")]
+    #[error("the key ID differs from the requested one")]
     OtherId,
     /// The response comes from another node.
-    #[error("keys of another node than the one asked")]
+    #[error("the keys come from a different node")]
     OtherNode,
     /// The key list is not signed by the node's root key.
-    #[error("the key list: {0}")]
+    #[error("invalid key list: {0}")]
     List(#[from] SignatureError),
     /// The sender is not one of the node's layer keys.
-    #[error("keys by another key than one of the node's layer keys")]
+    #[error("the sender is not one of the node's layer keys")]
     ForeignKey,
 }
 

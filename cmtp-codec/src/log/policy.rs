@@ -256,25 +256,25 @@ pub enum PolicyErrorKind {
     #[error(transparent)]
     Key(#[from] VerifierKeyError),
     /// A log has a witness key, or a witness has a log key.
-    #[error("a log has a key of type 0x01, a witness one of type 0x04")]
+    #[error("wrong key type; a log needs type 0x01 and a witness needs type 0x04")]
     OtherKind,
     /// A name, member, key or quorum is repeated, or a name is `none`.
-    #[error("a name, a key, a member or the quorum stands twice, or is called `none`")]
+    #[error("duplicate name, key, member or quorum, or use of the reserved name `none`")]
     Twice,
     /// A name is used before it is defined.
-    #[error("a name that no line above gives")]
+    #[error("undefined name; define the witness or group on an earlier line")]
     Unknown,
     /// A threshold is not between 1 and the number of members.
-    #[error("expected `any`, `all` or a number from 1 to that of the members")]
+    #[error("invalid threshold; expected `any`, `all` or a number from 1 to the member count")]
     Threshold,
     /// The policy has too many lines, or a group has too many members.
-    #[error("more than {LINES_MAX} lines, or more than {MEMBERS_MAX} members")]
+    #[error("too large; the limits are {LINES_MAX} lines and {MEMBERS_MAX} members per group")]
     TooMany,
     /// The line contains a control character other than tab.
-    #[error("a control character other than a tab")]
+    #[error("unexpected control character; only tabs are allowed")]
     Control,
     /// The `quorum` line is missing.
-    #[error("there is no `quorum` line; `quorum none` asks for no witness")]
+    #[error("missing `quorum` line; use `quorum none` to require no witness")]
     NoQuorum,
 }
 

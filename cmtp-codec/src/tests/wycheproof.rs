@@ -44,7 +44,7 @@ fn ed25519_cases_give_the_expected_result() {
             count += 1;
         }
     }
-    println!("wycheproof: {count} cases of Ed25519, by flag (accepted, refused): {flags:?}");
+    println!("wycheproof: {count} Ed25519 cases, by flag (accepted, rejected): {flags:?}");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(count, set.number_of_tests);
     // Fail if the set changes, so that new cases get reviewed.
