@@ -192,9 +192,9 @@ impl Auditor {
     /// Adds to the counts of decisions that were and were not re-evaluated.
     ///
     /// The caller does the evaluation, because this crate knows neither policies nor services.
-    pub const fn decided(&mut self, judged: u64, not_judged: u64) {
-        self.summary.decisions += judged;
-        self.summary.decisions_not_checked += not_judged;
+    pub const fn decided(&mut self, evaluated: u64, not_evaluated: u64) {
+        self.summary.decisions += evaluated;
+        self.summary.decisions_not_checked += not_evaluated;
     }
 
     /// Counts contract writes that were executed again, and those that could not be.

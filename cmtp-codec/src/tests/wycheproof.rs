@@ -38,8 +38,8 @@ fn ed25519_cases_give_the_expected_result() {
                 wrong.push(format!("{} ({}): {expected} expected", test.tc_id, test.comment));
             }
             for flag in &test.flags {
-                let (accepted, refused) = flags.entry(format!("{flag:?}")).or_default();
-                *if is_accepted { accepted } else { refused } += 1;
+                let (accepted, rejected) = flags.entry(format!("{flag:?}")).or_default();
+                *if is_accepted { accepted } else { rejected } += 1;
             }
             count += 1;
         }

@@ -36,8 +36,8 @@ pub(super) fn request(case: &Case) -> Outcome {
     let audience = request.audience().unwrap();
     let payload = BusRequest::payload(request.layers());
     assert_eq!(payload, request.envelope().payload, "CNV-5");
-    let made = requirement.make(BusKind::REQUEST, request.envelope(), &request.chain());
-    assert!(made.is_none_or(|made| made == *request.envelope()), "made from its parts");
+    let rebuilt = requirement.make(BusKind::REQUEST, request.envelope(), &request.chain());
+    assert!(rebuilt.is_none_or(|rebuilt| rebuilt == *request.envelope()), "made from its parts");
     Ok(json!({
         "head": hex(request.head().0), "layers": request.layers().len(),
         "audience": hex(audience.0), "target": request.target(), "subject": request.subject(),
@@ -47,11 +47,11 @@ pub(super) fn request(case: &Case) -> Outcome {
 
 pub(super) fn answer(case: &Case) -> Outcome {
     let (requirement, chain) = (Requirement::of(case), requested(case));
-    let answer = BusAnswer::decode(decode(case, "input")?, BODY_MAX)?;
-    let (answer, appended) = answer.verify(chain, requirement.proof())?;
-    let made = requirement.make(BusKind::ANSWER, answer.envelope(), &chain);
-    assert!(made.is_none_or(|made| made == *answer.envelope()), "made from its parts");
-    let layer = answer.layer();
+    let response = BusAnswer::decode(decode(case, "input")?, BODY_MAX)?;
+    let (response, appended) = response.verify(chain, requirement.proof())?;
+    let rebuilt = requirement.make(BusKind::ANSWER, response.envelope(), &chain);
+    assert!(rebuilt.is_none_or(|rebuilt| rebuilt == *response.envelope()), "made from its parts");
+    let layer = response.layer();
     Ok(json!({
         "hash": hex(appended.head().0), "status": layer.status.0,
         "body": or_null(layer.data(), hex), "signed": layer.signature.is_some(),
@@ -89,9 +89,9 @@ pub(super) fn keys(case: &Case) -> Outcome {
     let opened = HPKE
         .open(&enc, info, &keys.ask.0, &keys.sealed, &secret)
         .map_err(|error| Stop::invalid(&error.to_string()))?;
-    let (request_key, answer_key) = opened.split_at(32);
+    let (request_key, response_key) = opened.split_at(32);
     Ok(json!({
-        "list": list_json(&keys.list), "requestKey": hex(request_key), "answerKey": hex(answer_key),
+        "list": list_json(&keys.list), "requestKey": hex(request_key), "answerKey": hex(response_key),
     }))
 }
 
@@ -156,8 +156,8 @@ fn oversized_envelope_is_rejected_before_parsing() {
     // [NAT-10] The limit is the 51-byte header, the tag, `body-max` and `envelope-overhead-max`.
     let longest = usize::try_from(limits::ENVELOPE_OVERHEAD_MAX + 10).unwrap();
     let envelope = |length| {
-        let made = Envelope::open(BusKind::REQUEST, PublicKey([0; 32]), vec![0; length]);
-        Envelope::decode(made.to_bytes(), 10)
+        let rebuilt = Envelope::open(BusKind::REQUEST, PublicKey([0; 32]), vec![0; length]);
+        Envelope::decode(rebuilt.to_bytes(), 10)
     };
     assert_eq!(envelope(longest).unwrap().untrusted().key_id, KeyId::ZERO);
     let error = envelope(longest + 1).unwrap_err();

@@ -82,11 +82,11 @@ pub(super) fn answer(case: &Case) -> Outcome {
     let (mut origin, _) = read_request(&origin)?;
     let mut assembler = Assembler::new(Source::Answer, cmtp_spec::limits::BODY_MAX);
     let parts = read_to_end(&mut assembler, &input)?;
-    let (mut answered, mut interims, mut sealed) = (Vec::new(), Vec::new(), None);
+    let (mut received, mut interims, mut sealed) = (Vec::new(), Vec::new(), None);
     for part in parts {
         match part {
-            Part::Link(link) => answered.push(*link),
-            Part::Interim(seal) => interims.push((1 + answered.len() as u32, *seal)),
+            Part::Link(link) => received.push(*link),
+            Part::Interim(seal) => interims.push((1 + received.len() as u32, *seal)),
             Part::Seal(seal) => sealed = Some(*seal),
             Part::Auth(_) => panic!("AUTH in an answer"),
         }
@@ -100,7 +100,7 @@ pub(super) fn answer(case: &Case) -> Outcome {
         }
         origin.close_unread();
     }
-    let links = [vec![Link::Layer(origin)], answered].concat();
+    let links = [vec![Link::Layer(origin)], received].concat();
     let replay = match Unverified::new(Message { links, interims, seal }).verify(None) {
         Ok(replay) => replay,
         Err(invalid) => return Err(Stop::invalid(&invalid.to_string())),

@@ -88,8 +88,8 @@ pub(super) fn samples() -> impl Strategy<Value = Sample> {
             if way == Step::DISPATCH {
                 builder.append(builder.node_layer(Step::DISPATCH));
             }
-            let answer = if way == Step::ASSEMBLE { way } else { Step::SERVE };
-            builder.append_with(builder.node_layer(answer).with_status(Status::OK), next());
+            let final_step = if way == Step::ASSEMBLE { way } else { Step::SERVE };
+            builder.append_with(builder.node_layer(final_step).with_status(Status::OK), next());
             let segments = if way == Step::ASSEMBLE { 0 } else { segments };
             for number in 1..=segments {
                 let last = if number == segments { LayerFlags::COMPLETE } else { LayerFlags(0) };
