@@ -1,4 +1,4 @@
-//! Who calls, and what they may.
+//! Identity and access management: authentication and authorization of callers.
 
 pub(crate) mod access;
 pub(crate) mod issuers;
@@ -26,34 +26,35 @@ pub(crate) struct Iam {
     pub(crate) policies: PoliciesInForce,
 }
 
-/// Why a token does not hold any more that was verified once.
+/// The reason that a previously verified token is no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lapse {
     /// The key that signed it was replaced.
     KeyRetired,
     OutsideTimes,
-    /// It was revoked, or its grant has ended.
+    /// The token was revoked, or its grant has ended.
     Revoked,
 }
 
 impl Iam {
-    /// The token that somebody shows; that it is theirs is another check.
+    /// Verifies a presented token. Proof of possession is checked separately.
     pub(crate) fn verify(&self, shown: &[u8], now: u64) -> Result<Token, TokenError> {
         self.keys.with(|keys| Token::verify(shown, keys, now))
     }
 
-    /// Until when a token that was verified holds, microseconds since 1970, or why it does not any more.
+    /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.
     pub(crate) fn holds(&self, token: &Token, now: u64) -> Result<u64, Lapse> {
         holds(&self.keys, &self.sessions, token, now)
     }
 
-    /// The holder of a token as these policies see it.
+    /// Returns the token's holder as a caller to be evaluated by `policies`.
     pub(crate) fn asker(&self, token: &Token, policies: &Arc<Decider>) -> Asker {
         asker(&self.sessions, token, policies)
     }
 
-    /// Whether who shows this token would be admitted, by the policies in force, to all of these: what was asked for, and what it
-    /// was resolved to.
+    /// Returns whether the token's scope and the current policies permit all of `targets`.
+    ///
+    /// The requested target comes first, followed by the targets that it resolved to.
     pub(crate) fn admits(&self, token: &Token, targets: &[Fqmn]) -> bool {
         let asker = self.asker(token, &self.policies.get());
         let access = Access { token, asker: &asker };
@@ -61,26 +62,28 @@ impl Iam {
     }
 }
 
-/// The holder of a token as these policies see it.
+/// Returns the token's holder as a caller to be evaluated by `policies`.
 ///
-/// [SES-13] Groups and attributes are those of the grant that the `jti` names; the operator says nothing of a token's holder.
+/// [SES-13] Groups and attributes come from the grant that the `jti` names. An operator token has
+/// none.
 fn asker(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) -> Asker {
     let (granted, subject) = match (token.kind(), sessions.kept(token)) {
         (TokenKind::Session(_), Some(kept)) => (GrantedBy::Session, Arc::clone(&kept.subject)),
-        // It ended since the token was looked at.
+        // The grant ended after the token was checked.
         (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&NOBODY)),
         (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&NOBODY)),
     };
     Asker { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
 }
 
-/// Until when a token that was verified holds, microseconds since 1970, or why it does not any more.
+/// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.
 fn holds(keys: &CurrentKeys, sessions: &Sessions, token: &Token, now: u64) -> Result<u64, Lapse> {
-    // [NKY-8] A token of a replaced key MUST be refused on a connection that showed it before, too.
+    // [NKY-8] A token signed by a replaced key MUST be rejected, even on a connection that
+    // presented it earlier.
     if !keys.with(|keys| token.is_by(keys, now)) {
         return Err(Lapse::KeyRetired);
     }
-    // [QUI-13] [ADM-4] Expiry is checked at each request, and revocation.
+    // [QUI-13] [ADM-4] Expiry and revocation are checked on every request.
     if !token.is_valid_at(now) {
         return Err(Lapse::OutsideTimes);
     }
@@ -90,5 +93,5 @@ fn holds(keys: &CurrentKeys, sessions: &Sessions, token: &Token, now: u64) -> Re
     Ok(token.expires_at())
 }
 
-/// Of whom nothing is known.
+/// A subject with no groups or attributes.
 static NOBODY: LazyLock<Arc<Subject>> = LazyLock::new(Arc::default);

@@ -22,7 +22,7 @@ impl Access<'_> {
         self.check_policies(target)
     }
 
-    /// [POL-1] Asks the policies alone.
+    /// [POL-1] Evaluates only the policies, ignoring the scope.
     pub(crate) fn check_policies(self, target: &Fqmn) -> Result<(), Refusal> {
         let decision = self.asker.decide(target);
         if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
@@ -44,7 +44,7 @@ impl Access<'_> {
     }
 }
 
-/// The refusal for a target that the token does not cover.
+/// Returns the error for a target that the token does not cover.
 pub(crate) fn not_covered(target: &Fqmn) -> Refusal {
     Refusal::new(Status::FORBIDDEN, format!("the token does not cover {}", target.target()))
 }

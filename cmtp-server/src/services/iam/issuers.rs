@@ -1,7 +1,9 @@
-//! Outside issuers, whose word is taken for a persona's groups and attributes: `cmtp-spec/spec/24-issuers.md`.
+//! Identity providers (issuers), which attest a persona's groups and attributes. See
+//! `cmtp-spec/spec/24-issuers.md`.
 //!
-//! Their tokens admit nobody; they are judged inside the handshake, once, and are not kept. [`Issuers`] is what the node has;
-//! [`IssuerCheck`] is the same judgement, with all that it saw, for who runs the node.
+//! A provider's token grants no access by itself. It is verified once, during the handshake, and is
+//! not stored. The node uses [`Issuers`]. [`IssuerCheck`] runs the same checks for an operator and
+//! reports the details.
 
 mod claims;
 mod error;
@@ -24,7 +26,7 @@ pub use crate::services::iam::issuers::source::KeySetError;
 use crate::services::iam::issuers::source::{AskingPace, Source};
 use crate::services::iam::issuers::token::OutsideToken;
 
-/// The issuers that a node trusts, and their keys.
+/// The identity providers that a node trusts, and their keys.
 #[derive(Debug, Default)]
 pub struct Issuers(Vec<Issuer>);
 
@@ -35,15 +37,16 @@ struct Issuer {
 }
 
 impl Issuers {
-    /// Takes the issuers of a configuration. Key files are read now; URLs are asked in the background.
+    /// Loads the configured issuers. Key files are read now; URLs are fetched in the background.
     ///
     /// # Errors
-    /// [`IssuerOpenError`] names the issuer, and the file that can't be used.
+    /// [`IssuerOpenError`] names the issuer and the unusable file.
     pub fn open(config: &Config) -> Result<Self, IssuerOpenError> {
         Self::default().reopen(config)
     }
 
-    /// Takes the issuers of another configuration; those whose keys are where they were keep what was got of them.
+    /// Loads the issuers of a new configuration, reusing the keys of those whose name and key
+    /// source are unchanged.
     ///
     /// # Errors
     /// As [`Issuers::open`].
@@ -65,32 +68,34 @@ impl Issuers {
         Ok(Self(config.issuers.iter().map(open).collect::<Result<_, _>>()?))
     }
 
-    /// Their names, in the order of the configuration: what a node asks for in its call.
+    /// Returns the issuer names in configuration order, as the handshake's call message lists them.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|issuer| issuer.settings.name.as_str())
     }
 
-    /// What a token says of a persona at `now`, microseconds since 1970.
+    /// Verifies a token at `now` (microseconds since 1970) and returns the persona's groups and
+    /// attributes.
     ///
-    /// Nothing is fetched meanwhile: a token whose key is not known yet is refused, and the key looked for;
-    /// `looked_since` waits for that.
+    /// Never waits for the network. A token with an unknown key is rejected and triggers a
+    /// background fetch of the key set.
     ///
     /// # Errors
-    /// [`IssuerError`], which the peer is not told.
+    /// [`IssuerError`], which is not disclosed to the peer.
     pub fn verify(
         &self,
         token: &str,
         persona: &PublicKey,
         now: u64,
     ) -> Result<Subject, IssuerError> {
-        // [ISS-1] An outside token MUST NOT admit anybody: it gives groups and attributes only.
+        // [ISS-1] A provider's token MUST NOT admit a caller: it only supplies groups and
+        // attributes.
         self.verify_one(token, persona, now).map(|(_issuer, subject)| subject)
     }
 
-    /// What several tokens say of a persona, joined.
+    /// Verifies several tokens and merges their groups and attributes.
     ///
     /// # Errors
-    /// [`IssuerError`] of the first that is refused, or of all together.
+    /// [`IssuerError`] for the first rejected token, or if the tokens can't be merged.
     pub fn verify_all<'a>(
         &self,
         tokens: impl IntoIterator<Item = &'a str>,
@@ -100,7 +105,7 @@ impl Issuers {
         let (mut issuers, mut joined) = (Vec::new(), Subject::default());
         for token in tokens {
             let (issuer, subject) = self.verify_one(token, persona, now)?;
-            // [ISS-14] Of one issuer at most one token is shown.
+            // [ISS-14] At most one token per issuer.
             if issuers.contains(&issuer) {
                 return Err(IssuerError::Repeated);
             }
@@ -110,7 +115,7 @@ impl Issuers {
         Ok(joined)
     }
 
-    /// Whose keys can't be had now, and why, each a sentence for who runs the node.
+    /// Returns an operator warning for each issuer whose keys currently can't be loaded.
     pub(crate) fn troubles(&self) -> Vec<String> {
         let trouble = |issuer: &Issuer| {
             let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
@@ -123,16 +128,18 @@ impl Issuers {
         self.0.iter().filter_map(trouble).collect()
     }
 
-    /// How often issuers were asked for their keys.
+    /// Returns the number of completed key set fetches, across all issuers.
     pub(crate) fn looks(&self) -> u64 {
         self.0.iter().map(|issuer| issuer.source.looks()).sum()
     }
 
-    /// Waits for the keys that were looked for because a token was refused. Whether any came since there were so many `looks`:
-    /// then the token may be another matter.
-    pub(crate) async fn looked_since(&self, looks: u64) -> bool {
+    /// Waits for the fetches that rejected tokens triggered.
+    ///
+    /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
+    /// is worth verifying again.
+    pub(crate) async fn looked_since(&self, since: u64) -> bool {
         futures::future::join_all(self.0.iter().map(|issuer| issuer.source.looked())).await;
-        self.looks() > looks
+        self.looks() > since
     }
 
     fn verify_one(
@@ -142,7 +149,7 @@ impl Issuers {
         now: u64,
     ) -> Result<(&str, Subject), IssuerError> {
         self.examine(token, persona, now).map_err(|refusal| {
-            // [ISS-15] A peer MUST NOT be told which check failed; a node's operator may.
+            // [ISS-15] The peer MUST NOT learn which check failed; the operator may.
             tracing::debug!(%refusal, "an outside token is refused");
             refusal.error
         })
@@ -155,13 +162,13 @@ impl Issuers {
         now: u64,
     ) -> Result<(&str, Subject), IssuerRefusal> {
         let token = OutsideToken::read(token)?;
-        // [ISS-4] A node MUST refuse the token of any other issuer.
+        // [ISS-4] A node MUST reject tokens from any other issuer.
         let issuer = self.0.iter().find(|issuer| token.is_of(&issuer.settings.iss));
         let issuer = issuer.ok_or_else(|| token.refuse_issuer("one that the node trusts"))?;
         let judged = issuer.source.keys().ok_or(IssuerError::NoKeys.into()).and_then(|keys| {
             claims::judge(&token, &issuer.settings, &keys, Some(persona), now / 1_000_000)
         });
-        // [ISS-16] An issuer that replaced its keys may name the new one as the old one, or not at all.
+        // [ISS-16] After a rotation, the new key may reuse the old `kid` or have none.
         if judged.as_ref().is_err_and(|refusal| refusal.error.is_of_keys()) {
             issuer.source.look_again();
         }
@@ -169,7 +176,8 @@ impl Issuers {
     }
 }
 
-/// [ISS-14] A node MUST refuse tokens where they differ in an attribute, or are more together than one may be.
+/// [ISS-14] Merges two subjects. Fails if they disagree on an attribute, or together exceed the
+/// limits for one token.
 fn join(joined: &mut Subject, subject: Subject) -> Result<(), IssuerError> {
     joined.groups.extend(subject.groups);
     for (attribute, value) in subject.attributes {
@@ -184,7 +192,7 @@ fn join(joined: &mut Subject, subject: Subject) -> Result<(), IssuerError> {
     claims::check_size(joined).map_err(|refusal| refusal.error)
 }
 
-/// One issuer, as who runs the node looks at it: its keys as they are now, and what a token comes to.
+/// A diagnostic view of one issuer, for listing its current keys and testing tokens against them.
 #[derive(Debug)]
 pub struct IssuerCheck {
     settings: IssuerSettings,
@@ -192,24 +200,26 @@ pub struct IssuerCheck {
 }
 
 impl IssuerCheck {
-    /// Gets the keys, and blocks meanwhile.
+    /// Loads the issuer's keys, blocking until done.
     ///
     /// # Errors
-    /// [`KeySetError`] names what is wrong with them.
+    /// [`KeySetError`] if the key set can't be loaded.
     pub fn new(settings: &IssuerSettings) -> Result<Self, KeySetError> {
         let keys = source::look(&settings.jwks)?.for_algorithms(&settings.algorithms);
         Ok(Self { settings: settings.clone(), keys })
     }
 
-    /// The keys of the set, in its order, those that are passed over included.
+    /// Returns all keys in key set order, including ignored ones.
     pub fn keys(&self) -> &[ListedJwk] {
         self.keys.listed()
     }
 
-    /// What the node would make of a token at `now`, microseconds since 1970. Without a persona its nonce is not looked at.
+    /// Verifies a token as the node would at `now` (microseconds since 1970).
+    ///
+    /// The nonce is checked only if `persona` is given.
     ///
     /// # Errors
-    /// [`IssuerRefusal`] says what failed, and on which values.
+    /// [`IssuerRefusal`] names the failed check and the values involved.
     pub fn judge(
         &self,
         token: &str,
@@ -224,13 +234,13 @@ impl IssuerCheck {
     }
 }
 
-/// Why the keys of an issuer can't be taken.
+/// An error loading an issuer's keys.
 #[derive(Debug, thiserror::Error)]
 #[error("issuer {name:?}: {source}")]
 pub struct IssuerOpenError {
     /// The issuer's name.
     pub name: String,
-    /// What is wrong.
+    /// The underlying error.
     pub source: KeySetError,
 }
 

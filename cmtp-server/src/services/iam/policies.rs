@@ -1,4 +1,4 @@
-//! The policies in force, and the folder that they come from. `cmtp-spec/spec/23-policies.md`.
+//! The active policy set, reloaded from its directory. See `cmtp-spec/spec/23-policies.md`.
 
 use std::fs;
 use std::io;
@@ -26,7 +26,8 @@ use crate::refusal::Refusal;
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::lock;
 
-/// A caller as policies see it, and the set that judges its request: that which was in force when it came.
+/// A caller's identity for policy evaluation, with the set that was active when its request
+/// arrived.
 #[derive(Clone)]
 pub(crate) struct Asker {
     pub(crate) principal: PublicKey,
@@ -36,17 +37,17 @@ pub(crate) struct Asker {
 }
 
 impl Asker {
-    /// What the policies say.
+    /// Evaluates the policies for `target`.
     pub(crate) fn decide(&self, target: &Fqmn) -> Arc<Decision> {
         let Self { principal, granted, subject, policies } = self;
         policies.decide(&Question { principal: *principal, subject, granted: *granted, target })
     }
 }
 
-/// The refusal for a target that policies deny.
+/// Returns the error for a target that the policies deny.
 pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
     let target = target.target();
-    // [POL-9] The refusal MUST NOT say what stands in a policy; it names the `forbid`s.
+    // [POL-9] The error MUST NOT reveal a policy's text; it only names the `forbid` policies.
     let detail = match decision.named() {
         [] => format!("no policy of this node permits {target}"),
         forbids => format!("policies of this node deny {target}: {}", forbids.join(" ")),
@@ -54,38 +55,39 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
     Refusal::new(Status::FORBIDDEN, detail)
 }
 
-/// The set in force, and the folder where the operator changes it.
+/// The active policy set, and the directory in which the operator edits it.
 pub(crate) struct PoliciesInForce {
     folder: PathBuf,
     in_force: watch::Sender<Arc<Decider>>,
     looks: Mutex<Looks>,
     reloads: Family<Reload, Counter>,
-    /// What is wrong with the set in the folder, where it did not come into force.
+    /// The load error, if the set in the directory was rejected.
     refused: std::sync::Mutex<Option<String>>,
 }
 
-/// How a set was that was read again.
+/// Metric labels for the result of a reload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Reload {
     result: &'static str,
 }
 
-/// What was seen of the folder.
+/// State of the directory watcher.
 struct Looks {
-    /// At the last look.
+    /// The directory at the last poll.
     last: Stamps,
-    /// When a set was read last, were it a bad one.
+    /// The directory at the last load, even if that set was invalid.
     read: Stamps,
-    /// Whether the set in force stands in the journal.
+    /// Whether the active set is in the journal.
     is_noted: bool,
-    /// Whether it was said that the journal can't take one.
+    /// Whether the failure to journal a new set has been logged.
     is_said: bool,
-    /// Files that are no part of the set, and look like it.
+    /// Files that look like policies but are not part of the set.
     passed_over: Vec<String>,
 }
 
 impl PoliciesInForce {
-    /// Reads the set that a node begins with; a node that has no folder gets one, with a set that teaches.
+    /// Loads the initial set. Creates the default directory, with example policies, if it is
+    /// missing.
     pub(crate) fn open(config: &Config) -> Result<Self, PolicyError> {
         let folder = config.policy_folder();
         if !IS_BUILT_IN {
@@ -135,19 +137,19 @@ impl PoliciesInForce {
         registry.register("policy_reloads", help, self.reloads.clone());
     }
 
-    /// Policies were read again: they are in force, or there is something wrong with them.
+    /// Counts a reload in the metrics.
     fn reloaded(&self, is_good: bool) {
         let result = if is_good { "ok" } else { "invalid" };
         self.reloads.get_or_create(&Reload { result }).inc();
     }
 
-    /// That the set in the folder is not in force, for who runs the node.
+    /// Returns an operator warning if the set in the directory was rejected.
     pub(crate) fn trouble(&self) -> Option<String> {
         let refused = lock(&self.refused).clone()?;
         Some(format!("the old policies stay in force, and a start would fail: {refused}"))
     }
 
-    /// What is in force now.
+    /// Subscribes to the active set.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Decider>> {
         self.in_force.subscribe()
     }
@@ -156,10 +158,12 @@ impl PoliciesInForce {
         Arc::clone(&self.in_force.borrow())
     }
 
-    /// Whether the node may begin with its set, of which `last` is the one that the journal noted last.
+    /// Checks that the node may start with its set. `last` is the digest of the last journalled
+    /// set.
     ///
     /// # Errors
-    /// [`PolicyError::Misspelled`], but not for a set that was in force before: a new release is no reason for an end.
+    /// [`PolicyError::Misspelled`], unless the set was already active: an upgrade must not stop a
+    /// node from starting.
     pub(crate) fn check(&self, last: Option<Digest>) -> Result<(), PolicyError> {
         let policies = self.get();
         let policies = policies.policies();
@@ -172,9 +176,9 @@ impl PoliciesInForce {
 }
 
 impl Looks {
-    /// Says which files are not read whose author may rely on them, once.
+    /// Warns once about each ignored file, since its author may be relying on it.
     fn say_passed_over(&mut self, folder: &Path) {
-        // A folder that can't be read is told of where its policies are.
+        // An unreadable directory is reported when the policies are loaded.
         let now = passed_over(folder).unwrap_or_default();
         for file in now.iter().filter(|file| !self.passed_over.contains(file)) {
             tracing::warn!(folder = %folder.display(), file, "{PASSED_OVER}");
@@ -184,7 +188,7 @@ impl Looks {
 }
 
 impl PoliciesInForce {
-    /// Looks at the folder twice a second, and puts what was changed into force; ends never.
+    /// Polls the directory twice a second and activates changes. Never returns.
     pub(crate) async fn keep(&self, ledger: &Ledger) {
         let mut every = tokio::time::interval(INTERVAL);
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -194,14 +198,14 @@ impl PoliciesInForce {
         }
     }
 
-    /// Reads the folder now. What is wrong with it is logged, and changes nothing.
+    /// Reloads the directory now. On error, logs it and leaves the active set unchanged.
     pub(crate) async fn reload(&self, ledger: &Ledger) {
         let mut looks = self.looks.lock().await;
         looks.last = self.stamps().await;
         self.read(ledger, &mut looks).await;
     }
 
-    /// Notes the set in force, unless the journal noted it last.
+    /// Journals the active set, unless it is already the last one journalled.
     pub(crate) async fn note_beginning(
         &self,
         ledger: &Ledger,
@@ -210,7 +214,7 @@ impl PoliciesInForce {
         let mut looks = self.looks.lock().await;
         let policies = self.get();
         let policies = policies.policies();
-        // A journal that notes none is that of a node where the scope alone decided.
+        // A journal without a policy entry is from a node that authorized by scope alone.
         if last.unwrap_or(Policies::none().digest()) != policies.digest() {
             note(ledger, policies).await?;
         }
@@ -227,7 +231,7 @@ impl PoliciesInForce {
             let policies = self.get();
             looks.is_noted = note(ledger, policies.policies()).await.is_ok();
         }
-        // A file that is being copied is not half a set: two looks have to see the same.
+        // Wait until two polls agree, so that a partly copied file is not loaded.
         if is_steady && looks.last != looks.read {
             self.read(ledger, &mut looks).await;
         }
@@ -236,10 +240,10 @@ impl PoliciesInForce {
     async fn read(&self, ledger: &Ledger, looks: &mut Looks) {
         let folder = self.folder.clone();
         let loading = tokio::task::spawn_blocking(move || Policies::load(&folder));
-        // A reader that panicked has read nothing.
+        // If the task panicked, nothing was loaded.
         let Ok(loaded) = loading.await else { return };
         if self.stamps().await != looks.last {
-            // It changed while it was read: the next look takes it up.
+            // The directory changed during the load; a later poll picks that up.
             return;
         }
         looks.say_passed_over(&self.folder);
@@ -249,7 +253,8 @@ impl PoliciesInForce {
             Ok(policies)
         });
         match loaded {
-            // [POL-11] A node MUST NOT give up the policies in force for a set that it refuses, or can't read.
+            // [POL-11] A node MUST NOT replace the active policies with an invalid or unreadable
+            // set.
             Err(error) => {
                 looks.read = looks.last.clone();
                 self.reloaded(false);
@@ -261,7 +266,7 @@ impl PoliciesInForce {
                 *lock(&self.refused) = None;
             }
             Ok(policies) => {
-                // [POL-10] A set MUST be journalled before it comes into force.
+                // [POL-10] A set MUST be journalled before it takes effect.
                 if let Err(error) = note(ledger, &policies).await {
                     if !std::mem::replace(&mut looks.is_said, true) {
                         tracing::error!(%error, "new policies can't be journalled, and wait");
@@ -272,7 +277,7 @@ impl PoliciesInForce {
                 looks.read = looks.last.clone();
                 self.reloaded(true);
                 *lock(&self.refused) = None;
-                // In force first: nothing that befalls the log may keep a `forbid` out.
+                // Activate before logging, so that a logging failure can't hold back a `forbid`.
                 let decider = Arc::new(Decider::new(policies));
                 self.in_force.send_replace(Arc::clone(&decider));
                 say(&self.folder, decider.policies());
@@ -283,7 +288,7 @@ impl PoliciesInForce {
     async fn stamps(&self) -> Stamps {
         let folder = self.folder.clone();
         let looking = tokio::task::spawn_blocking(move || stamps(&folder));
-        // One that panicked saw nothing.
+        // If the task panicked, treat the directory as unreadable.
         looking.await.unwrap_or(Stamps::Unreadable(io::ErrorKind::Other))
     }
 }
@@ -292,7 +297,7 @@ async fn note(ledger: &Ledger, policies: &Policies) -> Result<(), RebuildError> 
     ledger.note(EntryType::POLICY, policies.note()).await
 }
 
-/// What tells one state of a folder from another.
+/// A snapshot of a directory's metadata, used to detect changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stamps {
     Files(Vec<Stamp>),
@@ -304,7 +309,7 @@ struct Stamp {
     name: String,
     inode: u64,
     length: u64,
-    /// When its bytes were written, and when anything of it was changed: seconds and nanoseconds.
+    /// mtime and ctime, each as seconds and nanoseconds.
     times: [i64; 4],
 }
 
@@ -314,7 +319,7 @@ fn stamps(folder: &Path) -> Stamps {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            // Files that are passed over count, too: they are told of as soon as they are there.
+            // Ignored files are included, so that the warning about them is logged promptly.
             if name.starts_with('.') {
                 continue;
             }
@@ -354,7 +359,7 @@ fn say(folder: &Path, policies: &Policies) {
     }
 }
 
-/// The file that a node writes there.
+/// Name of the example file in a new policy directory.
 const FIRST: &str = "default.cedar";
 const PASSED_OVER: &str = "this file is no part of the policies: their names end in .cedar, and they lie in the folder itself";
 const MATCHES_NOTHING: &str = "a policy that is in force does not do what it says; releases of before took it, and this one takes no new one";
@@ -439,7 +444,7 @@ mod tests {
         assert_eq!(first, [Policies::load(&config.policy_folder()).unwrap().digest()]);
         assert_eq!(noted(&config).await, first);
         fs::remove_file(folder.path().join("policies/default.cedar")).unwrap();
-        // An emptied folder stays empty.
+        // An emptied directory stays empty.
         assert_eq!(noted(&config).await.len(), 2);
         assert_eq!(fs::read_dir(folder.path().join("policies")).unwrap().count(), 0);
     }
@@ -466,7 +471,7 @@ mod tests {
         let config = Config::new(folder.path());
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("default.cedar, line 1, policy old"), "{error}");
-        // As a release of before took it.
+        // An older release accepted this set.
         let keeper = PoliciesInForce::open(&config).unwrap();
         let digest = keeper.get().policies().digest();
         assert!(keeper.check(Some(digest)).is_ok() && keeper.check(None).is_err());

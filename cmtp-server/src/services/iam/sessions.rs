@@ -1,7 +1,7 @@
-//! IAM: from a persona to a token, and the end of both. `cmtp-spec/spec/22-sessions.md`.
+//! Sessions: issuing tokens to personas, and revoking them. See `cmtp-spec/spec/22-sessions.md`.
 //!
-//! A handshake leaves nothing behind before consent: its state travels in cookies. What consent makes, and what is
-//! revoked, is in the journal; the table of it is rebuilt from there.
+//! The node stores nothing about a handshake before consent; the state travels in cookies. Grants
+//! and revocations are journalled, and the in-memory table is rebuilt from the journal.
 
 mod commitments;
 mod cookie;
@@ -36,12 +36,12 @@ pub(crate) use crate::services::iam::sessions::kept::{Kept, consented};
 pub(crate) use crate::services::iam::sessions::replay::{Unreadable, rows};
 pub(crate) use crate::services::iam::sessions::service::SessionService;
 
-/// The grants of a node, and what was revoked.
+/// A node's grants and revocations.
 pub(crate) struct Sessions {
     journal: Arc<Journal>,
     cookies: Cookies,
     grants: Mutex<Grants>,
-    /// Counts revocations, for who has to end what it lets go on.
+    /// Revocation counter. Open streams watch it to recheck their authorization.
     revocations: watch::Sender<u64>,
 }
 
@@ -51,11 +51,12 @@ impl Sessions {
         Ok(Self { journal, cookies, grants: Mutex::new(grants), revocations })
     }
 
-    /// Whether a token that was verified is refused all the same: its grant ended, or it was revoked.
+    /// Returns whether a verified token was revoked or its grant has ended.
     pub(crate) fn refuses(&self, token: &Token) -> bool {
         let grants = self.grants();
         match token.kind() {
-            // [SES-12] A node MUST refuse a session token whose grant it does not have, or has no more; another's is none either.
+            // [SES-12] A node MUST reject a session token whose grant is unknown, has ended, or
+            // belongs to another persona.
             TokenKind::Session(name) => {
                 let kept = grants.find(name, clock::now());
                 kept.is_none_or(|kept| kept.persona != token.holder)
@@ -64,7 +65,7 @@ impl Sessions {
         }
     }
 
-    /// What the grant of a token says of its persona; `None` where it is the operator's.
+    /// Returns the active grant of a session token, or `None` for an operator token.
     pub(crate) fn kept(&self, token: &Token) -> Option<Arc<Kept>> {
         match token.kind() {
             TokenKind::Session(name) => self.grants().find(name, clock::now()),
@@ -72,13 +73,15 @@ impl Sessions {
         }
     }
 
-    /// Waits for the next revocation after this was called first.
+    /// Returns a receiver that is notified of each later revocation.
     pub(crate) fn revocations(&self) -> watch::Receiver<u64> {
         self.revocations.subscribe()
     }
 
-    /// The grant that a consent made is in force; `index` is of the consent's durable entry, `offered` when it was offered,
-    /// `address` where the consent came from.
+    /// Activates the grant that a consent created.
+    ///
+    /// `index` is the consent's durable journal entry, `offered` the time of the offer, and
+    /// `address` the source of the consent.
     pub(crate) async fn begin(
         &self,
         (name, kept): (GrantName, Kept),
@@ -87,19 +90,20 @@ impl Sessions {
     ) -> Result<(), JournalError> {
         let is_over = self.grants().is_withdrawn(&kept.persona, offered);
         if is_over {
-            // [SES-15] A hangup came while the consent was on its way to the journal, where it stands before or behind it.
+            // [SES-15] The persona was revoked while the consent was being journalled. The two
+            // entries may be in either order.
             self.revoke(Revoked::Grant(name)).await?;
         }
         self.grants().begin(name, (kept, Some(address)), index);
         Ok(())
     }
 
-    /// Revokes: durable first, then in force.
+    /// Journals a revocation, then applies it.
     pub(crate) async fn revoke(&self, revoked: Revoked) -> Result<(), JournalError> {
         if let Revoked::Persona(persona, to) = &revoked {
             self.grants().withdraw(persona, *to);
         }
-        // [SES-17] What is revoked MUST be durable before it is answered.
+        // [SES-17] A revocation MUST be durable before the response is sent.
         let note = Draft::note(EntryType::REVOKED, revoked.to_line().as_bytes());
         let recorded = self.journal.record(note.map_err(|_crypto| JournalError::Failed)?).await?;
         self.grants().revoke(&revoked, recorded.index);
@@ -107,7 +111,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// What a persona committed to first; read from the journal, which few ever ask for.
+    /// Returns a persona's first recovery commitment. Lookups are rare, so this reads the journal.
     fn recovery(&self, persona: &PublicKey) -> Option<Random> {
         let committed = self.grants().commitments.find(persona)?;
         let index = match committed {
@@ -117,18 +121,19 @@ impl Sessions {
         let piece = self.journal.piece(index);
         let piece = piece.inspect_err(|error| tracing::error!(%error, index, "a consent"));
         let (_, kept) = consented(&piece.ok()?)?;
-        // Two personas may have the same place, once in a hundred thousand full tables.
+        // Two personas' hashes collide in about one of 100,000 full tables.
         (kept.persona == *persona).then_some(kept.recovery)?
     }
 
-    /// The message with this entry is about to be erased: what a persona committed to by it counts as before.
+    /// Preserves the recovery commitment in the journal entry at `index`, which is about to be
+    /// erased.
     pub(crate) fn keep_commitment(&self, index: u64, piece: &Record) {
         if let Some((_, Kept { persona, recovery: Some(recovery), .. })) = consented(piece) {
             self.grants().commitments.keep(&persona, index, recovery);
         }
     }
 
-    /// [NKY-13] Ends for good what the node had for itself under keys that may be in other hands.
+    /// [NKY-13] Permanently revokes the node's own personas whose keys may be compromised.
     pub(crate) async fn retire(&self, keys: &NodeKeys) -> Result<(), JournalError> {
         for persona in keys.retired_personas() {
             let is_over = self.grants().is_stolen(&persona);
@@ -139,23 +144,23 @@ impl Sessions {
         Ok(())
     }
 
-    /// The grants of a persona that last.
+    /// Returns a persona's active grants.
     pub(crate) fn list(&self, persona: &PublicKey) -> Vec<(GrantName, Arc<Kept>)> {
         self.grants().of(persona, clock::now())
     }
 
-    /// At most `max` grants that last, by their end, and where their consents came from; those behind `after`, an end and a name.
+    /// Returns up to `max` active grants after the cursor `after`, ordered by end time and name.
     pub(crate) fn page(&self, after: Option<(u64, GrantName)>, max: usize) -> Vec<Listed> {
         self.grants().page(after, clock::now(), max)
     }
 
     fn grants(&self) -> MutexGuard<'_, Grants> {
-        // Every change under the lock is a single step, so a poisoned table is a sound one.
+        // Each change under the lock is a single step, so the table is consistent even if poisoned.
         self.grants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A file of the specification's vectors.
+/// Loads a file of the specification's test vectors.
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn vectors(name: &str) -> serde_json::Value {

@@ -1,4 +1,4 @@
-//! The tokens that one connection has proved.
+//! The tokens that a connection has presented with proof of possession.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,8 @@ use cmtp_spec::limits;
 use crate::services::iam::token::Token;
 use crate::storage::lock;
 
-/// Verified tokens by digest. Clones share them, so a stream sees the renewals that its connection shows later.
+/// Verified tokens by digest. Clones share the map, so a stream sees renewed tokens that its
+/// connection presents later.
 #[derive(Clone, Default)]
 pub(crate) struct ShownTokens(Arc<Mutex<BTreeMap<Digest, Arc<Token>>>>);
 
@@ -27,7 +28,7 @@ impl ShownTokens {
         tokens.insert(digest, token);
     }
 
-    /// The tokens of one holder, valid or not.
+    /// Returns all tokens of `holder`, valid or not.
     pub(crate) fn of(&self, holder: &PublicKey) -> Vec<Arc<Token>> {
         lock(&self.0).values().filter(|token| token.holder == *holder).cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! A caller's rights after admission, evaluated with the tokens and policies in force now.
+//! Rechecks of an admitted caller's rights against the current tokens and policies.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,7 +27,7 @@ pub(crate) struct Standing {
     keys: CurrentKeys,
     sessions: Arc<Sessions>,
     policies: watch::Receiver<Arc<Decider>>,
-    /// The token and the policies of the admission.
+    /// The token and the policies at admission.
     token: Arc<Token>,
     asker: Asker,
     /// The tokens that may take over a stream when that token expires.
@@ -55,7 +55,7 @@ pub(crate) enum Unauthorized {
 }
 
 impl Standing {
-    /// The standing of a caller that `asker` admitted to `target` with `token`.
+    /// Captures the rights of a caller that was admitted to `target` with `token`.
     pub(crate) fn new(
         iam: &Iam,
         (token, asker): (&Arc<Token>, &Asker),
@@ -91,15 +91,16 @@ impl Standing {
         self.token.covering(target).is_some() && self.is_permitted(target)
     }
 
-    /// Whether the policies in force permit a target.
+    /// Whether the current policies permit a target.
     ///
-    /// Those of the admission must permit it too: the admit layer names them, and an auditor evaluates those.
+    /// The policies at admission must permit it too, because the admit layer names them and an
+    /// auditor evaluates those.
     pub(crate) fn is_permitted(&self, target: &Fqmn) -> bool {
         let permits = |asker: &Asker| self.access(asker).check_policies(target).is_ok();
         permits(&self.asker) && self.newer().as_ref().is_none_or(permits)
     }
 
-    /// Whether a `forbid` in force matches the target.
+    /// Whether a current `forbid` policy matches the target.
     pub(crate) fn is_forbidden(&self, target: &Fqmn) -> bool {
         self.access(self.newer().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
     }
@@ -111,7 +112,7 @@ impl Standing {
             && decider.policies().representatives(pattern).iter().all(|target| self.may(target))
     }
 
-    /// Whether a pattern covers the target that names `code`.
+    /// Whether a scope pattern that explicitly names `code` covers the target.
     pub(crate) fn may_manage(&self, target: &Fqmn) -> bool {
         self.token.scope().covering(target).any(|pattern| pattern.names_code())
     }
@@ -125,9 +126,11 @@ impl Standing {
         self.newer().map_or(Ok(()), |asker| self.check_policies(self.access(&asker)))
     }
 
-    /// [QUI-26] The rights of a stream now: those of its own token while that is valid, then those of the connection's others.
+    /// [QUI-26] Returns a stream's current rights: those of its own token while it is valid, then
+    /// those of the connection's other tokens.
     pub(crate) fn stream_rights(&self, now: u64) -> Result<StreamRights, Unauthorized> {
-        // [SES-17] A revocation ends the streams that the token admitted, whatever else the connection showed.
+        // [SES-17] Revoking a token closes the streams that it admitted, even if the connection has
+        // other tokens.
         if self.sessions.refuses(&self.token) {
             return Err(Unauthorized::NoToken);
         }
@@ -180,7 +183,7 @@ impl Standing {
         self.targets.iter().chain(&self.aliases).try_for_each(|it| access.check_policies(it))
     }
 
-    /// The caller under the policies in force, if they changed since the admission.
+    /// Returns the caller under the current policies, if they have changed since admission.
     fn newer(&self) -> Option<Asker> {
         let policies = self.policies.borrow();
         let has_changed = !Arc::ptr_eq(&policies, &self.asker.policies);

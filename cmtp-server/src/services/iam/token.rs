@@ -1,4 +1,4 @@
-//! Tokens: minting, and the one check that accepts them. `cmtp-spec/spec/10-admission.md`.
+//! Minting and verification of the node's tokens. See `cmtp-spec/spec/10-admission.md`.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::node_keys::NodeKeys;
 
-/// What a token is to allow.
+/// The holder, scope and lifetime of a token to mint.
 #[derive(Clone, Debug)]
 pub struct Grant {
-    /// Who may use it.
+    /// The key that may use the token.
     pub to: PublicKey,
-    /// Which targets it covers.
+    /// The targets that the token covers.
     pub scope: Scope,
-    /// How long it lives; whole seconds count.
+    /// The token's lifetime, rounded down to whole seconds.
     pub lifetime: Duration,
 }
 
 impl Grant {
-    /// Makes the token, valid from `now` (seconds since 1970).
+    /// Mints the token, valid from `now` (seconds since 1970).
     ///
     /// # Errors
     /// [`MintError`].
@@ -41,7 +41,7 @@ impl Grant {
     }
 }
 
-/// Makes a token for its holder and scope, valid in these times (seconds since 1970).
+/// Mints a token for the holder `to`. `validity` is in seconds since 1970.
 pub(crate) fn mint(
     keys: &NodeKeys,
     (to, scope): (&PublicKey, &Scope),
@@ -69,14 +69,14 @@ pub(crate) fn mint(
     if token.len() as u64 > limits::TOKEN_MAX { Err(MintError::TooLong) } else { Ok(token) }
 }
 
-/// Why a token can't be minted.
+/// An error minting a token.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MintError {
-    /// None, or too long a life.
+    /// The lifetime is zero or too long.
     #[error("a token lives 1 to {} seconds, not {lifetime}", limits::TOKEN_LIFETIME_MAX)]
     Lifetime {
-        /// What was asked for, seconds.
+        /// The requested lifetime in seconds.
         lifetime: u64,
     },
     /// The patterns are too long.
@@ -93,7 +93,8 @@ pub enum MintError {
     Jwt(#[from] jsonwebtoken::errors::Error),
 }
 
-/// A token that was checked: signature, issuer, audience, form. Expiry is asked for at each request.
+/// A token whose signature, issuer, audience and format are verified. Expiry is checked on each
+/// request.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) holder: PublicKey,
@@ -107,17 +108,17 @@ pub(crate) struct Token {
     expires: u64,
 }
 
-/// Where a token is from.
+/// The way that a token was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenKind {
-    /// The handshake: it is one of this grant.
+    /// By a handshake or renewal, under this grant.
     Session(GrantName),
-    /// The node's operator, by hand.
+    /// Manually, by the node's operator.
     Operator,
 }
 
 impl Token {
-    /// Checks a token that a peer showed; that the peer holds its key is another check.
+    /// Verifies a token that a peer presented. Proof of possession is checked separately.
     pub(crate) fn verify(token: &[u8], keys: &NodeKeys, now: u64) -> Result<Self, TokenError> {
         // [ADM-5] The token is at most `token-max` bytes.
         if token.len() as u64 > limits::TOKEN_MAX {
@@ -146,7 +147,7 @@ impl Token {
         (self.not_before..self.expires).contains(&(now / 1_000_000))
     }
 
-    /// Its `jti`.
+    /// Returns the `jti` claim.
     pub(crate) fn id(&self) -> &str {
         &self.id
     }
@@ -155,27 +156,27 @@ impl Token {
         self.kind
     }
 
-    /// Its `iat`, seconds since 1970.
+    /// Returns the `iat` claim, in seconds since 1970.
     pub(crate) const fn issued_at(&self) -> u64 {
         self.issued
     }
 
-    /// [NKY-8] Whether the key that signed it is one of the node's token keys now.
+    /// [NKY-8] Whether the signing key is still one of the node's token keys at `now`.
     pub(crate) fn is_by(&self, keys: &NodeKeys, now: u64) -> bool {
         keys.list().allows(KeyUse::TOKEN, &self.key, now)
     }
 
-    /// From when on it is valid, microseconds since 1970.
+    /// Returns the start of validity, in microseconds since 1970.
     pub(crate) const fn valid_from(&self) -> u64 {
         self.not_before.saturating_mul(1_000_000)
     }
 
-    /// When it is not valid any more, microseconds since 1970.
+    /// Returns the expiry, in microseconds since 1970.
     pub(crate) const fn expires_at(&self) -> u64 {
         self.expires.saturating_mul(1_000_000)
     }
 
-    /// What it covers.
+    /// Returns the token's scope.
     pub(crate) const fn scope(&self) -> &Scope {
         &self.scope
     }
@@ -186,44 +187,44 @@ impl Token {
     }
 }
 
-/// Why a token is not accepted. Stays in the node: `[STA-3]`.
+/// The reason that a token was rejected. Not sent to the peer: `[STA-3]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
-    /// Above `token-max`.
+    /// The token is longer than `token-max`.
     #[error("too long")]
     TooLong,
-    /// Padding, stray bits, another alphabet, another number of parts.
+    /// The token has padding, stray bits, the wrong alphabet or the wrong number of parts.
     #[error("not three parts of canonical base64url")]
     Encoding,
-    /// Another member or value, a foreign `kid` among them.
+    /// The header has an unexpected member or value, such as an unknown `kid`.
     #[error("the header is not {{alg, typ, kid}} with our values")]
     Header,
-    /// Signed by a key of the node that was replaced.
+    /// The token was signed by a node key that has been replaced.
     #[error("signed by a key that was replaced")]
     Retired,
-    /// Not by the node's token key.
+    /// The signature is invalid.
     #[error("signed by another key")]
     Signature,
-    /// One is missing, foreign or of another type.
+    /// A claim is missing, unknown or of the wrong type.
     #[error("claims are missing, foreign or malformed")]
     Claims,
-    /// `iss` or `aud`.
+    /// `iss` or `aud` is not this node.
     #[error("issued by, or for, another node")]
     OtherNode,
     /// `cnf` and `sub` disagree.
     #[error("cnf is not the key of sub")]
     Confirmation,
-    /// `iat`, `nbf` and `exp` among themselves.
+    /// `iat`, `nbf` and `exp` are inconsistent, or the lifetime is too long.
     #[error("times out of order, or too long a life")]
     Times,
-    /// `scope`.
+    /// `scope` has a malformed pattern or too many patterns.
     #[error("a scope pattern is malformed, or there are too many")]
     Scope,
 }
 
 impl TokenError {
-    /// The word under which such refusals are counted.
+    /// Returns the label under which this error is counted.
     pub const fn word(self) -> &'static str {
         match self {
             Self::TooLong => "token-too-long",
@@ -240,7 +241,7 @@ impl TokenError {
     }
 }
 
-/// [ADM-1] The header has these members and no other.
+/// [ADM-1] The JWT header, which has exactly these members.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TokenHeader {
@@ -249,7 +250,7 @@ struct TokenHeader {
     kid: String,
 }
 
-/// [ADM-1] The claims are these and no other.
+/// [ADM-1] The JWT payload, which has exactly these claims.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Claims {
@@ -297,7 +298,7 @@ impl Jwk {
 impl Claims {
     fn check(self, node: &PublicKey) -> Result<Self, TokenError> {
         let node = node.to_string();
-        // [ADM-2] `iss` and `aud` MUST both be the node's DID, `aud` a single text.
+        // [ADM-2] `iss` and `aud` MUST both be the node's DID, and `aud` a single string.
         if self.iss != node || self.aud != node {
             return Err(TokenError::OtherNode);
         }
@@ -318,9 +319,9 @@ impl Claims {
         if self.sub.parse() != Ok(holder) {
             return Err(TokenError::Confirmation);
         }
-        // [ADM-6] A token MUST NOT hold more than `scope-patterns-max` patterns.
+        // [ADM-6] A token MUST NOT have more than `scope-patterns-max` patterns.
         let scope = self.scope.parse().map_err(|_malformed| TokenError::Scope)?;
-        // Chapter 10: a session's, or the operator's.
+        // Chapter 10: the `jti` identifies either a session token or an operator token.
         let kind = match GrantName::of_jti(&self.jti) {
             Some(grant) => TokenKind::Session(grant),
             None if self.jti.starts_with(binding::OPERATOR_TOKEN) => TokenKind::Operator,
@@ -333,30 +334,31 @@ impl Claims {
 }
 
 fn decode_part(part: &str) -> Result<Vec<u8>, TokenError> {
-    // [ADM-5] All three parts MUST be canonical base64url without padding; this decoder refuses stray bits.
+    // [ADM-5] All three parts MUST be canonical base64url without padding. This decoder rejects
+    // stray bits.
     BASE64URL_NOPAD.decode(part.as_bytes()).map_err(|_malformed| TokenError::Encoding)
 }
 
-/// The key that the header names.
+/// Validates the header and returns the key that it names.
 fn check_header(header: &[u8], keys: &NodeKeys, now: u64) -> Result<PublicKey, TokenError> {
     let Object(header): Object<TokenHeader> =
         serde_json::from_slice(header).map_err(|_foreign_member| TokenError::Header)?;
-    // [ADM-1] Other members, other values, or a `kid` that is not one of its own token keys.
+    // [ADM-1] Reject other members, other values, and a `kid` that is not a token key of this node.
     if header.alg != binding::TOKEN_ALGORITHM || header.typ != binding::TOKEN_TYPE {
         return Err(TokenError::Header);
     }
     let listed = keys.list().keys.iter().filter(|listed| listed.key_use == KeyUse::TOKEN);
     let mut named = listed.filter(|listed| listed.key.multibase() == header.kid);
     let key = named.next().ok_or(TokenError::Header)?.key;
-    // [NKY-8] A token whose key the list does not have as valid now MUST be refused.
+    // [NKY-8] A token MUST be rejected unless the key list has its key as currently valid.
     keys.list().allows(KeyUse::TOKEN, &key, now).then_some(key).ok_or(TokenError::Retired)
 }
 
 fn check_signature(token: &str, key: &PublicKey) -> Result<(), TokenError> {
     let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Encoding)?;
     let verifier = DecodingKey::from_ed_der(&key.0);
-    // The signature and nothing else: the library's checks of claims allow leeway and lists; here they are checked to the
-    // second and to the letter.
+    // Verify only the signature. The library's claim checks allow leeway and lists, so this module
+    // does its own, exact checks.
     let algorithm = Algorithm::EdDSA;
     match jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &verifier, algorithm) {
         Ok(true) => Ok(()),
@@ -366,7 +368,7 @@ fn check_signature(token: &str, key: &PublicKey) -> Result<(), TokenError> {
 
 const KEY_TYPE: &str = "OKP";
 const CURVE: &str = "Ed25519";
-/// Characters of a `jti`: chapter 10.
+/// Maximum length of a `jti` in characters (chapter 10).
 pub(crate) const JTI_MAX: usize = 64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a token says of a persona, once its signature and its claims hold.
+//! Validation of a token's claims, and their mapping to groups and attributes.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use super::keys::KeySet;
 use super::token::{OutsideToken, shown};
 use crate::config::{Binding, IssuerSettings};
 
-/// Judges a token of this issuer at `now`, seconds since 1970. Without a persona its nonce is not looked at.
+/// Verifies a token from this issuer at `now`, in seconds since 1970. The nonce is checked only if
+/// `persona` is given.
 pub(super) fn judge(
     token: &OutsideToken<'_>,
     settings: &IssuerSettings,
@@ -40,7 +41,7 @@ pub(super) fn judge(
 }
 
 fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), IssuerRefusal> {
-    // [ISS-10] `aud` MUST be the audience, or a list of texts with the audience in it.
+    // [ISS-10] `aud` MUST be the audience, or a list of strings that contains it.
     let is_ours = match claims.get("aud") {
         Some(Value::String(one)) => one == audience,
         Some(Value::Array(all)) => {
@@ -56,7 +57,7 @@ fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), Iss
 }
 
 fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<(), IssuerRefusal> {
-    // A fraction of a second makes a token's time no longer.
+    // Fractional times are rounded so that they never extend the validity period.
     let time = |name: &'static str, round: fn(f64) -> f64| match claims.get(name) {
         None => Ok(None),
         Some(time) => match seconds(time, round) {
@@ -66,15 +67,16 @@ fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<()
     };
     let missing =
         |name: &'static str| move || IssuerError::Times.on(format_args!("{name} is missing"));
-    // [ISS-11] `iat` and `exp` MUST be there.
+    // [ISS-11] `iat` and `exp` MUST be present.
     let iat = time("iat", f64::ceil)?.ok_or_else(missing("iat"))?;
     let exp = time("exp", f64::floor)?.ok_or_else(missing("exp"))?;
     let nbf = time("nbf", f64::ceil)?;
     let leeway = limits::OUTSIDE_LEEWAY;
-    // [ISS-11] And iat ≤ now + S, now < exp + S, now − iat ≤ max-age + S; where there is `nbf`, nbf ≤ now + S.
+    // [ISS-11] With leeway S: iat ≤ now + S, now < exp + S, now − iat ≤ max-age + S, and nbf ≤
+    // now + S if `nbf` is present.
     for (name, time) in [("iat", Some(iat)), ("nbf", nbf)] {
         if let Some(ahead) = time.and_then(|time| time.checked_sub(now)).filter(|it| *it > leeway) {
-            // Times are seconds (RFC 7519); some write what their language has.
+            // Times are in seconds (RFC 7519), but some issuers send milliseconds.
             let hint = if ahead / 500 > now { ", as if it were in milliseconds" } else { "" };
             return Err(IssuerError::NotYet.on(format_args!("{name} lies {ahead} s ahead{hint}")));
         }
@@ -118,7 +120,8 @@ fn subject(
     Ok(subject)
 }
 
-/// [ISS-13] A node MUST refuse a token with more than `groups-max`, or with more in all than a grant has room for; nothing is cut.
+/// [ISS-13] Rejects a subject with more than `groups-max` groups, or too large for a grant. Nothing
+/// is truncated.
 pub(super) fn check_size(subject: &Subject) -> Result<(), IssuerRefusal> {
     let (count, max) = (subject.groups.len(), limits::GROUPS_MAX);
     if count as u64 > max {
@@ -135,8 +138,10 @@ pub(super) fn check_size(subject: &Subject) -> Result<(), IssuerRefusal> {
     Ok(())
 }
 
-/// [ISS-17] A node MUST refuse a token whose issuer says that it left the claim out: who is in no group, and who is in too many
-/// to name them, differ in what a policy forbids.
+/// [ISS-17] Rejects a token whose issuer signals that it omitted the claim.
+///
+/// Otherwise a user with too many groups to list would appear to have none, and evade the policies
+/// that forbid those groups.
 fn check_complete(claims: &Map<String, Value>, path: &str) -> Result<(), IssuerRefusal> {
     let first = path.split('.').next().unwrap_or(path);
     let names = claims.get("_claim_names");
@@ -156,11 +161,11 @@ fn check_complete(claims: &Map<String, Value>, path: &str) -> Result<(), IssuerR
     )))
 }
 
-/// [ISS-13] The texts of the claim that lists groups.
+/// [ISS-13] Returns the group names in the claim at `path`.
 fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>, IssuerRefusal> {
     let texts = match find(claims, path) {
         None | Some(Value::Null) => return Ok(Vec::new()),
-        // [ISS-13] The words of `scope` and `scp` (RFC 8693 section 4.2).
+        // [ISS-13] `scope` and `scp` are space-separated (RFC 8693 section 4.2).
         Some(Value::String(words)) if SCOPES.contains(&path) => {
             Some(words.split(' ').filter(|word| !word.is_empty()).collect())
         }
@@ -168,7 +173,7 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
             let detail = "looks like several groups in one text; have the issuer send a list";
             return Err(IssuerError::Groups.on(format_args!("{path} is {text:?}, which {detail}")));
         }
-        // Many issuers write a list of one so.
+        // Many issuers send a single group as a string.
         Some(Value::String(one)) => Some(vec![one.as_str()]),
         Some(claim) => claim.as_array().and_then(|all| all.iter().map(Value::as_str).collect()),
     };
@@ -178,19 +183,21 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
     })
 }
 
-/// [ISS-13] Whether a text looks like several: a group within would escape what forbids it. A name of LDAP has commas, too.
+/// [ISS-13] Returns whether a string looks like a list, whose groups would evade `forbid` policies.
+/// LDAP names are exempt, although they contain commas.
 fn is_list(text: &str) -> bool {
     text.starts_with('[') || (text.contains([',', ';']) && !text.contains('='))
 }
 
-/// Seconds since 1970 of a number that may have a fraction.
+/// Converts a possibly fractional timestamp to whole seconds.
 fn seconds(time: &Value, round: fn(f64) -> f64) -> Option<u64> {
     let rounded = || Duration::try_from_secs_f64(round(time.as_f64()?)).ok();
     time.as_u64().or_else(|| rounded().map(|time| time.as_secs()))
 }
 
-/// The claim of a path: the member of the whole name, or the one that the path leads to. Each member on the way may have dots in
-/// its name; the longest goes first.
+/// Finds a claim by its literal name, or else by its dotted path.
+///
+/// Member names may themselves contain dots; the longest match is tried first.
 fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     let within = |(at, _): (usize, &str)| {
         let (first, rest) = path.split_at(at);
@@ -199,13 +206,14 @@ fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
     claims.get(path).or_else(|| path.rmatch_indices('.').find_map(within))
 }
 
-/// Neither empty nor with what a terminal or a line of a log would act on.
+/// Returns whether `text` is non-empty and has no control characters, which could affect a terminal
+/// or log.
 fn is_plain(text: &str) -> bool {
     !text.is_empty() && !text.chars().any(char::is_control)
 }
 
 fn within(text: String) -> Result<String, IssuerRefusal> {
-    // [ISS-13] Or longer ones than `attribute-max` allows.
+    // [ISS-13] A group or attribute value is limited to `attribute-max` bytes.
     if text.len() as u64 <= limits::ATTRIBUTE_MAX {
         return Ok(text);
     }
@@ -213,7 +221,8 @@ fn within(text: String) -> Result<String, IssuerRefusal> {
     Err(IssuerError::Excess.on(format_args!("{text:?} has {length} bytes, {max} at most")))
 }
 
-/// What a client keeps of a grant before it consented to it has room for the scope, too.
+/// Maximum total bytes of groups and attributes. The rest of the handshake cookie is left for the
+/// scope.
 const SUBJECT_MAX: u64 = limits::SESSION_COOKIE_MAX / 4 * 3;
-/// Claims that hold words with a space between two.
+/// Claims whose value is a space-separated list.
 const SCOPES: [&str; 2] = ["scope", "scp"];

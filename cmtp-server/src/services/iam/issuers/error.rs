@@ -1,87 +1,87 @@
-//! Why an outside token is refused.
+//! Errors for an identity provider's tokens.
 
 use std::fmt;
 
-/// Why an outside token is not accepted. Stays in the node: `[ISS-15]`.
+/// The reason that an identity provider's token was rejected. Not sent to the peer: `[ISS-15]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum IssuerError {
-    /// Above `outside-token-max`.
+    /// The token is longer than `outside-token-max`.
     #[error("too long")]
     TooLong,
-    /// Padding, stray bits, another alphabet, another number of parts.
+    /// The token has padding, stray bits, the wrong alphabet or the wrong number of parts.
     #[error("not three parts of canonical base64url")]
     Encoding,
-    /// Header or claims.
+    /// The header or claims are not a JSON object, or have a duplicate member.
     #[error("header or claims are no JSON object, or have a member twice")]
     Json,
-    /// A member that would choose a key, or change what is signed.
+    /// The header has a member that would supply a key or change what is signed.
     #[error("the header has a member that is never taken")]
     Header,
-    /// Another kind of JWT.
+    /// `typ` names another kind of JWT.
     #[error("typ is neither JWT nor at+jwt")]
     Type,
-    /// `iss`.
+    /// `iss` is not a trusted issuer.
     #[error("from another issuer")]
     Issuer,
-    /// `alg`.
+    /// `alg` is not allowed for this issuer.
     #[error("alg is not one of the issuer's algorithms")]
     Algorithm,
-    /// None was got so far.
+    /// The issuer's keys have not been fetched yet.
     #[error("the issuer's keys were not got yet")]
     NoKeys,
-    /// `kid`.
+    /// `kid` matches no usable key.
     #[error("the issuer has no such key")]
     UnknownKey,
-    /// No `kid`, and no key.
+    /// The token has no `kid`, and the issuer has no usable key.
     #[error("without kid, and the issuer has no key that can be used")]
     KeyNotNamed,
     /// The key is of another type, or for another algorithm.
     #[error("the key that is named does not fit alg")]
     KeyMismatch,
-    /// Too many keys would do.
+    /// Too many keys match the token.
     #[error("the issuer has too many keys that it could be by")]
     KeyAmbiguous,
-    /// Not by the key.
+    /// The signature is invalid.
     #[error("signed by another key")]
     Signature,
-    /// `aud`.
+    /// `aud` does not include the configured audience.
     #[error("made for another audience")]
     Audience,
-    /// `iat`, `exp`, `nbf`.
+    /// `iat` or `exp` is missing, or `iat`, `exp` or `nbf` is malformed.
     #[error("times are missing, or no seconds since 1970")]
     Times,
-    /// `exp`.
+    /// `exp` has passed.
     #[error("expired")]
     Expired,
-    /// `iat` or `nbf`.
+    /// `iat` or `nbf` is in the future.
     #[error("not valid yet; the clocks may differ")]
     NotYet,
-    /// Older than `max-age`.
+    /// The token is older than `max-age`.
     #[error("made too long ago")]
     TooOld,
-    /// `nonce`.
+    /// `nonce` does not match the persona.
     #[error("its nonce is not that of the persona")]
     Nonce,
-    /// The claim of groups.
+    /// The groups claim is malformed.
     #[error("the claim of groups is neither a plain text nor a list of such")]
     Groups,
-    /// The claim of an attribute.
+    /// An attribute's claim is malformed.
     #[error("the claim of an attribute is no plain text, whole number or boolean")]
     Attribute,
-    /// More or longer ones than a grant may have.
+    /// The groups or attributes exceed the limits of a grant.
     #[error("too many groups or attributes, or too long ones")]
     Excess,
-    /// Two tokens of one issuer.
+    /// Two tokens are from the same issuer.
     #[error("the issuer has another token among those shown")]
     Repeated,
-    /// Two issuers differ.
+    /// Two issuers disagree on an attribute.
     #[error("two issuers differ in an attribute")]
     Conflict,
 }
 
 impl IssuerError {
-    /// The word under which such refusals are counted.
+    /// Returns the label under which this error is counted.
     pub const fn word(self) -> &'static str {
         match self {
             Self::TooLong => "outside-too-long",
@@ -111,7 +111,7 @@ impl IssuerError {
         }
     }
 
-    /// Whether another key set of the issuer's could make the token good.
+    /// Returns whether a newer key set could make the token valid.
     pub(super) const fn is_of_keys(self) -> bool {
         matches!(
             self,
@@ -124,10 +124,10 @@ impl IssuerError {
         )
     }
 
-    /// With the values that it is about.
+    /// Attaches the offending values.
     pub(super) fn on(self, detail: impl fmt::Display) -> IssuerRefusal {
         let detail = detail.to_string();
-        // What a token holds is said, and no more of it than a line.
+        // The detail quotes the token, so its length is limited.
         let end = detail.char_indices().nth(DETAIL_MAX).map_or(detail.len(), |(at, _)| at);
         let cut = if end < detail.len() { "…" } else { "" };
         let detail = format!("{}{cut}", detail.get(..end).unwrap_or_default());
@@ -135,12 +135,12 @@ impl IssuerError {
     }
 }
 
-/// Why an outside token is not accepted, and on which values: for who runs the node.
+/// An [`IssuerError`] with the offending values, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerRefusal {
-    /// Why.
+    /// The failed check.
     pub error: IssuerError,
-    /// The values, some of them the token's; empty where there are none to show.
+    /// The values involved, some taken from the token. May be empty.
     pub detail: String,
 }
 
@@ -161,5 +161,5 @@ impl fmt::Display for IssuerRefusal {
 
 impl std::error::Error for IssuerRefusal {}
 
-/// Characters.
+/// Maximum length of a detail, in characters.
 const DETAIL_MAX: usize = 400;

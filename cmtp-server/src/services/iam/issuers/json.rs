@@ -1,11 +1,12 @@
-//! JSON in which no member stands twice: two readers of the same bytes see the same.
+//! A JSON parser that rejects duplicate members, so that no two parsers can read the same bytes
+//! differently.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-/// Reads an object; a member that stands twice, at any depth, is an error.
+/// Parses an object. A duplicate member at any depth is an error.
 pub(super) fn object(bytes: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(bytes)? {
         Once(Value::Object(members)) => Ok(members),
@@ -13,7 +14,7 @@ pub(super) fn object(bytes: &[u8]) -> Result<Map<String, Value>, serde_json::Err
     }
 }
 
-/// A value in which no member stands twice.
+/// A JSON value without duplicate members.
 struct Once(Value);
 
 impl<'de> Deserialize<'de> for Once {
@@ -71,7 +72,7 @@ impl<'de> Visitor<'de> for OnceVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
         while let Some((name, Once(value))) = members.next_entry::<String, Once>()? {
-            // [ISS-2] [ISS-8] A node MUST refuse what has a member twice, at any depth.
+            // [ISS-2] [ISS-8] A node MUST reject a duplicate member at any depth.
             if object.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("member {name:?} stands twice")));
             }

@@ -1,4 +1,4 @@
-//! The key set of an issuer: which of its keys can be used, and which one a token names.
+//! An issuer's key set: validation of its keys, and selection of the key for a token.
 
 use std::fmt;
 
@@ -23,30 +23,30 @@ pub(super) struct KeySet {
     listed: Vec<ListedJwk>,
 }
 
-/// A key that fits the algorithms of its family.
+/// A usable verification key.
 struct Key {
     kid: Option<String>,
     family: Family,
-    /// Its own, where it has one.
+    /// The key's `alg`, if it is restricted to one algorithm.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
 }
 
-/// One key of a set, as it is shown to who runs the node.
+/// One key of a set, as listed for the operator.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ListedJwk {
-    /// Its `kid`.
+    /// The key's `kid`.
     pub kid: Option<String>,
-    /// Its `kty`, and its `crv` or size.
+    /// The key's `kty`, followed by its `crv` or size.
     pub kind: String,
-    /// Its own `alg`.
+    /// The key's `alg`.
     pub algorithm: Option<String>,
-    /// Why it is passed over; none where it can be used.
+    /// The reason that the key is ignored, or `None` if it is usable.
     pub trouble: Option<KeyTrouble>,
 }
 
-/// What an algorithm needs of a key: the table of chapter 24.
+/// The key type that an algorithm requires, from the table in chapter 24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Family {
     Rsa,
@@ -67,7 +67,7 @@ impl Family {
             Algorithm::ES256 => Some(Self::P256),
             Algorithm::ES384 => Some(Self::P384),
             Algorithm::EdDSA => Some(Self::Ed25519),
-            // What signs with a shared secret, and what comes in a later version of the library.
+            // Shared-secret algorithms, and any that a later version of the library adds.
             _ => None,
         }
     }
@@ -75,7 +75,8 @@ impl Family {
 
 impl KeySet {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, KeySetError> {
-        // [ISS-8] A node MUST refuse a key set of more than `jwks-max` bytes or `jwks-keys-max` keys.
+        // [ISS-8] A node MUST reject a key set of more than `jwks-max` bytes or `jwks-keys-max`
+        // keys.
         if bytes.len() as u64 > limits::JWKS_MAX {
             return Err(KeySetError::TooLong);
         }
@@ -101,7 +102,7 @@ impl KeySet {
         Ok(read)
     }
 
-    /// The same, with the keys that none of an issuer's algorithms uses listed as passed over.
+    /// Lists the keys that fit none of `algorithms` as ignored.
     pub(super) fn for_algorithms(mut self, algorithms: &[IssuerAlgorithm]) -> Self {
         let listed = self.listed.iter_mut().filter(|listed| listed.trouble.is_none());
         for (listed, key) in listed.zip(&self.usable) {
@@ -117,12 +118,12 @@ impl KeySet {
         &self.listed
     }
 
-    /// How many can be used.
+    /// Returns the number of usable keys.
     pub(super) fn len(&self) -> usize {
         self.usable.len()
     }
 
-    /// Checks the signature of a token, by the key that it names.
+    /// Verifies a token's signature with the key that it names.
     pub(super) fn verify(
         &self,
         token: &OutsideToken<'_>,
@@ -130,7 +131,8 @@ impl KeySet {
     ) -> Result<(), IssuerRefusal> {
         let keys = self.named(token.kid.as_deref(), algorithm)?;
         let message = token.signed.as_bytes();
-        // The library fails only where key and algorithm don't fit, and they do.
+        // The library returns an error only if key and algorithm don't fit, which was ruled out
+        // above.
         let is_by = |key: &&Key| {
             jsonwebtoken::crypto::verify(token.signature, message, &key.key, algorithm)
                 .is_ok_and(|is_by| is_by)
@@ -141,7 +143,7 @@ impl KeySet {
         Err(IssuerError::Signature.on(format_args!("{keys:?}, {algorithm:?}")))
     }
 
-    /// [ISS-6] Those whose `kid` is the token's and which fit `alg`; for a token without `kid` all that fit.
+    /// [ISS-6] Returns the keys that fit `algorithm` and, if the token has one, match its `kid`.
     fn named(&self, kid: Option<&str>, algorithm: Algorithm) -> Result<Vec<&Key>, IssuerRefusal> {
         let is_named = |key: &&Key| kid.is_none() || key.kid.as_deref() == kid;
         let named: Vec<&Key> = self.usable.iter().filter(is_named).collect();
@@ -169,12 +171,12 @@ impl KeySet {
 
 impl Key {
     fn read(key: Value) -> Result<Self, KeyTrouble> {
-        // [ISS-7] A node MUST NOT use a key which holds its secret.
+        // [ISS-7] A node MUST NOT use a key that includes its secret part.
         if ["d", "k"].iter().any(|secret| key.get(secret).is_some()) {
             return Err(KeyTrouble::Secret);
         }
         let key: Jwk = serde_json::from_value(key).map_err(|_json| KeyTrouble::Malformed)?;
-        // [ISS-7] A key whose `use` is not `sig`, whose `key_ops` lacks `verify`.
+        // [ISS-7] Nor a key whose `use` is not `sig`, or whose `key_ops` lacks `verify`.
         if key.common.public_key_use.is_some_and(|it| it != PublicKeyUse::Signature) {
             return Err(KeyTrouble::Use);
         }
@@ -192,7 +194,7 @@ impl Key {
         Ok(Self { kid: key.common.key_id, family, algorithm, key: decoded })
     }
 
-    /// [ISS-7] `kty` and `crv` are those of the table, and its own `alg`, if it has one, is that algorithm.
+    /// [ISS-7] Returns whether the key's `kty`, `crv` and optional `alg` match `algorithm`.
     fn fits(&self, algorithm: Algorithm) -> bool {
         Family::of(algorithm) == Some(self.family)
             && self.algorithm.is_none_or(|own| own == algorithm)
@@ -218,12 +220,12 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The JSON of a key set, whatever program saved it.
+/// Strips a byte order mark and leading whitespace, and detects common formats that are not JSON.
 fn plain(bytes: &[u8]) -> Result<&[u8], KeySetError> {
     let other = |what: &str| Err(KeySetError::Other { what: what.to_owned() });
-    // An editor's mark at the beginning is no part of a text (RFC 8259 section 8.1).
+    // A byte order mark is not part of the text (RFC 8259 section 8.1).
     let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // JSON begins with two characters of ASCII.
+    // JSON starts with two ASCII characters, so a zero byte there indicates UTF-16.
     if text.starts_with(b"\xff\xfe")
         || text.starts_with(b"\xfe\xff")
         || text.iter().take(2).any(|it| *it == 0)
@@ -244,7 +246,7 @@ fn plain(bytes: &[u8]) -> Result<&[u8], KeySetError> {
     Ok(text)
 }
 
-/// The keys of a set, or the one that somebody saved in place of it.
+/// Returns the keys of a set. A bare JWK is accepted as a set of one.
 fn listed(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
     match set.remove("keys") {
         Some(Value::Array(keys)) => Ok(keys),
@@ -260,49 +262,49 @@ fn listed(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
     }
 }
 
-/// Why a key of a set is passed over.
+/// The reason that a key in a set is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyTrouble {
-    /// Members are missing, or of another type.
+    /// A member is missing or has the wrong type.
     #[error("it is no JWK")]
     Malformed,
-    /// `d` or `k`.
+    /// The key includes its secret part, `d` or `k`.
     #[error(
         "it holds its secret, which everybody who reads the set then has: publish public keys only, and make new ones"
     )]
     Secret,
-    /// `use`.
+    /// `use` is not `sig`.
     #[error("use is not sig")]
     Use,
-    /// `key_ops`.
+    /// `key_ops` lacks `verify`.
     #[error("key_ops lacks verify")]
     Operations,
-    /// `alg`.
+    /// `alg` is not a signature algorithm for this key type.
     #[error("its alg is none that such a key signs tokens with")]
     Algorithm,
-    /// The configuration's `algorithms`.
+    /// The key fits none of the configured `algorithms`.
     #[error("none of the algorithms that the configuration allows this issuer uses it")]
     NotAsked,
-    /// `kty` or `crv`.
+    /// `kty` or `crv` is not supported.
     #[error("no such keys sign tokens here; RSA, EC P-256 and P-384, and OKP Ed25519 do")]
     Kind,
-    /// A number is not what it should be.
+    /// A number is not base64url, or has the wrong length.
     #[error("a number in it is not base64url, or not of the length that it has to be")]
     Number,
-    /// RSA.
+    /// The RSA modulus is too small or too large.
     #[error("an RSA key of {bits} bits; 2,048 to 8,192 are taken")]
     RsaSize {
-        /// Bits of its modulus.
+        /// The size of the modulus in bits.
         bits: usize,
     },
-    /// RSA, signatures by which anybody could make.
+    /// The RSA exponent is 1 or even. With 1, anyone could forge a signature.
     #[error("its exponent is 1 or even")]
     Exponent,
-    /// EC.
+    /// The EC point is not on its curve.
     #[error("it is no point of its curve")]
     Point,
-    /// Ed25519.
+    /// The Ed25519 key is invalid.
     #[error("{0}")]
     Ed25519(SignatureError),
 }
@@ -313,11 +315,11 @@ fn public_key(key: &AlgorithmParameters) -> Result<(Family, DecodingKey), KeyTro
             let (n, e) = (number(&rsa.n)?, number(&rsa.e)?);
             let n: Vec<u8> = n.into_iter().skip_while(|byte| *byte == 0).collect();
             let bits = bits(&n);
-            // [ISS-7] An RSA key of less than 2,048 or more than 8,192 bits.
+            // [ISS-7] Reject an RSA key of less than 2,048 or more than 8,192 bits.
             if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
                 return Err(KeyTrouble::RsaSize { bits });
             }
-            // [ISS-7] An exponent that is 1 or even.
+            // [ISS-7] Reject an exponent that is 1 or even.
             let is_one = e.iter().rev().skip(1).all(|byte| *byte == 0) && e.last() == Some(&1);
             if is_one || e.last().is_none_or(|last| last % 2 == 0) {
                 return Err(KeyTrouble::Exponent);
@@ -336,13 +338,13 @@ fn public_key(key: &AlgorithmParameters) -> Result<(Family, DecodingKey), KeyTro
                 return Err(KeyTrouble::Number);
             }
             let point = [&[UNCOMPRESSED][..], &x, &y].concat();
-            // [ISS-7] A point that is not on its curve.
+            // [ISS-7] Reject a point that is not on its curve.
             ParsedPublicKey::new(algorithm, &point).map_err(|_rejected| KeyTrouble::Point)?;
             Ok((family, DecodingKey::from_ec_der(&point)))
         }
         AlgorithmParameters::OctetKeyPair(pair) if pair.curve == EllipticCurve::Ed25519 => {
             let key = number(&pair.x)?.try_into().map_err(|_length| KeyTrouble::Number)?;
-            // [ISS-7] An Ed25519 key that chapter 5 refuses.
+            // [ISS-7] Reject an Ed25519 key that fails the checks of chapter 5.
             PublicKey(key).check().map_err(KeyTrouble::Ed25519)?;
             Ok((Family::Ed25519, DecodingKey::from_ed_der(&key)))
         }
@@ -354,15 +356,16 @@ fn number(text: &str) -> Result<Vec<u8>, KeyTrouble> {
     BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_malformed| KeyTrouble::Number)
 }
 
-/// Bits of a number that begins with no zero byte.
+/// Returns the bit length of a big-endian number without leading zero bytes.
 fn bits(number: &[u8]) -> usize {
     let first = number.first().map_or(0, |first| first.leading_zeros() as usize);
     (number.len() * 8).saturating_sub(first)
 }
 
-/// [ISS-6] Keys that a signature is tried with: an issuer that gives its keys no names, or one to all, has a few.
+/// [ISS-6] Maximum number of keys to try for one signature. Several can match if an issuer omits or
+/// reuses `kid`.
 const TRIED_MAX: usize = 8;
 const RSA_BITS_MIN: usize = 2_048;
 const RSA_BITS_MAX: usize = 8_192;
-/// SEC 1, section 2.3.3.
+/// Prefix of an uncompressed point: SEC 1, section 2.3.3.
 const UNCOMPRESSED: u8 = 4;

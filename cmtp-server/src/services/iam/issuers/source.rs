@@ -1,4 +1,5 @@
-//! Where an issuer's keys come from: a file that is looked at when it changed, or a URL that a thread of its own asks.
+//! Sources of an issuer's keys: a file that is reread when it changes, or a URL that a dedicated
+//! thread polls.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -17,17 +18,17 @@ use ureq::Agent;
 use super::keys::KeySet;
 use crate::config::KeySource;
 
-/// The keys of one issuer, as far as they are known.
+/// The source of one issuer's keys, with the latest key set.
 #[derive(Debug)]
 pub(super) enum Source {
-    /// Looked at when a token comes.
+    /// A file, checked for changes whenever a token arrives.
     File { issuer: String, path: PathBuf, read: Mutex<FileKeys> },
-    /// Asked by a thread, which ends when this is dropped.
+    /// A URL, polled by a thread that exits when this is dropped.
     Url { known: Arc<Known>, wake: SyncSender<()> },
 }
 
 impl Source {
-    /// Reads a file, or begins to ask a URL.
+    /// Reads the file, or starts polling the URL.
     pub(super) fn open(
         issuer: &str,
         source: &KeySource,
@@ -56,7 +57,8 @@ impl Source {
         }
     }
 
-    /// The keys that are in force; none where none were got so far. Nothing is fetched meanwhile.
+    /// Returns the current keys, or `None` before the first successful fetch. Never waits for the
+    /// network.
     pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
         match self {
             Self::File { issuer, path, read } => {
@@ -68,7 +70,7 @@ impl Source {
         }
     }
 
-    /// Why the keys could not be had when they were last looked for, if that is so.
+    /// Returns the error of the last attempt to load the keys, if it failed.
     pub(super) fn trouble(&self) -> Option<String> {
         match self {
             Self::File { issuer, path, read } => {
@@ -80,17 +82,17 @@ impl Source {
         }
     }
 
-    /// Has a URL asked now, for a token that no known key is right for; not more often than may be.
+    /// Triggers a fetch because a token matched no known key, subject to a rate limit.
     pub(super) fn look_again(&self) {
         if let Self::Url { known, wake } = self
             && known.looks.send_if_modified(|looks| looks.want(Instant::now()))
         {
-            // Where it is woken already, or its thread is gone, there is nothing to add.
+            // Fails only if a wakeup is already pending or the thread has exited.
             let _woken = wake.try_send(());
         }
     }
 
-    /// How often a URL was asked.
+    /// Returns the number of completed fetches.
     pub(super) fn looks(&self) -> u64 {
         match self {
             Self::File { .. } => 0,
@@ -98,18 +100,18 @@ impl Source {
         }
     }
 
-    /// Waits for the answer, where a URL is asked for a token's sake.
+    /// Waits for the fetch that a token triggered, if any.
     pub(super) async fn looked(&self) {
         let Self::Url { known, .. } = self else { return };
         let mut looks = known.looks.subscribe();
         let wanted = looks.borrow().wanted;
         let looked = looks.wait_for(|looks| looks.ended >= wanted);
-        // One that takes longer is for the next token.
+        // A slower fetch still benefits the next token.
         let _in_time = tokio::time::timeout(PATIENCE, looked).await;
     }
 }
 
-/// What was read of a file.
+/// The cached contents of a key file.
 #[derive(Debug)]
 pub(super) struct FileKeys {
     stamp: Option<Stamp>,
@@ -118,13 +120,13 @@ pub(super) struct FileKeys {
 }
 
 impl FileKeys {
-    /// Reads the file again where its stamp changed.
+    /// Rereads the file if its stamp has changed.
     fn look(&mut self, issuer: &str, path: &Path) {
         let now = stamp(path);
         if now == self.stamp {
             return;
         }
-        // Taken before it was read: what is written meanwhile changes it again.
+        // The stamp predates the read, so a concurrent write causes another reload.
         self.stamp = now;
         match read(path) {
             Ok(keys) => {
@@ -139,7 +141,7 @@ impl FileKeys {
     }
 }
 
-/// Which version of a file it is.
+/// The version of a file: inode, length and mtime (seconds, nanoseconds).
 type Stamp = (u64, u64, i64, i64);
 
 fn stamp(path: &Path) -> Option<Stamp> {
@@ -147,7 +149,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
     fs::metadata(path).ok().map(stamp)
 }
 
-/// What a thread got of a URL.
+/// The latest results of the fetch thread.
 #[derive(Debug)]
 pub(super) struct Known {
     keys: Mutex<Option<Arc<KeySet>>>,
@@ -173,33 +175,34 @@ impl Known {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Notes what is wrong now, and gives what was.
+    /// Replaces the current error and returns the previous one.
     fn note(&self, trouble: Option<String>) -> Option<String> {
         let mut noted = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut noted, trouble)
     }
 }
 
-/// How often a URL was asked, and may be for a token's sake.
+/// Fetch counters, and the rate limit for fetches that tokens trigger.
 #[derive(Clone, Copy, Debug)]
 struct Looks {
     begun: u64,
     ended: u64,
-    /// The one that somebody waits for: it begins after what it is to find was there.
+    /// Number of the fetch that logins wait for. It starts after the trigger, so it sees the new
+    /// key.
     wanted: u64,
-    /// When all that may be done at once may be done again.
+    /// The time at which the full burst is available again.
     next: Instant,
     least: Duration,
 }
 
 impl Looks {
-    /// Whether another look is to be made.
+    /// Requests a fetch, and returns whether a new one was scheduled.
     fn want(&mut self, now: Instant) -> bool {
-        // The next to begin is on its way.
+        // A fetch is already scheduled.
         if self.wanted > self.begun {
             return false;
         }
-        // [ISS-16] `jwks-interval-min` apart, but for a few at once.
+        // [ISS-16] Fetches are `jwks-interval-min` apart, except for a small burst.
         let next = self.next.max(now) + self.least;
         if next > now + self.least * AT_ONCE {
             return false;
@@ -209,14 +212,14 @@ impl Looks {
     }
 }
 
-/// How often a URL is asked.
+/// Timing of key set fetches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AskingPace {
-    /// Between two looks.
+    /// Interval between regular fetches.
     pub(super) every: Duration,
-    /// After one that failed, and between two for tokens' sake.
+    /// Interval after a failed fetch, and between fetches that tokens trigger.
     pub(super) least: Duration,
-    /// For one of them.
+    /// Timeout of one fetch.
     pub(super) timeout: Duration,
 }
 
@@ -230,7 +233,7 @@ impl Default for AskingPace {
     }
 }
 
-/// The thread that asks a URL.
+/// The thread that polls a URL.
 struct Asking {
     issuer: String,
     url: String,
@@ -240,7 +243,7 @@ struct Asking {
 }
 
 impl Asking {
-    /// Asks at the start, regularly, and when it is woken; ends with who wakes it.
+    /// Fetches at startup, periodically and when woken. Returns when the sender is dropped.
     fn run(self, woken: &Receiver<()>) {
         loop {
             self.known.looks.send_modify(|looks| looks.begun += 1);
@@ -267,7 +270,7 @@ impl Asking {
             }
             Err(error) => {
                 let trouble = Some(error.to_string());
-                // Said once.
+                // Log a repeated error only once.
                 if self.known.note(trouble.clone()) != trouble {
                     tracing::warn!(issuer, url, %error, "{STAY}");
                 }
@@ -277,7 +280,7 @@ impl Asking {
     }
 }
 
-/// The keys as they are now; blocks meanwhile.
+/// Loads the current keys, blocking until done.
 pub(super) fn look(source: &KeySource) -> Result<KeySet, KeySetError> {
     match source {
         KeySource::File(path) => read(path),
@@ -288,19 +291,19 @@ pub(super) fn look(source: &KeySource) -> Result<KeySet, KeySetError> {
 fn read(path: &Path) -> Result<KeySet, KeySetError> {
     let io = |source| KeySetError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(io)?;
-    // What is no file may block for ever, or never end.
+    // Reading anything but a regular file could block or never finish.
     if !file.metadata().map_err(io)?.is_file() {
         return Err(io(io::Error::other("it is no file")));
     }
     let mut bytes = Vec::new();
-    // [ISS-8] A node MUST refuse a key set of more than `jwks-max` bytes.
+    // [ISS-8] A node MUST reject a key set of more than `jwks-max` bytes.
     file.take(limits::JWKS_MAX + 1).read_to_end(&mut bytes).map_err(io)?;
     let text = cmtp_client::text::decode(&bytes)
         .map_err(|error| io(io::Error::other(format!("{error}; expected a JWK Set"))))?;
     KeySet::parse(text.as_bytes())
 }
 
-/// What asks: nothing of the environment tells it where to go, and [ISS-9] redirects MUST NOT be followed.
+/// Builds an HTTP client that ignores proxy variables. [ISS-9] Redirects MUST NOT be followed.
 fn agent(url: &str, timeout: Duration) -> Agent {
     let config = Agent::config_builder()
         .proxy(None)
@@ -308,7 +311,7 @@ fn agent(url: &str, timeout: Duration) -> Agent {
         .http_status_as_error(false)
         .timeout_global(Some(timeout))
         .user_agent(concat!("cmtpd/", env!("CARGO_PKG_VERSION")));
-    // [ISS-9] Over TLS from a server whose certificate holds.
+    // [ISS-9] Over TLS, the server's certificate must be valid.
     let config = if url.starts_with("https:") { config.tls_config(system_tls()) } else { config };
     config.build().into()
 }
@@ -327,7 +330,7 @@ fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
     }
 }
 
-/// Why a key set can't be had, or not used.
+/// An error loading or parsing a key set.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeySetError {
@@ -336,42 +339,42 @@ pub enum KeySetError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The URL can't be had in time.
+    /// The request failed or timed out.
     #[error("key set: {0}")]
     Http(#[from] ureq::Error),
-    /// The server has no key set there.
+    /// The server responded with a status other than 200.
     #[error("key set: the server answers with HTTP status {status}{}", hint(*status))]
     Status {
         /// The status.
         status: u16,
     },
-    /// Above `jwks-max`.
+    /// The key set is larger than `jwks-max`.
     #[error("key set: longer than {} bytes", limits::JWKS_MAX)]
     TooLong,
-    /// Above `jwks-keys-max`.
+    /// The key set has more than `jwks-keys-max` keys.
     #[error("key set: {count} keys, and {} are taken at most", limits::JWKS_KEYS_MAX)]
     TooMany {
-        /// How many there are.
+        /// The number of keys.
         count: usize,
     },
-    /// Something else stands there.
+    /// The content is not a JSON object with unique members.
     #[error("key set: {0}; expected a JWK Set, {{\"keys\": […]}}")]
     Json(serde_json::Error),
-    /// Something that people take for a JWK Set.
+    /// The content is a format that is often mistaken for a JWK Set.
     #[error("key set: {what}")]
     Other {
-        /// What it is, and what to do.
+        /// A description of the content, and the fix.
         what: String,
     },
-    /// An object without keys.
+    /// The object has no `keys` array.
     #[error(
         "key set: no list `keys`; expected a JWK Set, {{\"keys\": […]}}, which OpenID Connect providers have at jwks_uri"
     )]
     NoList,
-    /// The system gives no thread.
+    /// The fetch thread could not be spawned.
     #[error("no thread to ask for keys: {0}")]
     Thread(io::Error),
 }
@@ -384,9 +387,9 @@ const fn hint(status: u16) -> &'static str {
     }
 }
 
-/// Looks for tokens' sake that may follow one another: an issuer that replaces its keys is followed at once, and a flood of tokens
-/// under unknown keys has it asked no more than once in `jwks-interval-min` before long.
+/// Burst size of fetches that tokens trigger. A key rotation is picked up immediately, but a flood
+/// of tokens with unknown keys soon causes only one fetch per `jwks-interval-min`.
 const AT_ONCE: u32 = 5;
-/// How long somebody who logs in waits for an issuer's new keys.
+/// Maximum time that a login waits for an issuer's new keys.
 const PATIENCE: Duration = Duration::from_secs(5);
 const STAY: &str = "the keys of an issuer can't be had; those of before stay in force";

@@ -1,4 +1,4 @@
-//! Tokens of every kind that an issuer could make, and of many that it could not.
+//! Tests with valid and invalid tokens from identity providers.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod forge;
@@ -24,14 +24,14 @@ use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::services::iam::token::Token;
 
-/// Seconds since 1970, as the node's clock has them in these tests.
+/// The node's clock in these tests, in seconds since 1970.
 const NOW: u64 = 1_800_000_000;
 
 fn persona() -> PublicKey {
     SigningKey::from_seed(&[7; 32]).unwrap().public()
 }
 
-/// A node's configuration with one issuer, whose keys are in a file beside it.
+/// Returns a configuration with one issuer, whose keys are in a file in the data directory.
 fn config(folder: &Path, more: &str) -> Config {
     let jwks = folder.join("corp.jwks.json");
     let config = format!(
@@ -53,7 +53,7 @@ fn verify(issuers: &Issuers, token: &str) -> Result<Subject, IssuerError> {
     issuers.verify(token, &persona(), NOW * 1_000_000)
 }
 
-/// A key set with keys that can be used, and such that can't.
+/// Returns a key set with both usable and unusable keys.
 fn keys() -> Value {
     let with = |mut key: Value, more: Value| {
         key.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -67,7 +67,7 @@ fn keys() -> Value {
         es,
         ed,
         jwk_of(&Secret::es384(), "es384"),
-        // Two keys of one name, which `alg` tells apart; and two that it does not.
+        // Two keys with one `kid` that `alg` distinguishes, and two that it does not.
         jwk_of(&rsa(), "both"),
         with(ed.clone(), json!({ "kid": "both" })),
         with(es.clone(), json!({ "kid": "twin" })),
@@ -120,7 +120,7 @@ fn what_an_issuer_signs_is_taken() {
         ("two keys of one name and kind: one", by("twin", "ES256", Secret::es256(1))),
         ("two keys of one name and kind: the other", by("twin", "ES256", Secret::es256(2))),
         ("no kid, and several keys", plain().without_header("kid")),
-        // [ISS-3] Names of types know no case; other members are ignored.
+        // [ISS-3] Type names are case-insensitive, and other members are ignored.
         ("no typ", plain().without_header("typ")),
         ("an access token", plain().header("typ", "at+jwt")),
         ("a media type", plain().header("typ", "application/AT+JWT")),
@@ -131,7 +131,7 @@ fn what_an_issuer_signs_is_taken() {
         // [ISS-10]
         ("several audiences", plain().claim("aud", json!(["a", "cmtp-node-1"]))),
         ("for another client", plain().claim("azp", "app")),
-        // [ISS-11] At the very edges.
+        // [ISS-11] Boundary values.
         ("a clock that is ahead", plain().claim("iat", NOW + 60).claim("nbf", NOW + 60)),
         ("as old as may be", plain().claim("iat", NOW - 660)),
         ("expired by a clock that is behind", plain().claim("exp", NOW - 59)),
@@ -158,7 +158,7 @@ fn what_an_issuer_signs_is_taken() {
         let found = verify(&issuers, &plain().claim("groups", text).token());
         assert_eq!(found, Ok(groups(&[text])));
     }
-    // As many as Entra ID sends, by their ids.
+    // The most groups that Entra ID sends, as ids.
     let ids: Vec<_> = (0..200).map(|i| format!("{i:08}-0000-4000-8000-000000000000")).collect();
     let found = verify(&issuers, &plain().claim("groups", json!(ids)).token()).unwrap();
     assert_eq!(found.groups.len(), 200);
@@ -479,12 +479,12 @@ fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
     }
     assert_eq!(verify(&Issuers::default(), &good), Err(E::Issuer));
     assert!(verify(&issuers, &good).is_ok());
-    // [ISS-1] None of them is a token that admits, and least of all the good one.
+    // [ISS-1] Even a valid provider token is not accepted as a node token.
     let node = NodeKeys::from_seed(&[1; 32]).unwrap();
     assert!(Token::verify(good.as_bytes(), &node, 0).is_err());
 }
 
-/// The same bytes in base64url whose last digit has a bit set that stands for nothing.
+/// Returns a non-canonical encoding of the same bytes, with an unused bit set in the last digit.
 fn stray(text: &str) -> String {
     assert_eq!(text.len() % 4, 2, "two digits stand for the last byte");
     let (head, last) = text.split_at(text.len() - 1);
@@ -592,7 +592,7 @@ fn a_key_set_is_read_as_people_save_it() {
 
 #[test]
 fn a_token_without_kid_is_by_any_key_that_fits() {
-    // [ISS-6] Keys that can't be used do not count.
+    // [ISS-6] Unusable keys do not count.
     let only = json!({ "keys": [keys()["keys"][9], jwk_of(&Secret::ed25519(1), "ed")] });
     let (_folder, issuers) = open(&only);
     let forge = || Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").without_header("kid");
@@ -601,7 +601,7 @@ fn a_token_without_kid_is_by_any_key_that_fits() {
     assert_eq!(verify(&issuers, &other.token()), Err(IssuerError::KeyMismatch));
     let (_folder, issuers) = open(&json!({ "keys": [] }));
     assert_eq!(verify(&issuers, &forge().token()), Err(IssuerError::KeyNotNamed));
-    // An issuer that gives its keys no names, while one follows the other; and one that has a great many.
+    // An issuer without `kid`s: first during a rotation, then with too many keys.
     let unnamed = |seed| {
         let mut key = jwk_of(&Secret::ed25519(seed), "");
         key.as_object_mut().unwrap().remove("kid");
@@ -645,7 +645,7 @@ fn several_issuers_are_joined_and_do_not_contradict_each_other() {
     let many = json!((0..half).map(|i| i.to_string()).collect::<Vec<_>>());
     let excess = all(&[plain().claim("groups", many.clone()), school().claim("groups", many)]);
     assert_eq!(excess, Err(IssuerError::Excess));
-    // More than a grant has room for, beside its scope.
+    // Together they exceed the size limit of a grant.
     let long = json!((0..50).map(|i| format!("{i:0150}")).collect::<Vec<_>>());
     assert!(all(&[plain().claim("groups", long.clone())]).is_ok());
     let excess = all(&[plain().claim("groups", long.clone()), school().claim("groups", long)]);
@@ -655,11 +655,11 @@ fn several_issuers_are_joined_and_do_not_contradict_each_other() {
 
 #[test]
 fn an_operator_sees_values_and_a_peer_none() {
-    // [ISS-15] What the node gives back is one word without values; what the operator's check gives has them.
+    // [ISS-15] The node's error has no values; the operator's check includes them.
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("corp.jwks.json"), keys().to_string()).unwrap();
     let check = IssuerCheck::new(&config(folder.path(), "").issuers[0]).unwrap();
-    // A key that no algorithm of this issuer's uses is as good as none.
+    // A key that fits none of the issuer's algorithms is ignored.
     let trouble = |kid: &str| {
         check.keys().iter().find(|key| key.kid.as_deref() == Some(kid)).unwrap().trouble
     };
@@ -667,7 +667,7 @@ fn an_operator_sees_values_and_a_peer_none() {
     assert_eq!((trouble("es"), trouble("weak")), (None, Some(KeyTrouble::RsaSize { bits: 1_024 })));
     let plain = || Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").header("kid", "ed");
     let now = NOW * 1_000_000;
-    // Without a persona its nonce is not looked at.
+    // Without a persona, the nonce is not checked.
     assert!(check.judge(&plain().without("nonce").token(), None, now).is_ok());
     for (forge, says) in [
         (plain().claim("iss", "x"), "from another issuer: iss is \"x\", not https://login.example"),
@@ -722,7 +722,7 @@ fn a_file_is_read_again_when_it_changed_and_the_old_keys_stay_where_that_fails()
     fs::remove_dir(&path).unwrap();
     put(&of(3, "b").to_string());
     assert_eq!((check(2, "b"), check(3, "b")), (Err(IssuerError::Signature), Ok(())));
-    // What is withdrawn is withdrawn.
+    // An empty set withdraws all keys.
     put(r#"{"keys":[]}"#);
     assert_eq!(check(3, "b"), Err(IssuerError::UnknownKey));
 }
@@ -765,12 +765,12 @@ async fn a_reload_takes_new_issuers_over() {
     assert_eq!(node.reload(&more).await.unwrap(), Vec::<&str>::new());
     let new = node.issuers();
     assert_eq!(new.names().collect::<Vec<_>>(), ["corp", "x"]);
-    // Those that were known keep their keys; none were got of the other one.
+    // The existing issuer retains its keys; the new one has none yet.
     assert!(std::sync::Arc::ptr_eq(&old.0[0].source, &new.0[0].source));
     let forge = || Forge::new(Secret::es256(1)).header("alg", "ES256").header("kid", "es");
     assert_eq!(verify(&new, &forge().claim("iss", "x").token()), Err(IssuerError::NoKeys));
     assert!(verify(&new, &forge().token()).is_ok());
-    // One that can't be opened leaves all as it was.
+    // If an issuer fails to load, nothing changes.
     let mut bad = before.clone();
     bad.issuers[0].jwks = "/nonexistent".parse().unwrap();
     let error = node.reload(&bad).await.unwrap_err().to_string();

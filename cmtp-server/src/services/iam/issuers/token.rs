@@ -1,4 +1,4 @@
-//! An outside token, taken apart; nothing of it is believed yet.
+//! Parsing of an identity provider's token, before verification.
 
 use cmtp_spec::limits;
 use data_encoding::BASE64URL_NOPAD;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::error::{IssuerError, IssuerRefusal};
 use super::json;
 
-/// The parts of a token.
+/// The parts of an unverified token.
 #[derive(Debug)]
 pub(super) struct OutsideToken<'a> {
     pub(super) algorithm: String,
@@ -15,13 +15,13 @@ pub(super) struct OutsideToken<'a> {
     pub(super) claims: Map<String, Value>,
     /// Header and claims as they were signed.
     pub(super) signed: &'a str,
-    /// Base64url.
+    /// The signature, in base64url.
     pub(super) signature: &'a str,
 }
 
 impl<'a> OutsideToken<'a> {
     pub(super) fn read(token: &'a str) -> Result<Self, IssuerRefusal> {
-        // [ISS-2] A node MUST refuse a token longer than `outside-token-max`.
+        // [ISS-2] A node MUST reject a token longer than `outside-token-max`.
         if token.len() as u64 > limits::OUTSIDE_TOKEN_MAX {
             let (length, max) = (token.len(), limits::OUTSIDE_TOKEN_MAX);
             return Err(IssuerError::TooLong.on(format_args!("{length} bytes, {max} at most")));
@@ -47,7 +47,7 @@ impl<'a> OutsideToken<'a> {
         Ok(Self { algorithm, kid, claims: object("claims", &claims)?, signed, signature })
     }
 
-    /// [ISS-4] Whether `iss` equals the claim byte for byte.
+    /// [ISS-4] Returns whether the `iss` claim equals `iss` byte for byte.
     pub(super) fn is_of(&self, iss: &str) -> bool {
         self.claims.get("iss").and_then(Value::as_str) == Some(iss)
     }
@@ -58,13 +58,13 @@ impl<'a> OutsideToken<'a> {
     }
 }
 
-/// A claim as a refusal shows it.
+/// Formats a claim for an error message.
 pub(super) fn shown(claim: Option<&Value>) -> String {
     claim.map_or_else(|| "missing".to_owned(), Value::to_string)
 }
 
 fn decode(name: &str, part: &str) -> Result<Vec<u8>, IssuerRefusal> {
-    // [ISS-2] Canonical base64url without padding; this decoder refuses stray bits.
+    // [ISS-2] Canonical base64url without padding. This decoder rejects stray bits.
     let decoded = BASE64URL_NOPAD.decode(part.as_bytes());
     decoded.map_err(|error| IssuerError::Encoding.on(format_args!("{name}: {error}")))
 }
@@ -74,7 +74,7 @@ fn object(name: &str, bytes: &[u8]) -> Result<Map<String, Value>, IssuerRefusal>
 }
 
 fn check_header(header: &Map<String, Value>) -> Result<(), IssuerRefusal> {
-    // [ISS-3] A node MUST refuse a header with one of these.
+    // [ISS-3] A node MUST reject a header with any of these members.
     if let Some(member) = NEVER.iter().find(|member| header.contains_key(**member)) {
         return Err(IssuerError::Header.on(member));
     }
@@ -86,10 +86,11 @@ fn check_header(header: &Map<String, Value>) -> Result<(), IssuerRefusal> {
         }
         Some(_) => false,
     };
-    // [ISS-3] And one whose `typ`, where there is one, is neither `JWT` nor `at+jwt`.
+    // [ISS-3] `typ`, if present, must be `JWT` or `at+jwt`.
     if is_known { Ok(()) } else { Err(IssuerError::Type.on(shown(header.get("typ")))) }
 }
 
-/// What some issuers add about their keys (`jku`, `x5u`, `x5c`) is ignored, as everything else.
+/// Forbidden header members. Unknown members are ignored, as are `jku`, `x5u` and `x5c`, which some
+/// issuers add.
 const NEVER: [&str; 3] = ["jwk", "crit", "b64"];
 const TYPES: [&str; 2] = ["jwt", "at+jwt"];

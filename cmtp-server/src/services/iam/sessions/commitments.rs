@@ -1,4 +1,6 @@
-//! Where the journal has what personas committed to. A persona costs its maker nothing, so that it must cost the node little.
+//! An index of recovery commitments in the journal.
+//!
+//! Personas are free to create, so each must cost the node very little memory.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -6,31 +8,32 @@ use std::hash::{BuildHasher, RandomState};
 use cmtp_codec::PublicKey;
 use cmtp_codec::session::Random;
 
-/// Finds the consent with which a persona committed to a recovery key first, and knows whom such a key revoked.
+/// Maps each persona to the consent with its first recovery commitment, and tracks which personas a
+/// recovery key has revoked.
 #[derive(Debug, Default)]
 pub(crate) struct Commitments {
-    /// By a hash under a key of this process, so that nobody can make two personas that have the same.
+    /// Keyed by a hash with a per-process secret, so that an attacker can't construct a collision.
     places: HashMap<u64, Place>,
     hasher: RandomState,
-    /// Of consents that were erased since the node started.
+    /// Commitments whose consents have been erased since the node started.
     erased: HashMap<PublicKey, Random>,
 }
 
-/// Where a persona's first commitment is.
+/// The location of a persona's first commitment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Committed {
-    /// In the consent with this entry.
+    /// In the consent at this journal index.
     At(u64),
-    /// Nowhere else any more.
+    /// Only in memory, because the consent was erased.
     To(Random),
 }
 
-/// The index of an entry, and in the lowest bit whether the persona was revoked by its recovery key.
+/// A journal index, with the lowest bit set if the persona was revoked by its recovery key.
 #[derive(Clone, Copy, Debug)]
 struct Place(u64);
 
 impl Place {
-    /// Of a persona whose consent is not to be found.
+    /// The index for a persona whose consent is unknown.
     const NOWHERE: u64 = u64::MAX >> 1;
 
     const fn index(self) -> u64 {
@@ -63,14 +66,14 @@ impl Commitments {
         (index != Place::NOWHERE).then_some(Committed::At(index))
     }
 
-    /// Takes a commitment of the consent with this entry.
+    /// Records the commitment in the consent at `index`.
     pub(crate) fn take(&mut self, persona: &PublicKey, index: u64) {
         let place = self.place(persona);
         // [SES-18] A later commitment of a persona MUST NOT replace its first one.
         *place = place.at(index.min(place.index()));
     }
 
-    /// The consent with this entry is about to be erased.
+    /// Preserves the commitment in the consent at `index`, which is about to be erased.
     pub(crate) fn keep(&mut self, persona: &PublicKey, index: u64, recovery: Random) {
         if self.find(persona) == Some(Committed::At(index)) {
             self.erased.insert(*persona, recovery);
@@ -105,7 +108,7 @@ mod tests {
         let mut all = Commitments::default();
         let (one, other) = (PublicKey([1; 32]), PublicKey([2; 32]));
         all.take(&one, 7);
-        // The journal says which was first, whichever was applied first.
+        // Journal order decides, not the order of application.
         all.take(&one, 5);
         all.take(&one, 9);
         assert_eq!((all.find(&one), all.find(&other)), (Some(Committed::At(5)), None));
@@ -117,7 +120,7 @@ mod tests {
         all.revoke(&one);
         all.revoke(&other);
         assert!(all.is_stolen(&one) && all.is_stolen(&other));
-        // Its consent was erased before the node started: nothing is known but that.
+        // If the consent was erased before the node started, only the revocation is known.
         assert_eq!((all.find(&other), all.len()), (None, 2));
     }
 }

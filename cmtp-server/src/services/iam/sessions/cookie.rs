@@ -1,4 +1,5 @@
-//! What a node has a client keep between two messages of the handshake. Nobody else can read or change it.
+//! Encrypted cookies that carry the handshake state between messages. Only the node can read or
+//! modify them.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use cmtp_client::entropy::{self, NoEntropy};
@@ -8,27 +9,29 @@ use cmtp_spec::limits;
 
 use crate::services::iam::sessions::SessionFault;
 
-/// Seals cookies and opens them.
+/// Seals and opens cookies.
 #[derive(Debug)]
 pub(crate) struct Cookies(Option<LessSafeKey>);
 
-/// What a cookie holds.
+/// The plaintext of a cookie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cookie {
-    /// The messages so far: 2 after a call, 4 after a confirm.
+    /// Number of messages so far: 2 after a call, 4 after a confirm.
     pub(crate) step: u8,
-    /// th of that step.
+    /// The transcript hash at that step.
     pub(crate) transcript: Digest,
     pub(crate) persona: PublicKey,
-    /// When it was made, microseconds since 1970.
+    /// Creation time in microseconds since 1970.
     pub(crate) made: u64,
-    /// What else the next message needs.
+    /// Additional state for the next message.
     pub(crate) rest: Vec<u8>,
 }
 
 impl Cookies {
-    /// Cookies of this process and no other: a cookie is for one connection, which does not outlive it, so that nothing on a
-    /// disk, and no copy of it, can make one.
+    /// Creates a random key for this process.
+    ///
+    /// A cookie is bound to a connection, which can't outlive the process. The key is therefore
+    /// never stored, and no disk or backup can be used to forge a cookie.
     pub(crate) fn random() -> Result<Self, NoEntropy> {
         let mut secret = [0; 32];
         entropy::fill(&mut secret)?;
@@ -36,7 +39,7 @@ impl Cookies {
     }
 
     fn new(secret: &[u8; 32]) -> Self {
-        // 32 bytes are a key.
+        // Any 32 bytes are a valid key.
         Self(UnboundKey::new(&AES_256_GCM, secret).ok().map(LessSafeKey::new))
     }
 
@@ -56,7 +59,7 @@ impl Cookies {
         Some([&nonce[..], &text].concat())
     }
 
-    /// [SES-10] Refuses a cookie that is not its own, or was made on another connection, for another persona or step.
+    /// [SES-10] Opens a cookie, rejecting one from another node, connection, persona or step.
     pub(crate) fn open(
         &self,
         sealed: Option<&[u8]>,
@@ -77,7 +80,7 @@ impl Cookies {
         if made_for != step || of != &persona.0 {
             return Err(foreign);
         }
-        // [SES-10] Or longer than `session-cookie-lifetime` ago.
+        // [SES-10] A cookie expires after `session-cookie-lifetime`.
         let made = u64::from_be_bytes(*made);
         if now.saturating_sub(made) >= limits::SESSION_COOKIE_LIFETIME * 1_000_000 {
             return Err(SessionFault::CookieOld);
@@ -93,7 +96,7 @@ impl Cookie {
     }
 }
 
-/// Step, time, persona, transcript.
+/// Length of the fixed fields: step, time, persona and transcript.
 const HEAD: usize = 1 + 8 + 32 + 32;
 const TAG: usize = 16;
 

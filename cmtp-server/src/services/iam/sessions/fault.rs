@@ -1,66 +1,66 @@
-//! Why a message of the handshake is refused. Stays in the node: `[STA-3]`.
+//! Handshake errors. The details are not sent to the peer: `[STA-3]`.
 
 use cmtp_spec::{Status, limits, remedies};
 
 use crate::refusal::Refusal;
 use crate::services::iam::issuers::IssuerError;
 
-/// Why a message of the handshake is refused; the wire shows status and remedy.
+/// The reason that a handshake message was rejected. The peer sees only a status and a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionFault {
-    /// This node opens no sessions.
+    /// Sessions are disabled on this node.
     #[error("this node opens no sessions")]
     Closed,
-    /// AUTH stands on its stream.
+    /// The stream carries an AUTH frame.
     #[error("AUTH stands on the stream")]
     Auth,
-    /// Too many from one address.
+    /// The address exceeded its rate limit.
     #[error("too many from this address")]
     Rate,
-    /// Not the object that it should be.
+    /// The body is not the expected message.
     #[error("not the message that it should be")]
     Malformed,
-    /// No version that both have.
+    /// Client and node have no version in common.
     #[error("no version that both have")]
     Version,
-    /// The origin is by another than the persona.
+    /// The origin's actor is not the persona.
     #[error("the origin is not by the persona")]
     Persona,
-    /// No cookie, or none of this node.
+    /// The cookie is missing, or is from another node, connection, persona or step.
     #[error("not a cookie of this node's for this connection, persona and step")]
     Cookie,
-    /// A cookie that is too old.
+    /// The cookie has expired.
     #[error("the cookie is too old")]
     CookieOld,
-    /// The signature over the transcript.
+    /// The signature over the transcript is missing or invalid.
     #[error("the signature does not hold over this connection's transcript")]
     Signature,
-    /// The wanted scope.
+    /// The requested scope is malformed or too large.
     #[error("the wanted scope is malformed or too large")]
     Scope,
-    /// Something required is not given.
+    /// A required item is missing.
     #[error("something that is required is missing")]
     Missing,
-    /// A token of an outside issuer.
+    /// An identity provider's token was rejected.
     #[error("a token of an outside issuer: {0}")]
     Outside(IssuerError),
-    /// The grant does not last.
+    /// The grant has ended, was revoked or belongs to another persona.
     #[error("the grant has ended, was revoked or is another's")]
     Grant,
-    /// More than the node offers.
+    /// The consent exceeds the node's current offer.
     #[error("what was consented to is more than the node offers now")]
     Offer,
     /// The persona was revoked.
     #[error("the persona was revoked by its recovery key")]
     Stolen,
-    /// Not the key that the persona committed to.
+    /// The recovery key does not match the persona's commitment.
     #[error("the persona did not commit to this recovery key")]
     Recovery,
-    /// No room for another grant.
+    /// The node has no capacity for another grant.
     #[error("no room for another grant")]
     Full,
-    /// One of the checks that every origin passes.
+    /// The origin failed one of the checks that apply to every request.
     #[error("a check of the origin")]
     Origin,
 }
@@ -72,7 +72,7 @@ impl From<IssuerError> for SessionFault {
 }
 
 impl SessionFault {
-    /// The word under which such refusals are counted.
+    /// Returns the label under which this error is counted.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Closed => "session-closed",
@@ -96,7 +96,7 @@ impl SessionFault {
         }
     }
 
-    /// What the peer is told.
+    /// Returns the error that is sent to the peer.
     pub(crate) fn refusal(self) -> Refusal {
         match self {
             Self::Rate => {
@@ -122,5 +122,5 @@ impl SessionFault {
     }
 }
 
-/// Seconds in which `session-rate` gives back some.
+/// Seconds to wait for the `session-rate` allowance to refill.
 const RATE_AFTER: u64 = 1;

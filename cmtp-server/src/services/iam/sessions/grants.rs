@@ -1,4 +1,4 @@
-//! The table of grants and revocations. Rebuilt from the journal at each start.
+//! The table of grants and revocations, rebuilt from the journal at startup.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write;
@@ -16,32 +16,34 @@ use crate::services::iam::sessions::commitments::Commitments;
 use crate::services::iam::sessions::{Kept, SessionFault};
 use crate::share::holders::Holders;
 
-/// Grants that last, and what was revoked.
+/// Active grants and revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
     most: Most,
     grants: HashMap<GrantName, Begun>,
     holders: Holders,
-    /// By their end, to drop those that are over.
+    /// Grants ordered by end time, for expiry.
     ends: BTreeSet<(u64, GrantName)>,
-    /// Grants that were ended before their time: a consent that is sent again must not begin them anew.
+    /// Ended grants, remembered so that a retried consent can't reactivate them.
     ended: HashMap<GrantName, u64>,
-    /// The operator's tokens, with the time from which none of that kind can be valid any more.
+    /// Revoked operator tokens, each with the time by which it must have expired.
     tokens: HashMap<String, u64>,
-    /// Those that have a grant, or whose grants were ended a while ago.
+    /// Personas that have a grant or were revoked recently.
     personas: HashMap<PublicKey, Persona>,
-    /// By the time from which nothing can be valid any more that was ended then, microseconds since 1970.
+    /// Persona revocations, ordered by the time at which everything they cover has expired, in
+    /// microseconds since 1970.
     hangups: BTreeSet<(u64, PublicKey)>,
     pub(crate) commitments: Commitments,
-    /// The clock by which entries are forgotten. One wrong reading must not undo a revocation or end every session.
+    /// The clock for dropping entries. One wrong reading must not undo a revocation or end every
+    /// session.
     clock: Option<SteadyClock>,
 }
 
-/// What there is room for.
+/// Capacity limits of the table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Most {
     pub(crate) grants: u64,
-    /// Whose commitments are found again.
+    /// Maximum number of personas with a recovery commitment.
     pub(crate) personas: u64,
 }
 
@@ -51,63 +53,64 @@ impl Default for Most {
     }
 }
 
-/// A grant that lasts.
+/// An active grant.
 #[derive(Debug)]
 struct Begun {
     kept: Arc<Kept>,
     index: Index,
-    /// Where its consent came from; `None` where only the journal knows of it.
+    /// Source address of the consent, or `None` if the grant was restored from the journal.
     address: Option<IpAddr>,
 }
 
-/// A grant as it is shown to who runs the node.
+/// A grant as listed for the operator, with the source address of its consent.
 pub(crate) type Listed = (GrantName, Arc<Kept>, Option<IpAddr>);
 
-/// The index of an entry: what comes first in the journal came first, whatever was applied first.
+/// The index of a journal entry. Journal order takes precedence over the order of application.
 type Index = u64;
 
-/// What is known of a persona.
+/// A persona's grants and revocation state.
 #[derive(Clone, Debug, Default)]
 struct Persona {
     grants: BTreeSet<GrantName>,
-    /// What was issued to it up to then is refused, microseconds since 1970.
+    /// Tokens issued up to this time are rejected, in microseconds since 1970.
     revoked_to: u64,
-    /// And what was offered: set before the revocation is in the journal, so that no consent slips in behind it.
+    /// Offers made up to this time are rejected. Set before the revocation is journalled, so that
+    /// no consent can race past it.
     withdrawn_to: u64,
-    /// The entry that ended its grants last.
+    /// The journal entry that last revoked its grants.
     ended_by: Option<Index>,
 }
 
-/// What is revoked.
+/// The subject of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Revoked {
     Grant(GrantName),
-    /// A token of the operator's, and when none of its kind can be valid any more.
+    /// An operator token, and the time by which it must have expired.
     Token(String, u64),
-    /// What was issued to a persona up to then.
+    /// Everything issued to a persona up to the given time.
     Persona(PublicKey, u64),
-    /// A persona for good, by its recovery key.
+    /// A persona, revoked permanently with its recovery key.
     Stolen(PublicKey),
 }
 
 impl Grants {
-    /// With room for so much.
+    /// Sets the capacity limits.
     pub(crate) fn with_room(self, most: Most) -> Self {
         Self { most, ..self }
     }
 
-    /// The grant, where it lasts.
+    /// Returns the grant if it is active.
     pub(crate) fn find(&self, name: GrantName, now: u64) -> Option<Arc<Kept>> {
         let kept = &self.grants.get(&name)?.kept;
         (!kept.is_over(now)).then(|| Arc::clone(kept))
     }
 
-    /// Whether the grant is known, ended or not.
+    /// Returns whether the grant is known, even if it has ended.
     pub(crate) fn has(&self, name: GrantName) -> bool {
         self.grants.contains_key(&name) || self.ended.contains_key(&name)
     }
 
-    /// Whether a token of the operator's is revoked.
+    /// Returns whether an operator token is revoked.
     pub(crate) fn is_revoked(&self, id: &str, holder: &PublicKey, issued_at: u64) -> bool {
         let of_persona = self
             .personas
@@ -116,12 +119,12 @@ impl Grants {
         of_persona || self.tokens.contains_key(id) || self.is_stolen(holder)
     }
 
-    /// Whether a persona was revoked for good.
+    /// Returns whether a persona was revoked permanently.
     pub(crate) fn is_stolen(&self, persona: &PublicKey) -> bool {
         self.commitments.is_stolen(persona)
     }
 
-    /// The grants of a persona that last.
+    /// Returns a persona's active grants, oldest first.
     pub(crate) fn of(&self, persona: &PublicKey, now: u64) -> Vec<(GrantName, Arc<Kept>)> {
         let names = self.personas.get(persona).into_iter().flat_map(|persona| &persona.grants);
         let own = names.filter_map(|name| Some((*name, self.find(*name, now)?)));
@@ -130,7 +133,7 @@ impl Grants {
         own
     }
 
-    /// At most `max` grants that last, by their end, and of one end by their name: those behind `after`.
+    /// Returns up to `max` active grants after the cursor `after`, ordered by end time and name.
     pub(crate) fn page(
         &self,
         after: Option<(u64, GrantName)>,
@@ -145,7 +148,9 @@ impl Grants {
         listed.take(max).collect()
     }
 
-    /// Whether a consent to what was offered at `offered` may make this grant: the one that it made before, or a new one.
+    /// Checks whether a consent to an offer made at `offered` may create this grant.
+    ///
+    /// Returns the existing grant if the consent is a retry, or `None` if the grant is new.
     pub(crate) fn admits(
         &mut self,
         name: GrantName,
@@ -159,7 +164,7 @@ impl Grants {
         if self.grants.contains_key(&name) {
             return self.find(name, now).map(Some).ok_or(SessionFault::Grant);
         }
-        // [SES-11] Or 401 where the grant has ended.
+        // [SES-11] A retried consent gets 401 if its grant has ended.
         if self.is_withdrawn(persona, offered) || self.ended.contains_key(&name) {
             return Err(SessionFault::Grant);
         }
@@ -169,32 +174,33 @@ impl Grants {
         if self.has_room(persona, address) { Ok(None) } else { Err(SessionFault::Full) }
     }
 
-    /// [SES-14] Nobody has more grants than are left free.
+    /// [SES-14] Limits each holder to as many grants as remain free.
     fn has_room(&self, persona: &PublicKey, address: IpAddr) -> bool {
         let free = self.most.grants.saturating_sub(self.grants.len() as u64);
         self.holders.allow((*persona, Some(address)), free)
     }
 
-    /// Whether a commitment of the persona would be found again.
+    /// Returns whether there is capacity to track this persona's recovery commitment.
     pub(crate) fn may_commit(&self, persona: &PublicKey) -> bool {
         self.commitments.len() < self.most.personas || self.commitments.has(persona)
     }
 
-    /// What was offered to a persona up to `to` is not to be consented to any more.
+    /// Invalidates the offers made to a persona up to the time `to`.
     pub(crate) fn withdraw(&mut self, persona: &PublicKey, to: u64) {
-        // Neither a token nor a cookie that was made up to then lives longer.
+        // No token or cookie created by `to` lives longer than this.
         let over = to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
         self.hangups.insert((over, *persona));
         let persona = self.personas.entry(*persona).or_default();
         persona.withdrawn_to = persona.withdrawn_to.max(to);
     }
 
-    /// [SES-15] Whether what was offered then is over by a hangup, which may not be in the journal yet.
+    /// [SES-15] Returns whether a revocation, which may not be journalled yet, covers an offer made
+    /// at `offered`.
     pub(crate) fn is_withdrawn(&self, persona: &PublicKey, offered: u64) -> bool {
         self.personas.get(persona).is_some_and(|it| it.withdrawn_to >= offered)
     }
 
-    /// Takes a grant that the journal holds in this entry.
+    /// Applies the grant in the journal entry at `index`.
     pub(crate) fn begin(
         &mut self,
         name: GrantName,
@@ -204,7 +210,7 @@ impl Grants {
         if kept.recovery.is_some() {
             self.commitments.take(&kept.persona, index);
         }
-        // [SES-11] A consent that is sent again MUST make no second grant.
+        // [SES-11] A retried consent MUST NOT create a second grant.
         if let Some(begun) = self.grants.get_mut(&name) {
             begun.index = index.min(begun.index);
             return;
@@ -222,7 +228,7 @@ impl Grants {
         }
     }
 
-    /// Takes a revocation that the journal holds in this entry.
+    /// Applies the revocation in the journal entry at `index`.
     pub(crate) fn revoke(&mut self, revoked: &Revoked, index: Index) {
         match revoked {
             Revoked::Grant(name) => self.end(*name),
@@ -234,7 +240,7 @@ impl Grants {
                 persona.revoked_to = persona.revoked_to.max(*to);
             }
             Revoked::Stolen(persona) => {
-                // Whatever it was granted, and will be.
+                // Covers past and future grants.
                 self.end_all(persona, Index::MAX);
                 self.commitments.revoke(persona);
             }
@@ -264,7 +270,7 @@ impl Grants {
         self.holders.remove((kept.persona, address));
         if let Some(persona) = self.personas.get_mut(&kept.persona) {
             persona.grants.remove(&name);
-            // [SES-14] A persona without a grant needs no room, unless it was hung up just now.
+            // [SES-14] A persona without grants needs no entry, unless it was revoked recently.
             if persona.grants.is_empty() && persona.withdrawn_to == 0 {
                 self.personas.remove(&kept.persona);
             }
@@ -284,7 +290,7 @@ impl Grants {
         }
     }
 
-    /// Forgets what time ended, and what time would have.
+    /// Drops expired grants, and revocations that cover only expired tokens and offers.
     fn drop_ended(&mut self, now: u64) {
         self.drop_grants(now);
         while let Some(&(over, persona)) = self.hangups.first()
@@ -300,7 +306,7 @@ impl Grants {
     fn forget_hangup(&mut self, persona: &PublicKey, now: u64) {
         let Some(known) = self.personas.get_mut(persona) else { return };
         let over = known.withdrawn_to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
-        // A later one is over later.
+        // A later revocation of the same persona extends the period.
         if over < now {
             (known.withdrawn_to, known.revoked_to, known.ended_by) = (0, 0, None);
             if known.grants.is_empty() {
@@ -311,7 +317,7 @@ impl Grants {
 }
 
 impl Revoked {
-    /// The content of its entry.
+    /// Formats the content of the revocation's journal entry.
     pub(crate) fn to_line(&self) -> String {
         let mut line = String::new();
         // Writing to a string does not fail.
@@ -324,10 +330,11 @@ impl Revoked {
         line
     }
 
-    /// Reads what [`Revoked::to_line`] writes, and nothing else.
+    /// Parses exactly the format that [`Revoked::to_line`] writes.
     pub(crate) fn from_line(line: &str) -> Option<Self> {
         let revoked = Self::read(line)?;
-        // [CNV-5] There is one spelling: a number is read with a sign or zeros before it, too.
+        // [CNV-5] Only the canonical form is valid, but `parse` also accepts a sign or leading
+        // zeros.
         (revoked.is_sound() && revoked.to_line() == line).then_some(revoked)
     }
 
@@ -410,7 +417,7 @@ mod tests {
         assert!(
             grants.admits(A, (&persona(1), HOME), (16 * SECOND, 16 * SECOND)).unwrap().is_some()
         );
-        // Its cookie may be good for longer than the grant was.
+        // The cookie may outlive the grant.
         let again = |at: u64| (10 * SECOND, at * SECOND);
         assert_eq!(grants.admits(A, (&persona(1), HOME), again(20)), Err(SessionFault::Grant));
         let old = 10 + limits::SESSION_COOKIE_LIFETIME;
@@ -441,7 +448,7 @@ mod tests {
     #[test]
     fn all_grants_can_be_had_a_page_at_a_time() {
         let mut grants = Grants::default();
-        // Two end in the same second, and one is over.
+        // Two end in the same second, and one has expired.
         for (number, ends) in [(1, 20), (2, 30), (3, 30), (4, 40), (5, 9)] {
             grants.begin(GrantName([number; 16]), (kept(number, 1, ends), Some(HOME)), 0);
         }
@@ -465,12 +472,12 @@ mod tests {
         assert!(grants.is_revoked("op.x", &persona(1), 20));
         assert!(!grants.is_revoked("op.x", &persona(1), 21));
         let later = GrantName([3; 16]);
-        // What stands in the journal before the hangup is over by it, whichever was applied first.
+        // A grant journalled before the revocation is revoked, whichever was applied first.
         grants.begin(later, (kept(1, 21, 90), None), 4);
         assert!(grants.find(later, 0).is_none());
         grants.begin(later, (kept(1, 21, 90), None), 6);
         assert!(grants.find(later, 0).is_some());
-        // [SES-15] And so is a consent to what was offered before.
+        // [SES-15] A consent to an earlier offer is rejected too.
         let other = GrantName([4; 16]);
         let offered = |at| (at, 25 * SECOND);
         assert_eq!(
@@ -491,7 +498,7 @@ mod tests {
         let most = Most { grants: 64, personas: 12 };
         let mut grants = Grants::default().with_room(most);
         let mut number = 0;
-        // Consents of these personas from one address, in turns, until one is refused.
+        // Sends consents from one address, cycling through the personas, until one is rejected.
         let mut fill = |grants: &mut Grants, address: &str, personas: Range<u8>| {
             let address = address.parse().unwrap();
             let taken = personas.cycle().take_while(|&seed| {
@@ -509,10 +516,10 @@ mod tests {
         assert_eq!(fill(&mut grants, "192.0.2.1", 1..9), 32, "as many as are left");
         assert_eq!(fill(&mut grants, "192.0.2.2", 1..9), 0, "of the same network");
         assert_eq!(fill(&mut grants, "198.51.100.1", 20..24), 16);
-        // No more commitments are found again than that.
+        // The commitment table is full.
         assert_eq!(fill(&mut grants, "203.0.113.4", 40..41), 0);
         assert!(grants.may_commit(&persona(1)) && !grants.may_commit(&persona(40)));
-        // None ended early for it, and what is sent again needs no room.
+        // No grant was evicted, and a retried consent needs no capacity.
         assert!(grants.find(GrantName([1; 16]), 0).is_some());
         let again = grants.admits(GrantName([1; 16]), (&persona(1), HOME), (1, 1));
         assert!(again.unwrap().is_some());
@@ -534,7 +541,7 @@ mod tests {
         assert_eq!(admits(&mut grants, 90, 90), Ok(None));
         grants.drop_ended(90 * SECOND);
         assert_eq!((grants.personas.len(), grants.commitments.len()), (0, 1));
-        // Who hangs up is known as long as something from before may come.
+        // A revoked persona is remembered while an earlier token or offer could still be valid.
         grants.revoke(&Revoked::Persona(persona(1), 100 * SECOND), 3);
         let over = 100 + limits::TOKEN_LIFETIME_MAX;
         assert_eq!(admits(&mut grants, 100, over), Err(SessionFault::Grant));
@@ -549,18 +556,18 @@ mod tests {
         // [SES-11] [SES-15]
         let mut grants = Grants::default();
         grants.begin(A, (kept(1, 10, 90), None), 1);
-        // The consent that was sent again is no later grant.
+        // A retried consent does not count as a later grant.
         grants.begin(A, (kept(1, 11, 91), None), 3);
         grants.revoke(&Revoked::Persona(persona(1), 20 * SECOND), 2);
         assert!(grants.find(A, 0).is_none());
-        // A hangup that is still on its way to the journal ends what was offered before.
+        // A revocation that is not yet journalled already invalidates earlier offers.
         grants.withdraw(&persona(2), 20 * SECOND);
         let offered = |at: u64| (at * SECOND, 21 * SECOND);
         assert_eq!(grants.admits(B, (&persona(2), HOME), offered(20)), Err(SessionFault::Grant));
         assert_eq!(grants.admits(B, (&persona(2), HOME), offered(21)), Ok(None));
-        // Not, of what the operator issued, more than it says once it is there.
+        // Operator tokens are unaffected until it is journalled.
         assert!(!grants.is_revoked("op.x", &persona(2), 20));
-        // Whose key is stolen has nothing more, whatever was applied first.
+        // A stolen persona loses all grants, whichever was applied first.
         grants.begin(B, (kept(2, 10, 90), None), 9);
         grants.revoke(&Revoked::Stolen(persona(2)), 8);
         assert!(grants.find(B, 0).is_none());
@@ -611,7 +618,7 @@ mod tests {
         }
     }
 
-    /// As the vectors have it: a text from 2^53 on.
+    /// Encodes a number as the vectors do: as a string from 2^53 up.
     fn number(value: u64) -> Value {
         if value < 1 << 53 { value.into() } else { value.to_string().into() }
     }

@@ -1,4 +1,4 @@
-//! One message of the handshake: what it must be, and what is answered.
+//! Validation of handshake messages, and the responses to them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::services::iam::sessions::{Kept, Revoked, SessionFault, Sessions};
 use crate::services::iam::token::mint;
 use crate::services::service::Reply;
 
-/// A message as it came.
+/// A received handshake message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HandshakeMessage<'a> {
     pub(crate) body: &'a [u8],
@@ -29,38 +29,39 @@ pub(crate) struct HandshakeMessage<'a> {
     pub(crate) actor: PublicKey,
 }
 
-/// Answers the messages that come over one connection.
+/// Handles the handshake messages of one connection.
 pub(crate) struct Handshake<'a> {
     pub(crate) sessions: &'a Sessions,
     pub(crate) settings: &'a SessionSettings,
     pub(crate) issuers: &'a Issuers,
-    /// Those that the node shows now.
+    /// The node's current keys.
     pub(crate) keys: &'a NodeKeys,
-    /// E_s.
+    /// The connection's TLS exporter value, E_s.
     pub(crate) exporter: [u8; 32],
-    /// Where the persona is.
+    /// The client's address.
     pub(crate) address: IpAddr,
     /// Microseconds since 1970.
     pub(crate) now: u64,
 }
 
-/// What a message came to.
+/// The result of handling a message.
 pub(crate) struct Made {
     pub(crate) reply: Reply,
-    /// What is in force once the answer is durable, and when it was offered, microseconds since 1970.
+    /// The grant to activate once the response is durable, and the time of its offer in
+    /// microseconds since 1970.
     pub(crate) grant: Option<((GrantName, Kept), u64)>,
-    /// What is to be durable before the answer is.
+    /// A revocation that must be durable before the response is.
     pub(crate) revoked: Option<Revoked>,
 }
 
 impl Handshake<'_> {
-    /// Takes a message to one of the targets that need no token.
+    /// Handles a message to one of the targets that need no token.
     pub(crate) fn take(
         &self,
         target: SessionTarget,
         said: HandshakeMessage<'_>,
     ) -> Result<Made, SessionFault> {
-        // [SES-10] A node keeps nothing of a handshake before consent: these take `self` as it is.
+        // [SES-10] A node stores nothing before consent, so these only need `&self`.
         match target {
             SessionTarget::Hello => self.hello(said).map(Made::reply),
             SessionTarget::Answer => self.answer(said).map(Made::reply),
@@ -76,11 +77,11 @@ impl Handshake<'_> {
         if hello.persona != said.actor {
             return Err(SessionFault::Persona);
         }
-        // [SES-7] A node MUST refuse a hello without a version that it has.
+        // [SES-7] A node MUST reject a hello that offers no supported version.
         if !hello.versions.contains(&VERSION) {
             return Err(SessionFault::Version);
         }
-        // [SES-16] From then on the persona is refused for good: its hellos, too.
+        // [SES-16] A stolen persona is rejected permanently, including its hellos.
         if self.sessions.grants().is_stolen(&hello.persona) {
             return Err(SessionFault::Stolen);
         }
@@ -92,7 +93,7 @@ impl Handshake<'_> {
         self.ask_on(said.actor, transcript, &call, Vec::new())
     }
 
-    /// What the node asks for.
+    /// Lists the items that the node requests from the client.
     fn asks(&self) -> Vec<Ask> {
         let required = self.settings.require_recovery;
         let recovery = Ask { what: RECOVERY.to_owned(), required };
@@ -112,7 +113,7 @@ impl Handshake<'_> {
             None => self.settings.scope(),
             Some(wanted) => {
                 let wanted = wanted.parse().map_err(|_not_a_scope| SessionFault::Scope)?;
-                // [SES-8] What a node offers MUST NOT be wider than the wanted scope.
+                // [SES-8] The offer MUST NOT be wider than the requested scope.
                 common(&self.settings.scope(), &wanted).ok_or(SessionFault::Scope)?
             }
         };
@@ -126,7 +127,7 @@ impl Handshake<'_> {
             ends: begun.saturating_add(self.settings.grant_seconds),
             token_seconds: self.settings.token_seconds,
         };
-        // Too wide a scope for a token is told before anybody consents to it.
+        // Mint a trial token, so that an oversized scope fails before the user consents.
         self.mint(GrantName([0; 16]), &kept, begun, None)?;
         let granted = kept.to_granted();
         let confirm = Confirm {
@@ -148,21 +149,22 @@ impl Handshake<'_> {
         if grants.is_stolen(&said.actor) {
             return Err(SessionFault::Stolen);
         }
-        // [SES-11] A consent that is sent again MUST make no second grant: the same token is answered.
+        // [SES-11] A retried consent MUST NOT create a second grant; it gets the same token.
         let from = (&said.actor, self.address);
         let kept = match grants.admits(name, from, (cookie.made, self.now))? {
             Some(kept) => (*kept).clone(),
             None => {
                 let offered = granted?;
-                // [SES-8] What the node would not offer now is no grant, whoever says that it did.
+                // [SES-8] The offer must still be within the current settings, whatever the cookie
+                // says.
                 if !offered.is_within(self.settings) {
                     return Err(SessionFault::Offer);
                 }
-                // A person took some time to decide.
+                // The grant starts now, since the user may have taken a while to decide.
                 offered.begun_at(self.now / 1_000_000)
             }
         };
-        // [SES-14] A commitment that can't be found again would be an empty promise.
+        // [SES-14] Don't accept a recovery commitment that the node has no capacity to track.
         if kept.recovery.is_some() && !grants.may_commit(&said.actor) {
             return Err(SessionFault::Full);
         }
@@ -178,7 +180,7 @@ impl Handshake<'_> {
         self.verify(said, transcript)?;
         let renew = read::<Renew>(said.body)?;
         let kept = self.sessions.grants().find(renew.grant, self.now);
-        // [SES-12] A node MUST refuse a renewal of a grant that it does not have.
+        // [SES-12] A node MUST reject the renewal of an unknown grant.
         let kept = kept.filter(|kept| kept.persona == said.actor).ok_or(SessionFault::Grant)?;
         let now = self.now / 1_000_000;
         self.issue(renew.grant, &kept, now, Some(now))
@@ -192,7 +194,7 @@ impl Handshake<'_> {
         })?;
         let persona = statement.persona;
         let is_revoked = self.sessions.grants().is_stolen(&persona);
-        // [SES-16] Only where the persona's first commitment at this node is to that key.
+        // [SES-16] The key must match the persona's first commitment at this node.
         let committed = self.sessions.recovery(&persona).ok_or(SessionFault::Recovery)?;
         let believed = statement.verify(&RecoveryCommitment(committed.0));
         believed.map_err(|_other_key| SessionFault::Recovery)?;
@@ -201,7 +203,7 @@ impl Handshake<'_> {
         Ok(Made { reply: json(Vec::new(), body.into_bytes()), grant: None, revoked })
     }
 
-    /// Sends a message that the next one has to follow.
+    /// Builds a signed reply, with the cookie that the client's next message must carry.
     fn ask_on<M: Message>(
         &self,
         persona: PublicKey,
@@ -216,7 +218,7 @@ impl Handshake<'_> {
         let cookie = Cookie { step, transcript: hash, persona, made: self.now, rest };
         let cookie = self.sessions.cookies.seal(&cookie, &self.exporter);
         let cookie = cookie.ok_or(SessionFault::Full)?;
-        // The largest scope of a token fits; a node with more groups than that has to name fewer.
+        // The largest token scope fits. If the groups overflow the cookie, fewer must be sent.
         if cookie.len() as u64 > limits::SESSION_COOKIE_MAX {
             return Err(SessionFault::Scope);
         }
@@ -224,7 +226,8 @@ impl Handshake<'_> {
         Ok(json(fields, body))
     }
 
-    /// The cookie of the message before, and the transcript up to this one, whose signature holds.
+    /// Opens the previous step's cookie, extends its transcript with this message, and verifies the
+    /// signature over it.
     fn signed(
         &self,
         said: HandshakeMessage<'_>,
@@ -237,7 +240,7 @@ impl Handshake<'_> {
         Ok((cookie, transcript))
     }
 
-    /// [SES-9] The persona's signature.
+    /// [SES-9] Verifies the persona's signature.
     fn verify(
         &self,
         said: HandshakeMessage<'_>,
@@ -246,7 +249,7 @@ impl Handshake<'_> {
         let signature = said.signature.ok_or(SessionFault::Signature)?;
         self.parties(said.actor)
             .verify(transcript, &said.actor, &signature)
-            // Which way a signature is wrong is of no use to whoever counts.
+            // The metrics don't distinguish between kinds of bad signature.
             .map_err(|_wrong| SessionFault::Signature)
     }
 
@@ -273,14 +276,14 @@ impl Handshake<'_> {
         from: u64,
         number: Option<u64>,
     ) -> Result<String, SessionFault> {
-        // [SES-11] The `jti` of its first token is G, that of later ones `G.N`.
+        // [SES-11] The first token's `jti` is the grant name G; later ones are `G.N`.
         let id = match number {
             None => name.to_string(),
             Some(number) => format!("{name}.{number}"),
         };
         let times = (from, kept.token_end(from));
         let minted = mint(self.keys, (&kept.persona, &kept.scope), times, id);
-        // With a good key only the length can be wrong.
+        // With a valid key, minting can only fail on length.
         minted.map_err(|_too_long| SessionFault::Scope)
     }
 }
@@ -291,11 +294,13 @@ impl Made {
     }
 }
 
-/// [SES-8] The patterns of each side that the other's cover; `None` where they are too many for a token.
+/// [SES-8] Intersects two scopes by keeping each side's patterns that the other side covers.
+///
+/// Returns `None` if the result has too many patterns for a token.
 fn common(own: &Scope, wanted: &Scope) -> Option<Scope> {
     let read = covered(own.read(), wanted.read());
     let mut write = covered(own.write(), wanted.write());
-    // [CON-1] `0xA:**` is no offer to deploy.
+    // [CON-1] Offering `0xA:**` does not include permission to deploy.
     let is_offered =
         |it: &Pattern| own.write().iter().any(|own| own.names_code() && own.includes(it));
     write.retain(|it| !it.names_code() || is_offered(it));
@@ -326,9 +331,9 @@ fn json(mut fields: Vec<Field>, body: Vec<u8>) -> Reply {
 }
 
 const VERSION: u64 = 0;
-/// The commitment to a recovery key, as a call asks for it.
+/// Name under which a call message requests the recovery commitment.
 const RECOVERY: &str = "recovery";
-/// What a call asks for an outside issuer's token by.
+/// Prefix under which a call message requests an identity provider's token.
 const ISSUER: &str = "issuer:";
 
 #[cfg(test)]
@@ -366,7 +371,7 @@ mod tests {
             let patterns = texts.iter().map(|text| Pattern::parse(text).unwrap()).collect();
             Scope::new(patterns, Vec::new()).unwrap()
         };
-        // Forty of each side are covered by the other's last.
+        // Each side's last pattern covers 40 of the other's.
         assert_eq!(common(&scope(texts("a", "b")), &scope(texts("b", "a"))), None);
     }
 

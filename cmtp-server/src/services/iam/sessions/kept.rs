@@ -1,4 +1,4 @@
-//! A grant as the node keeps it.
+//! The node's representation of a grant.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use cmtp_spec::{EntryType, Opcode, Status, Step, limits};
 use crate::config::SessionSettings;
 use crate::services::iam::sessions::SessionFault;
 
-/// A grant: whose, for what, how long.
+/// A session grant: its persona, permissions and lifetime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub(crate) persona: PublicKey,
@@ -25,7 +25,7 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    /// What the journal and the answer to a consent hold.
+    /// Converts to the form used in the journal and in the response to a consent.
     pub(crate) fn to_granted(&self) -> Granted {
         Granted {
             persona: self.persona,
@@ -39,7 +39,7 @@ impl Kept {
         }
     }
 
-    /// The same read back.
+    /// Converts from the journalled form.
     pub(crate) fn from_granted(granted: Granted) -> Result<Self, SessionFault> {
         Ok(Self {
             persona: granted.persona,
@@ -55,7 +55,7 @@ impl Kept {
         })
     }
 
-    /// Whether a node with these settings offers as much.
+    /// Returns whether a node with these settings would offer this scope and these lifetimes.
     pub(crate) fn is_within(&self, settings: &SessionSettings) -> bool {
         let own = settings.scope();
         let covers = |own: &[Pattern], all: &[Pattern]| {
@@ -67,35 +67,37 @@ impl Kept {
             && covers(own.write(), self.scope.write())
     }
 
-    /// The same from another second on, for as long.
+    /// Moves the start to `begun` (seconds since 1970), preserving the duration.
     pub(crate) fn begun_at(self, begun: u64) -> Self {
         let ends = begun.saturating_add(self.ends.saturating_sub(self.begun));
         Self { begun, ends, ..self }
     }
 
-    /// Whether it is over at `now`, microseconds since 1970.
+    /// Returns whether the grant has expired at `now`, in microseconds since 1970.
     pub(crate) const fn is_over(&self, now: u64) -> bool {
         now / 1_000_000 >= self.ends
     }
 
-    /// [SES-11] The second from which no consent to it can be sent again, and it needs not be remembered.
+    /// [SES-11] Returns the second from which its consent can't be retried and the grant can be
+    /// dropped.
     pub(crate) fn sent_again_until(&self) -> u64 {
         self.begun.saturating_add(limits::SESSION_COOKIE_LIFETIME).max(self.ends)
     }
 
-    /// The second from which nothing can name it any more, nor what else the same offer made.
+    /// Returns the second from which nothing can refer to this grant, or to another from the same
+    /// offer.
     pub(crate) fn forgotten_from(&self) -> u64 {
         self.sent_again_until().saturating_add(limits::SESSION_COOKIE_LIFETIME)
     }
 
-    /// When a token made at `now` (seconds) is over.
+    /// Returns the expiry of a token issued at `now`, in seconds since 1970.
     pub(crate) fn token_end(&self, now: u64) -> u64 {
         // [SES-12] `exp` MUST NOT be after `ends`.
         now.saturating_add(self.token_seconds).min(self.ends)
     }
 }
 
-/// The grant that a consent made which is this piece.
+/// Extracts the grant from a journal record, if the record is a successful consent.
 pub(crate) fn consented(piece: &Record) -> Option<(GrantName, Kept)> {
     let Entry { entry_type, opcode, status, .. } = piece.entry;
     if entry_type != EntryType::OUTCOME || opcode != Opcode::IW || status >= Status::BAD_REQUEST {

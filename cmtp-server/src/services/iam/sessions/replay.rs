@@ -1,7 +1,7 @@
-//! Grants and revocations in the index, and what a node that starts takes from there.
+//! Index rows for grants and revocations, and their replay at startup.
 //!
-//! A row names a consent, and says no more of it than whose it is and until when it matters: the rest stands encrypted in the
-//! journal, and is gone from there when it is erased.
+//! The row of a consent has only the persona, whether it made a recovery commitment, and how long
+//! the grant is relevant. The rest is encrypted in the journal, so erasing the entry removes it.
 
 use std::io;
 
@@ -12,29 +12,29 @@ use cmtp_spec::EntryType;
 use crate::services::iam::sessions::{Grants, Revoked, consented};
 use crate::storage::index::{Index, Kept, Row};
 
-/// What an entry that matters for sessions says.
+/// The index row of a journal entry that affects sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Said {
-    /// `None` where it can't be read.
+    /// A revocation, or `None` if it is unreadable.
     Revocation(Option<Revoked>),
     Consent {
         persona: PublicKey,
         /// Whether the persona committed to a recovery key.
         has_recovery: bool,
-        /// The second from which the grant needs not be known any more.
+        /// The second from which the grant can be forgotten.
         forgotten_from: u64,
     },
 }
 
-/// A revocation that nobody can read: with it nobody knows what is to be refused.
+/// The seal of an unreadable revocation. Without its content, the node can't tell what to reject.
 #[derive(Debug)]
 pub(crate) struct Unreadable(pub(crate) Digest);
 
-/// What an entry changes.
+/// Returns the index changes for the journal entry at `at`.
 pub(crate) fn rows(at: u64, piece: &Record) -> Vec<Row> {
     let said = match piece.entry.entry_type {
         EntryType::REVOKED => Said::Revocation(revoked(piece)),
-        // What has an intent before it was answered by another service, whatever it says.
+        // An outcome that follows an intent came from another service, whatever its content.
         EntryType::OUTCOME if piece.begin == at => match consented(piece) {
             Some((_, kept)) => Said::Consent {
                 persona: kept.persona,
@@ -53,7 +53,7 @@ pub(crate) fn rows(at: u64, piece: &Record) -> Vec<Row> {
 }
 
 impl Grants {
-    /// Takes all that `index` has, in the order of the journal; `read` gives the piece of an entry.
+    /// Replays the rows of `index` in journal order. `read` returns the record at a journal index.
     pub(crate) fn load(
         index: &Index,
         read: impl Fn(u64) -> io::Result<Record>,
@@ -65,17 +65,17 @@ impl Grants {
             let Some(at) = key.last_chunk().copied().map(u64::from_be_bytes) else { continue };
             match Said::read(&value) {
                 Said::Revocation(revoked) => {
-                    // Its keys may have been restored since.
+                    // The keys to decrypt it may have been restored since it was indexed.
                     let piece = if revoked.is_none() { Some(read(at)?) } else { None };
                     let seal = piece.as_ref().map_or(Digest::ZERO, |piece| piece.entry.seal);
                     match revoked.or_else(|| self::revoked(piece.as_ref()?)) {
-                        // It was over before the node started.
+                        // The grant expired before the node started.
                         Some(Revoked::Grant(name)) if !grants.has(name) => {}
                         Some(revoked) => grants.revoke(&revoked, at),
                         None => return Ok(Err(Unreadable(seal))),
                     }
                 }
-                // [SES-18] The persona's first commitment stays.
+                // [SES-18] The persona's first commitment outlives the grant.
                 Said::Consent { persona, has_recovery, forgotten_from }
                     if now / 1_000_000 >= forgotten_from =>
                 {
@@ -112,7 +112,7 @@ impl Said {
         }
     }
 
-    /// What can't be read is a revocation that can't be read.
+    /// Decodes a row. A malformed row counts as an unreadable revocation.
     fn read(value: &[u8]) -> Self {
         let consent = || {
             let value = value.strip_prefix(&[0])?;
@@ -133,5 +133,5 @@ fn key(at: u64) -> Vec<u8> {
     [&[SAID][..], &at.to_be_bytes()].concat()
 }
 
-/// First byte of the rows in the index.
+/// Key prefix of these rows in the index.
 const SAID: u8 = b'g';

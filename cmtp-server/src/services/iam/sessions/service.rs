@@ -1,4 +1,4 @@
-//! What a caller with a session asks of its sessions: `0xI:session:list` and `0xIW:session:hangup`.
+//! Session management for authenticated callers: `0xI:session:list` and `0xIW:session:hangup`.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::services::iam::sessions::{Revoked, Sessions};
 use crate::services::iam::token::JTI_MAX;
 use crate::services::service::{Call, Reply, Service, arguments};
 
-/// The service of a node's sessions.
+/// The service that lists and revokes sessions.
 pub(crate) struct SessionService {
     pub(crate) sessions: Arc<Sessions>,
     /// The node's root key.
@@ -62,12 +62,13 @@ impl SessionService {
         };
         let revoked =
             self.named(&named).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, EXPECTED))?;
-        // [SES-15] A caller may end what is its own; the node's root key anything; others get 403.
+        // [SES-15] A caller may revoke its own sessions, and the node's root key may revoke any.
+        // Others get 403.
         if call.caller != self.node && !self.owns(call, &revoked) {
             let detail = "that is not yours to end";
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
-        // In a task of its own: what was noted is to be in force, whoever still waits.
+        // Spawned, so that a journalled revocation takes effect even if the request is cancelled.
         let sessions = Arc::clone(&self.sessions);
         let revoking = tokio::spawn(async move { sessions.revoke(revoked).await });
         match revoking.await {
@@ -76,7 +77,8 @@ impl SessionService {
         }
     }
 
-    /// What a text names: a DID, a grant by any of its tokens, or a token of the operator's.
+    /// Parses the subject of a revocation: a DID, the `jti` of any token of a grant, or the `jti`
+    /// of an operator token.
     fn named(&self, text: &str) -> Option<Revoked> {
         let now = clock::now();
         if let Ok(persona) = text.parse() {
@@ -87,7 +89,7 @@ impl SessionService {
         }
         let is_word = |byte: u8| byte.is_ascii_graphic();
         let is_token = (1..=JTI_MAX).contains(&text.len()) && text.bytes().all(is_word);
-        // None that was made up to now lives longer.
+        // No token issued so far lives longer than this.
         let until = now.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
         is_token.then(|| Revoked::Token(text.to_owned(), until))
     }

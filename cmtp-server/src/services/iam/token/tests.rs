@@ -1,4 +1,4 @@
-//! The vectors of chapter 10: `cmtp-spec/vectors/token.json`.
+//! Test vectors for chapter 10: `cmtp-spec/vectors/token.json`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ fn each_vector_comes_out_as_the_text_demands() {
     assert_eq!(file["numberOfTests"], count);
 }
 
-/// What the node makes of a token: one that is outside of its times is none.
+/// Verifies a vector's token. Returns `Err(None)` if it is outside its validity period.
 fn outcome(test: &Value, key: &NodeKeys) -> Result<Value, Option<TokenError>> {
     let now = test["now"].as_u64().unwrap() * 1_000_000;
     let token = test["token"].as_str().unwrap().as_bytes();
@@ -67,7 +67,7 @@ fn compared(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<()
         ("invalid", Err(reason)) => reason,
         (expected, found) => return Err(format!("{expected} expected, {found:?} found")),
     };
-    // The node's own reason is one of those that the rule is about.
+    // The node's error must be one that the vector's rule covers.
     let is_about = match test.get("rule").and_then(Value::as_str) {
         Some("ADM-1") => matches!(reason, Some(E::Header | E::Claims)),
         Some("ADM-2") => reason == Some(E::OtherNode),
@@ -83,7 +83,8 @@ fn compared(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<()
 
 #[test]
 fn a_member_that_stands_twice_is_an_error_and_not_the_last_of_them() {
-    // [ADM-1] What is derived says so by itself, at each depth; the last one would count for a map.
+    // [ADM-1] Derived deserializers reject duplicates at every depth, whereas a map takes the last
+    // value.
     let twice = r#"{"alg":"none","typ":"cmtp+jwt","kid":"k","alg":"EdDSA"}"#;
     let says = |error: serde_json::Error| error.to_string();
     let error = serde_json::from_str::<TokenHeader>(twice).map(|_header| ()).map_err(says);

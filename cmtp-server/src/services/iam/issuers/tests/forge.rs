@@ -1,4 +1,4 @@
-//! Keys of every kind, and tokens signed with them.
+//! Test keys of every type, and a builder for tokens signed with them.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::LazyLock;
@@ -23,12 +23,12 @@ pub(super) enum Secret {
     Ed25519(u8),
 }
 
-/// An RSA key takes a while to make.
+/// Shared between tests, since RSA keys are slow to generate.
 static RSA: LazyLock<[RsaKeyPair; 2]> =
     LazyLock::new(|| [(); 2].map(|()| RsaKeyPair::generate(KeySize::Rsa2048).unwrap()));
 static P384: LazyLock<EcdsaKeyPair> =
     LazyLock::new(|| EcdsaKeyPair::generate(&ECDSA_P384_SHA384_FIXED_SIGNING).unwrap());
-/// As PKCS #8, so that one key signs in both forms.
+/// Stored as PKCS #8, so that one key can produce both fixed-length and DER signatures.
 static P256: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [(); 2].map(|()| {
         let key =
@@ -89,7 +89,7 @@ impl Secret {
         }
     }
 
-    /// ECDSA in the form that TLS has.
+    /// Signs with ECDSA in the DER encoding that TLS uses.
     pub(super) fn sign_der(self, message: &[u8]) -> Vec<u8> {
         let Self::Es256(number) = self else { panic!("ES256 only") };
         let key = Self::p256(number, &ECDSA_P256_SHA256_ASN1_SIGNING);
@@ -97,7 +97,7 @@ impl Secret {
     }
 }
 
-/// The public half, as a key set has it.
+/// Returns the public key as a JWK.
 pub(super) fn jwk_of(key: &Secret, kid: &str) -> Value {
     let ec = |curve, point: &[u8]| {
         let (x, y) = point[1..].split_at(point.len() / 2);
@@ -130,7 +130,7 @@ pub(super) fn b64(bytes: impl AsRef<[u8]>) -> String {
     BASE64URL_NOPAD.encode(bytes.as_ref())
 }
 
-/// A token that is good where nothing is changed in it.
+/// A token builder whose default claims are valid.
 pub(super) struct Forge {
     key: Secret,
     pub(super) header: Map<String, Value>,
@@ -172,7 +172,7 @@ impl Forge {
         self
     }
 
-    /// Signs by another algorithm than the header says.
+    /// Signs with a different algorithm than the header declares.
     pub(super) fn signed_as(mut self, algorithm: &'static str) -> Self {
         self.signed_as = Some(algorithm);
         self
@@ -190,7 +190,7 @@ impl Forge {
         self.token_of(&self.header_text(), &self.claims_text())
     }
 
-    /// Signs these very texts.
+    /// Signs the given header and claims verbatim.
     pub(super) fn token_of(&self, header: &str, claims: &str) -> String {
         let signed = format!("{}.{}", b64(header), b64(claims));
         let algorithm = self.header.get("alg").and_then(Value::as_str).unwrap_or_default();

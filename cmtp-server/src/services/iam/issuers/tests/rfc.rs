@@ -1,4 +1,5 @@
-//! The signed examples of RFC 7515, RFC 7520 and RFC 8037: to a node all are foreign, and none is taken for what it is not.
+//! The signed examples of RFC 7515, RFC 7520 and RFC 8037. Their signatures are valid, but a node
+//! must not accept any of them as a token.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use aws_lc_rs::signature::{self, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -16,13 +17,13 @@ use crate::services::iam::issuers::token::OutsideToken;
 use crate::services::iam::issuers::{IssuerError, claims};
 use crate::services::iam::token::{Token, TokenError};
 
-/// Section, what a node says of it as a token, what an issuer's check says, and the algorithms of its signatures: true where an
-/// issuer may have them.
+/// The RFC section, the error as a node token, the error as a provider token, and each signature's
+/// algorithm with whether an issuer may use it.
 type Row = (&'static str, TokenError, IssuerError, &'static [(&'static str, bool)]);
 
 const ROWS: [Row; 16] = [
     ("RFC 7515 A.1", TokenError::Header, IssuerError::Algorithm, &[("HS256", false)]),
-    // Signed well, by an issuer that is trusted, and for nobody.
+    // Correctly signed by a trusted issuer, but without an audience.
     ("RFC 7515 A.2", TokenError::Header, IssuerError::Audience, &[("RS256", true)]),
     ("RFC 7515 A.3", TokenError::Header, IssuerError::Audience, &[("ES256", true)]),
     ("RFC 7515 A.4", TokenError::Header, IssuerError::Json, &[("ES512", false)]),
@@ -34,7 +35,7 @@ const ROWS: [Row; 16] = [
         &[("RS256", true), ("ES256", true)],
     ),
     ("RFC 7515 A.7", TokenError::Encoding, IssuerError::Encoding, &[("ES256", true)]),
-    // Their payload is a text, and no claims.
+    // These payloads are plain text, not claims.
     ("RFC 7520 4.1", TokenError::Header, IssuerError::Json, &[("RS256", true)]),
     ("RFC 7520 4.2", TokenError::Header, IssuerError::Json, &[("PS384", true)]),
     ("RFC 7520 4.3", TokenError::Header, IssuerError::Json, &[("ES512", false)]),
@@ -84,7 +85,7 @@ fn each_example_is_refused_as_a_token_and_verified_as_a_signature() {
     }
 }
 
-/// A signature that an issuer may make is taken by its key, and refused where one bit is another.
+/// Checks that a signature verifies with its key, and fails if one bit is flipped.
 fn check_with_issuer(signed: &Signed, key: &Value, what: &str) {
     let set = KeySet::parse(json!({ "keys": [key] }).to_string().as_bytes()).unwrap();
     assert_eq!((set.len(), set.listed()[0].trouble), (1, None), "{what}");
@@ -102,7 +103,7 @@ fn check_with_issuer(signed: &Signed, key: &Value, what: &str) {
     let (message, signature) = (signed.message.as_str(), signed.signature.as_slice());
     let is_named = signed.kid.as_deref() == key["kid"].as_str();
     if !is_named {
-        // The JSON form has a `kid` of its own, which the RFC's key has not.
+        // The JSON serialization has a `kid` that the RFC's key lacks.
         assert_eq!(verify(message, signature, algorithm.jws()), Err(IssuerError::UnknownKey));
         return;
     }
@@ -117,7 +118,7 @@ fn check_with_issuer(signed: &Signed, key: &Value, what: &str) {
     let last = if other.pop() == Some('4') { '0' } else { 'w' };
     other.push(last);
     assert_eq!(verify(&other, signature, algorithm.jws()), Err(IssuerError::Signature), "{what}");
-    // Under another algorithm it is nothing.
+    // It fails under any other algorithm.
     for other in [Algorithm::RS256, Algorithm::PS256, Algorithm::ES256, Algorithm::EdDSA] {
         let is_same = other == algorithm.jws();
         assert_eq!(verify(message, signature, other).is_ok(), is_same, "{what}: {other:?}");
@@ -147,7 +148,7 @@ fn the_ed25519_example_is_made_again() {
     let key = Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();
     let public = &file["keys"]["RFC 8037 A.2"];
     assert_eq!(key.public_key().as_ref(), decode(&public["x"]));
-    // A.3: the members that there must be, in order (RFC 7638).
+    // A.3: the required members, in lexicographic order (RFC 7638).
     let (crv, kty, x) = (&public["crv"], &public["kty"], &public["x"]);
     let thumbprint = Digest::of(format!("{{\"crv\":{crv},\"kty\":{kty},\"x\":{x}}}").as_bytes());
     assert_eq!(thumbprint.0, decode(&file["RFC 8037 A.3"]["thumbprint"])[..]);
@@ -157,7 +158,7 @@ fn the_ed25519_example_is_made_again() {
     assert_eq!(key.sign(signed.message.as_bytes()).as_ref(), signed.signature);
 }
 
-/// What was signed, and how.
+/// A signature, with its message and parameters.
 struct Signed {
     algorithm: String,
     kid: Option<String>,
@@ -184,7 +185,7 @@ impl Signed {
         }
     }
 
-    /// Whether the crypto library by itself finds that the key made it.
+    /// Verifies the signature directly with the crypto library.
     fn holds_by(&self, key: &Value) -> bool {
         let message = self.message.as_bytes();
         let point = || [vec![4], decode(&key["x"]), decode(&key["y"])].concat();
@@ -208,13 +209,13 @@ impl Signed {
     }
 }
 
-/// The signatures of a case, whatever its form.
+/// Returns the signatures of a case, in any serialization.
 fn signed(case: &Value) -> Vec<Signed> {
     let token = &case["token"];
     if let Some(compact) = token.as_str() {
         let parts: Vec<&str> = compact.split('.').collect();
         let payload = case["payload"].as_str().unwrap_or(parts[1]);
-        // One without a signature is not signed.
+        // An unsecured token has no signature.
         let signatures = Some(parts[2]).filter(|signature| !signature.is_empty());
         let signed = |it| Signed::of(parts[0], &Value::Null, payload, it);
         return signatures.into_iter().map(signed).collect();
@@ -229,7 +230,7 @@ fn signed(case: &Value) -> Vec<Signed> {
     all.iter().map(signed).collect()
 }
 
-/// An issuer that takes whatever can be taken, by the RFC's own keys.
+/// Verifies a token against the RFC's keys, for an issuer that allows every supported algorithm.
 fn said_by_issuer(token: &str, keys: &KeySet) -> Result<(), IssuerError> {
     let all =
         "\"RS256\",\"RS384\",\"RS512\",\"PS256\",\"PS384\",\"PS512\",\"ES256\",\"ES384\",\"EdDSA\"";

@@ -1,4 +1,4 @@
-//! Key sets by URL: rotation, failure, and servers that mean harm.
+//! Key sets fetched from a URL: rotation, failures and malicious servers.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use crate::config::{Config, KeySource};
 use crate::services::iam::issuers::source::{AskingPace, Known, Source, look};
 use crate::services::iam::issuers::{Issuer, IssuerError, Issuers, KeySetError};
 
-/// What a server answers.
+/// A response of the mock server.
 #[derive(Clone)]
 enum Answer {
     /// 200 with this body.
@@ -24,17 +24,17 @@ enum Answer {
     Status(u16, &'static str),
     /// A body that never ends.
     Endless,
-    /// A byte now and then.
+    /// A body that is sent one byte at a time.
     Drip,
-    /// Nothing, and the connection closed.
+    /// A closed connection without a response.
     Nothing,
 }
 
-/// An HTTP server whose answer is changed while it runs.
+/// An HTTP server whose response can be changed while it runs.
 struct Server {
     url: String,
     answer: Arc<Mutex<Answer>>,
-    /// One for each request.
+    /// The head of each request received.
     asked: Receiver<String>,
 }
 
@@ -66,16 +66,17 @@ impl Server {
         self.url.parse().unwrap()
     }
 
-    /// Waits until it was asked: then what it answered before is taken.
+    /// Waits for a request, which implies that the previous response has been processed.
     fn asked(&self) {
         self.asked.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("nobody asks"));
     }
 
-    /// Changes the answer, and waits until it was taken.
+    /// Changes the response and waits until the client has processed it.
     fn change(&self, answer: Answer) {
         *self.answer.lock().unwrap() = answer;
         while self.asked.try_recv().is_ok() {}
-        // One may be under way with the old answer; the next has the new one; the third begins when that was taken.
+        // The first request may still get the old response, and the second gets the new one. The
+        // third starts once that has been processed.
         (0..3).for_each(|_| self.asked());
     }
 }
@@ -191,7 +192,7 @@ fn keys_that_change_are_taken_and_kept_where_the_server_fails() {
     assert_eq!(check(&issuers, 1, "a"), Err(IssuerError::UnknownKey));
 }
 
-/// Judges a token, and once more where its issuer was asked for its sake: as a node does for who logs in.
+/// Verifies a token as a login does: if it fails and triggers a fetch, verifies it again.
 fn log_in(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let looks = issuers.looks();
@@ -206,7 +207,7 @@ fn the_first_token_under_a_new_key_is_good() {
     // [ISS-16]
     let server = Server::new(set(1, "a"));
     let issuers = issuers(&server, SELDOM);
-    // The keys were not got yet, when the first one comes.
+    // The first token arrives before the keys have been fetched.
     assert_eq!(log_in(&issuers, 1, "a"), Ok(()));
     for (what, seed, kid) in
         [("another name", 2, "b"), ("the same name", 3, "b"), ("the first again", 1, "a")]
@@ -214,7 +215,7 @@ fn the_first_token_under_a_new_key_is_good() {
         *server.answer.lock().unwrap() = set(seed, kid);
         assert_eq!(log_in(&issuers, seed, kid), Ok(()), "{what}");
     }
-    // Where its issuer has no better keys a token is as bad as before.
+    // If the issuer has no matching key, the token is still rejected.
     assert_eq!(log_in(&issuers, 2, "b"), Err(IssuerError::UnknownKey));
 }
 
@@ -230,10 +231,10 @@ fn a_flood_of_tokens_has_an_issuer_asked_a_few_times() {
     }
     (0..5).for_each(|_| server.asked());
     assert!(server.asked.recv_timeout(A_WHILE).is_err(), "asked more than five times");
-    // No other refusal is a reason to ask.
+    // Other errors don't trigger a fetch.
     let issuers = self::issuers(&server, SELDOM);
     assert_eq!(log_in(&issuers, 1, "a"), Ok(()));
-    // Once, or twice where the token came while it was asked for the first time.
+    // Drain one request, or two if the token arrived during the first fetch.
     while server.asked.recv_timeout(A_WHILE).is_ok() {}
     let forge = Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").header("kid", "a");
     let late = forge.claim("exp", 5).token();
@@ -269,16 +270,16 @@ fn one_look_says_what_is_wrong() {
     assert_eq!(look(&plain.source()).unwrap().len(), 1);
 }
 
-/// A look follows the other.
+/// Fetches continuously.
 const QUICK: AskingPace = AskingPace {
     every: Duration::from_millis(5),
     least: Duration::from_millis(5),
     timeout: Duration::from_secs(2),
 };
-/// Never by itself, nor for long after a few.
+/// Fetches only at startup and for the first burst of unknown keys.
 const SELDOM: AskingPace = AskingPace { every: LONG, least: LONG, timeout: PATIENCE };
 const LONG: Duration = Duration::from_secs(3600);
-/// Far longer than anything takes.
+/// A timeout far longer than any operation takes.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// In which what should not happen would have happened.
+/// Time to wait for a request that must not happen.
 const A_WHILE: Duration = Duration::from_millis(100);
