@@ -1,4 +1,4 @@
-//! What a service outside of the process is told of a request.
+//! Headers that describe a request and its caller to an upstream service.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -11,7 +11,7 @@ use quick_cache::sync::Cache;
 use crate::clock;
 use crate::services::service::Call;
 
-/// What a service is told of a request: `cmtp-spec/spec/11-nats.md`, section *Who calls*.
+/// The caller headers of a request. See `cmtp-spec/spec/11-nats.md`, section *Who calls*.
 pub(crate) struct CallerHeaders<'a> {
     pub(crate) node: PublicKey,
     pub(crate) caller: PublicKey,
@@ -24,7 +24,7 @@ pub(crate) struct CallerHeaders<'a> {
 }
 
 impl<'a> CallerHeaders<'a> {
-    /// What the node with this root key says of a call.
+    /// Builds the headers for a call. `node` is the node's root key.
     pub(crate) fn new(node: PublicKey, call: &'a Call<'_>) -> Self {
         let time_left = u64::try_from(call.time_left.as_micros()).unwrap_or(u64::MAX);
         Self {
@@ -37,7 +37,7 @@ impl<'a> CallerHeaders<'a> {
         }
     }
 
-    /// Names and values, in the order in which they are signed for services on NATS.
+    /// Returns the names and values, in the order in which they are signed for NATS services.
     pub(crate) fn headers(&self) -> [(&'static str, String); 6] {
         let action = if self.is_write { "write" } else { "read" };
         [
@@ -51,7 +51,8 @@ impl<'a> CallerHeaders<'a> {
     }
 }
 
-/// Base58 takes longer than all else in the headers, and the same few call again and again.
+/// Formats a key as a DID, with a cache: Base58 dominates the cost of the headers, and most calls
+/// come from a few callers.
 fn did(key: PublicKey) -> String {
     static RECENT: LazyLock<Cache<PublicKey, String>> = LazyLock::new(|| Cache::new(1024));
     RECENT.get(&key).unwrap_or_else(|| {
@@ -61,14 +62,15 @@ fn did(key: PublicKey) -> String {
     })
 }
 
-/// A target of ASCII alone: clients differ in what they make of other bytes in a header, and of white space at a value's end.
+/// Percent-encodes non-ASCII bytes. Clients differ in how they treat such bytes in a header, and
+/// whitespace at the end of a value.
 pub(crate) fn ascii(target: &str) -> String {
     let mut text = String::with_capacity(target.len());
     for byte in target.bytes() {
         if byte.is_ascii() {
             text.push(char::from(byte));
         } else {
-            // Text takes whatever is written to it.
+            // Writing to a string does not fail.
             let _written = write!(text, "%{byte:02X}");
         }
     }

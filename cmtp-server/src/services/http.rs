@@ -1,4 +1,4 @@
-//! Services that speak HTTP. `cmtp-spec/spec/26-http.md`.
+//! Upstream HTTP services. See `cmtp-spec/spec/26-http.md`.
 
 mod answer;
 mod asked;
@@ -37,15 +37,15 @@ use crate::share::pot::Portion;
 
 pub(crate) use self::asked::refuse_query;
 
-/// The service of one route.
+/// The handler of a route to an HTTP service.
 pub(crate) struct HttpService {
-    /// The route's pattern, by which a service knows that a request is meant for it.
+    /// The route's pattern, which lets a service check that a request is meant for it.
     name: String,
     node: PublicKey,
     asks: Asks,
     passing: Passing,
     connections: Arc<Connections>,
-    /// Its own credentials.
+    /// Headers with the service's own credentials.
     send: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
     answers: Answers,
@@ -53,7 +53,7 @@ pub(crate) struct HttpService {
 }
 
 impl HttpService {
-    /// Reads the files that the route names; connects nowhere yet.
+    /// Reads the files that the route names. Does not connect yet.
     pub(crate) fn open(
         route: &RouteConfig,
         http: &HttpRoute,
@@ -63,7 +63,7 @@ impl HttpService {
         let node = keys.public();
         let secrets = http.secrets()?;
         let send = secrets.send.into_iter().filter_map(|(name, value)| {
-            // Both were checked when they were read.
+            // Name and value were validated when they were read.
             let mut value = HeaderValue::from_str(&value).ok()?;
             value.set_sensitive(true);
             Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value))
@@ -95,14 +95,14 @@ impl HttpService {
         })
     }
 
-    /// What the dispatch layer says of a request: the route, method and path.
+    /// Returns the subject for the dispatch layer: the route, method and path.
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<String, Refusal> {
         let asked = self.asks.read(target, origin)?;
         self.passing.request(origin)?;
         Ok(format!("{} {} {}", self.name, asked.method, asked.path))
     }
 
-    /// Sends the request, and charges its connection and response to the address of `room`.
+    /// Sends the request, and charges its connection and response to the account of `budget`.
     pub(crate) async fn call(
         &self,
         call: &Call<'_>,
@@ -132,7 +132,7 @@ impl HttpService {
             (http_headers::ORIGIN, HEXLOWER.encode(&call.origin_hash.0)),
         ];
         for (name, value) in told.headers().into_iter().chain(own) {
-            // DIDs, digits and printable ASCII.
+            // The values are DIDs, digits and printable ASCII, so this succeeds.
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(name, value);
             }
@@ -151,11 +151,11 @@ impl HttpService {
         }
         headers.extend(self.send.iter().cloned());
         headers.entry(VIA).or_insert(NODE);
-        // They were read as a URL, or are `localhost`.
+        // The authority was parsed from a URL or is `localhost`, so this succeeds.
         if let Ok(host) = HeaderValue::from_str(&self.connections.server.authority) {
             headers.insert(HOST, host);
         }
-        // The caller could not read another, unless it said so.
+        // Unless the caller requested an encoding, it may be unable to decode one.
         headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&asked.method) {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -164,7 +164,8 @@ impl HttpService {
     }
 }
 
-/// By which a service knows a write again; nobody else can have the same for the same message id.
+/// Returns the key by which a service recognizes a retried write. It includes the caller, so two
+/// callers with the same message id get different keys.
 fn idempotency_key(call: &Call<'_>) -> String {
     let id = call.origin.fixed::<16>(FieldIndex::MESSAGE_ID).unwrap_or_default();
     BASE64URL_NOPAD.encode(&Digest::of(&[&call.caller.0[..], &id].concat()).0)

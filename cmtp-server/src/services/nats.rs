@@ -1,4 +1,4 @@
-//! Services on NATS. `cmtp-spec/spec/11-nats.md`.
+//! Upstream services on NATS. See `cmtp-spec/spec/11-nats.md`.
 
 mod complaint;
 mod keys;
@@ -34,14 +34,15 @@ pub(crate) use self::plain::Plain;
 
 /// The node's connections to NATS. Clones share them.
 ///
-/// They mend themselves; while one is down, what goes over it is refused with 503.
+/// Connections reconnect automatically. While one is down, its requests fail with 503.
 #[derive(Clone)]
 pub(crate) struct Bus {
-    /// The node's own: for keys, cancels, the audit stream, and routes that have none.
+    /// The main connection: for key requests, cancellations, the audit stream, and routes without a
+    /// connection of their own.
     pub(crate) client: Arc<Link>,
-    /// That of a route.
+    /// The dedicated connection of this clone's route.
     route: Option<Arc<Link>>,
-    /// Those of all routes, by what they are for.
+    /// The dedicated connections of all routes, by subject or pattern.
     routes: Arc<Mutex<HashMap<String, Weak<Link>>>>,
     place: Place,
     keys: Arc<Keys>,
@@ -49,7 +50,7 @@ pub(crate) struct Bus {
 }
 
 impl Bus {
-    /// Connects, where there is a bus; one that is down is connected when it comes.
+    /// Connects to NATS, if configured. If the server is down, retries in the background.
     pub(crate) async fn open(
         configured: &config::Bus,
         node_keys: &Arc<NodeKeys>,
@@ -61,14 +62,15 @@ impl Bus {
         let place = Place::new(url.clone());
         let client =
             Link::open(place.clone(), ("", false), Some(Arc::clone(&keys)), metrics.clone());
-        // Where it is there, it is connected before the node serves.
+        // If the server is up, connect before the node starts serving.
         client.client().await;
         let (client, routes) = (Arc::new(client), Arc::default());
         Ok(Some(Self { client, route: None, routes, place, keys, metrics }))
     }
 
-    /// The bus for one route: over a connection that it shares with no other subject, so that a service whose replies the client can't
-    /// read harms its own callers alone.
+    /// Returns a handle for one route, with a connection dedicated to its subject.
+    ///
+    /// A service that sends unparsable replies then affects only its own callers.
     pub(crate) fn for_route(&self, route: &RouteConfig) -> Self {
         if !route.actors.is_empty() {
             self.place.keys_are_needed();
@@ -88,17 +90,17 @@ impl Bus {
         Self { route: link, ..self.clone() }
     }
 
-    /// Connects anew, where the bus is another or lets the node in by another password; what is under way ends.
+    /// Reconnects if the URL or its credentials have changed. Requests in flight fail.
     pub(crate) fn reach(&self, url: &BusUrl) {
         self.place.change(url);
     }
 
-    /// Gives services this list from now on.
+    /// Replaces the key list that is sent to services.
     pub(crate) fn renew(&self, keys: Arc<NodeKeys>) {
         self.keys.renew(keys);
     }
 
-    /// Publishes a request, and waits for its reply: as [`Link::request`].
+    /// Publishes a request and waits for its reply. See [`Link::request`].
     async fn request(
         &self,
         subject: &str,
@@ -110,33 +112,34 @@ impl Bus {
     }
 }
 
-/// Why a request on the bus has no reply.
+/// The reason that a NATS request got no reply.
 #[derive(Debug)]
 enum Unanswered {
-    /// The bus is not connected; it was not sent.
+    /// Not sent: the connection is down.
     Down,
-    /// As many wait as may; it was not sent.
+    /// Not sent: too many requests are in flight.
     Full,
-    /// Larger than the bus takes; it was not sent.
+    /// Not sent: the message exceeds the server's maximum payload.
     TooLarge,
-    /// The client took offence; it was not sent.
+    /// Not sent: the client library rejected it.
     Unsent(async_nats::PublishError),
-    /// The bus's server did not take it.
+    /// The server denied permission to publish.
     Forbidden,
-    /// The bus's server lets no reply come; it was not sent.
+    /// Not sent: the server denied the subscription to the reply inbox.
     Deaf,
-    /// Nobody listens on the subject.
+    /// The subject has no subscribers.
     NoResponders,
-    /// This stream acknowledged it, and nobody knows of a service.
+    /// This JetStream stream acknowledged the request. A service may or may not have received it.
     Recorded(String),
-    /// The bus was lost when it may have been sent.
+    /// The connection was lost after the request may have been sent.
     Lost,
 }
 
 impl Unanswered {
-    /// What the caller is told of a request, or of a write.
+    /// Returns the error that is sent to the caller.
     ///
-    /// [NAT-18] A write that was not sent, or that nobody listened for, had no effect; else nobody knows.
+    /// [NAT-18] A write that was not sent, or had no subscriber, had no effect. Otherwise its
+    /// outcome is unknown.
     fn refusal(self, is_write: bool) -> Refusal {
         match self {
             Self::Down => unavailable("the bus is not connected").without_effect(),
@@ -165,7 +168,7 @@ impl Unanswered {
                 );
                 Refusal::new(Status::BAD_SERVICE_ANSWER, detail)
             }
-            // A caller that sent the same bytes again would be shown this answer.
+            // Not 503, because a retry of the same write would get this recorded response.
             Self::Lost if is_write => Refusal::new(Status::BAD_SERVICE_ANSWER, LOST),
             Self::Lost => unavailable(LOST),
         }
@@ -176,14 +179,14 @@ impl From<async_nats::PublishError> for Unanswered {
     fn from(error: async_nats::PublishError) -> Self {
         match error.kind() {
             PublishErrorKind::MaxPayloadExceeded => Self::TooLarge,
-            // The client ended, and another is made.
+            // The client has closed and is being replaced.
             PublishErrorKind::Send => Self::Down,
             PublishErrorKind::InvalidSubject => Self::Unsent(error),
         }
     }
 }
 
-/// A service that did not answer in time.
+/// Returns the error for a service that did not respond in time.
 pub(crate) fn deadline_exceeded() -> Refusal {
     Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not answer in time")
 }
@@ -192,20 +195,20 @@ fn unavailable(detail: &str) -> Refusal {
     Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
 }
 
-/// NATS micro: a refusal's status, and its text.
+/// NATS micro headers for an error's status and message.
 const ERROR_CODE: &str = "Nats-Service-Error-Code";
 const ERROR_TEXT: &str = "Nats-Service-Error";
 const LOST: &str = "the bus was lost while the service had the request";
-/// A server that went away without a word is known after three of them, before `service-deadline` passed.
+/// A dead server is detected after three intervals, which is within `service-deadline`.
 const PING_INTERVAL: Duration = Duration::from_secs(8);
-/// Messages that a subscription may have unread before the next is lost: 16 for each request that can be waiting, so that
-/// only a flood of replies that nobody asked for fills it. Room is made as they come.
+/// Capacity of a subscription's queue, beyond which messages are dropped. At 16 per request in
+/// flight, only a flood of unsolicited replies fills it. Memory is allocated on demand.
 const REPLIES_MAX: usize = 16 * cmtp_spec::limits::IN_FLIGHT_MAX as usize;
-/// Seconds: about what a service takes to restart.
+/// Retry delay in seconds: about the time that a service takes to restart.
 const RETRY_AFTER: u64 = 1;
-/// Seconds: about what an operator takes.
+/// Retry delay in seconds for errors that an operator has to fix.
 const OPERATOR: u64 = 60;
-/// Subjects with a connection of their own; more share the node's.
+/// Maximum number of dedicated connections. Further subjects share the main one.
 const ROUTES_MAX: usize = 64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A service's answer, as the node passes it on.
+//! Conversion of an HTTP response to a CMTP reply.
 
 use std::time::Duration;
 
@@ -20,16 +20,16 @@ use crate::services::http::headers::Passing;
 use crate::services::service::{Reply, Segments};
 use crate::share::pot::Portion;
 
-/// How a route's answers are read.
+/// Reads the responses of one route.
 pub(super) struct Answers {
-    /// The route's own path, and where it is.
+    /// The route's base path.
     pub(super) path: String,
     pub(super) authority: String,
     pub(super) body_max: u64,
     pub(super) refusals_have_no_effect: bool,
 }
 
-/// What was asked.
+/// The parts of a request that affect how its response is read.
 #[derive(Clone, Copy)]
 pub(super) struct Question<'a> {
     pub(super) path: &'a str,
@@ -38,7 +38,7 @@ pub(super) struct Question<'a> {
 }
 
 impl Answers {
-    /// Reads an answer to its end, or until it is known to be a stream.
+    /// Reads a response to its end, or until it turns out to be a stream.
     pub(super) async fn read(
         &self,
         Exchange { response, held }: Exchange,
@@ -60,7 +60,7 @@ impl Answers {
         let read =
             Reading { body, held, most }.read(may_last, is_events(&head.headers), room).await;
         if is_refusal {
-            // What is too long to be passed on, or broke off, takes nothing from the status.
+            // If the body is too long or truncated, the status is still forwarded.
             let body = match read {
                 Ok(Read::Whole(body)) => Some(body),
                 _ => None,
@@ -81,7 +81,8 @@ impl Answers {
         })
     }
 
-    /// [HTP-8] Passes on where an answer leads, if that is below the route's own path.
+    /// [HTP-8] Forwards `location` if it is under the route's base path. A redirect to anywhere
+    /// else fails.
     fn place(
         &self,
         headers: &HeaderMap,
@@ -99,7 +100,7 @@ impl Answers {
         Ok(())
     }
 
-    /// The path and query of a location, where it is below the route's own path.
+    /// Returns the path and query of `location`, if it is under the route's base path.
     fn below(&self, location: &str, asked: &str) -> Option<String> {
         let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let place = match location.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) {
@@ -115,7 +116,8 @@ impl Answers {
             }
         };
         let path = place.split(['?', '#']).next().unwrap_or_default();
-        // Browsers read `//host` and `/\host` as another host, take a backslash for a slash, and skip tabs.
+        // Browsers read `//host` and `/\host` as another host, treat a backslash as a slash, and
+        // skip tabs.
         if path.starts_with("//") || path.contains(['\\', '\t']) {
             return None;
         }
@@ -124,7 +126,7 @@ impl Answers {
         (!climbs && (rest.is_empty() || rest.starts_with('/'))).then_some(place)
     }
 
-    /// [HTP-10] What the service refuses.
+    /// [HTP-10] Converts the service's error response.
     fn refusal(
         &self,
         headers: &HeaderMap,
@@ -136,7 +138,7 @@ impl Answers {
             let none = |_no_entropy| Refusal::new(Status::INTERNAL_ERROR, "no random numbers");
             entropy::salt().map_err(none)
         };
-        // More than a layer holds would leave the caller without the refusal.
+        // Drop fields that would overflow the layer, so that the caller still gets the error.
         let size: usize = fields.iter().map(|field| field.value.len()).sum();
         let fields =
             if size > HEADERS_MAX || fields.len() > FIELDS_MAX { Vec::new() } else { fields };
@@ -155,17 +157,17 @@ impl Answers {
     }
 }
 
-/// What came of an answer's body.
+/// A response body, either complete or streamed.
 enum Read {
     Whole(Bytes),
     Stream(Segments),
 }
 
-/// A body that comes.
+/// A response body that is being received.
 struct Reading {
     body: Incoming,
     held: Held,
-    /// Bytes that it may have.
+    /// Maximum size in bytes.
     most: u64,
 }
 
@@ -209,7 +211,7 @@ impl Reading {
         Ok(Read::Whole(read.freeze()))
     }
 
-    /// What came, and what comes.
+    /// Streams the bytes already received, followed by the rest of the body.
     fn stream(self, came: Bytes) -> Segments {
         let next = |reading: Option<Self>| async {
             let mut reading = reading?;
@@ -235,7 +237,8 @@ async fn reserve(room: &mut Portion<'_>, bytes: usize) {
     }
 }
 
-/// What a program does next: what the node's own statuses ask for is not what a service's do.
+/// Returns the remedy for a service's status, which differs from that of the node's own status with
+/// the same code.
 const fn remedy(status: u16) -> Remedy {
     match status {
         401 | 403 | 407 => remedies::ASK_ACCESS,
@@ -251,11 +254,12 @@ fn is_events(headers: &HeaderMap) -> bool {
     kind.trim().eq_ignore_ascii_case("text/event-stream")
 }
 
-/// After which an answer of unknown length is a stream.
+/// Time after which a response of unknown length is treated as a stream.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Bytes of a refusal's body: a page for people, or a problem in JSON.
+/// Maximum size of an error body in bytes: enough for an HTML page or a JSON problem document.
 const REFUSAL_MAX: u64 = 64 * 1024;
-/// Bytes of its headers, and how many: a layer holds that, and what the node says.
+/// Maximum size in bytes and number of an error's headers. They share a layer with the node's own
+/// fields.
 const HEADERS_MAX: usize = limits::LAYER_FRAME_MAX as usize / 4;
 const FIELDS_MAX: usize = limits::FIELDS_MAX as usize / 2;
 

@@ -1,4 +1,4 @@
-//! What a request asks of a service: method, path and query.
+//! Mapping of a CMTP request to an HTTP method, path and query.
 
 use cmtp_codec::{Field, Fqmn, Layer, Pattern};
 use cmtp_spec::{FieldClass, FieldIndex, Status, binding, remedies};
@@ -7,16 +7,16 @@ use hyper::{Method, Uri};
 use crate::config::{HttpRoute, is_read};
 use crate::refusal::Refusal;
 
-/// What a route's requests can ask.
+/// Maps the requests of one route to HTTP.
 pub(super) struct Asks {
-    /// The route's own path.
+    /// The route's base path.
     path: String,
-    /// How many of a target's elements the pattern fixes.
+    /// Number of leading target elements that are literal in the route's pattern.
     fixed: usize,
     methods: Vec<String>,
 }
 
-/// What one of them asks.
+/// The method, path and query of an HTTP request.
 pub(super) struct Asked {
     pub(super) method: Method,
     pub(super) path: String,
@@ -32,10 +32,10 @@ impl Asks {
         Self { path: http.path.clone(), fixed: fixed.count(), methods: http.methods.clone() }
     }
 
-    /// Reads it, or says what of it can't be passed on.
+    /// Maps a request, or rejects it if any part can't be forwarded.
     pub(super) fn read(&self, target: &Fqmn, origin: &Layer) -> Result<Asked, Refusal> {
         let method = self.method(target, literal(origin, binding::HTTP_METHOD)?)?;
-        // [HTP-4] A node MUST refuse, and not drop, what it can't pass on.
+        // [HTP-4] A node MUST reject anything that it can't forward, rather than drop it.
         if target.args().is_some() || origin.text(FieldIndex::ARGS).is_some() {
             return Err(bad(
                 "this service speaks HTTP and takes no arguments; give it a query or a body",
@@ -61,7 +61,8 @@ impl Asks {
         Ok(Asked { method, path, query, uri })
     }
 
-    /// [HTP-2] The method that was asked for, where it is of the target's form and the route takes it.
+    /// [HTP-2] Returns the method, if it matches the target's read or write form and the route
+    /// allows it.
     fn method(&self, target: &Fqmn, asked: Option<&str>) -> Result<Method, Refusal> {
         let is_write = target.is_write();
         let method = asked.unwrap_or(if is_write { "POST" } else { "GET" });
@@ -82,7 +83,8 @@ impl Asks {
         method.parse().map_err(|_no_method| bad("http-method is no method"))
     }
 
-    /// [HTP-3] Each element that the pattern leaves open becomes one segment.
+    /// [HTP-3] Builds the path. Each element from the pattern's first wildcard on becomes one
+    /// segment.
     fn path(&self, target: &Fqmn) -> Result<String, Refusal> {
         let mut path = self.path.clone();
         for (number, element) in target.elements().skip(self.fixed).enumerate() {
@@ -109,7 +111,7 @@ impl Asks {
     }
 }
 
-/// Refuses a query that nobody would read.
+/// Rejects a request with a query, for routes that would ignore it.
 pub(crate) fn refuse_query(origin: &Layer) -> Result<(), Refusal> {
     // [HTP-4]
     let has_query = origin.fields().any(|field| field.name.as_str() == binding::HTTP_QUERY);
@@ -121,7 +123,8 @@ pub(crate) fn refuse_query(origin: &Layer) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// [HTP-1] The value of a literal field, which stands at most once, and in its list.
+/// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
+/// class (public or private).
 fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
     let is_it = |field: &&Field| field.name.as_str() == name;
     let mut fields = origin.fields().filter(is_it);

@@ -1,4 +1,4 @@
-//! Connections to one service, which are used again.
+//! A pool of connections to one HTTP service.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,25 +17,25 @@ use crate::services::http::server::{Sender, Server};
 use crate::services::service::Call;
 use crate::share::pot::{Account, Kind, Portion, Pot};
 
-/// The connections of a route's service.
+/// The connection pool of one route.
 pub(super) struct Connections {
     pub(super) server: Server,
-    /// What the operator calls the route.
+    /// The route's pattern, for log messages.
     name: String,
     idle: Mutex<Vec<Idle>>,
     room: Pot,
-    /// Whether the log says that it can't be reached.
+    /// Whether the service has been logged as unreachable.
     is_missed: AtomicBool,
 }
 
-/// One on which nothing is under way.
+/// An idle connection.
 struct Idle {
     sender: Sender,
-    /// When its last answer ended.
+    /// The time at which its last response ended.
     since: Instant,
 }
 
-/// An answer whose body is still to come, and the connection on which it comes.
+/// A response whose body has not been read yet, and its connection.
 pub(super) struct Exchange {
     pub(super) response: Response<Incoming>,
     pub(super) held: Held,
@@ -54,7 +54,7 @@ impl Connections {
         Self { server, name, idle: Mutex::default(), room, is_missed: AtomicBool::new(false) }
     }
 
-    /// Sends a request, and waits until its answer begins.
+    /// Sends a request and waits for the head of its response.
     pub(super) async fn send(
         self: &Arc<Self>,
         mut request: Request<Full<Bytes>>,
@@ -70,13 +70,14 @@ impl Connections {
             response,
             held: Held { sender, connections: Arc::clone(self), _room: room },
         };
-        // [HTP-9] A write goes out on a connection that answered just now, or on a new one.
+        // [HTP-9] A write uses a new connection, or one that responded very recently.
         let most = if is_write { WRITE_IDLE } else { READ_IDLE };
         while let Some(mut sender) = self.take(most) {
             let again = (!is_write).then(|| request.clone());
             match sender.try_send_request(request).await {
                 Ok(response) => return Ok(exchange(response, sender)),
-                // What is given back was not begun to be sent. A read may be sent again where the service closed the connection.
+                // A returned request was never sent, so it can be retried. A read is also retried
+                // if the service closed the connection.
                 Err(mut error) => {
                     let unsent = error.take_message();
                     let failure = Failure::from(error.into_error());
@@ -93,7 +94,8 @@ impl Connections {
         }
     }
 
-    /// Connects, and leaves time to say that it can't be done: what was not sent had no effect.
+    /// Connects within half of the time left, so that the caller can still learn that nothing was
+    /// sent.
     async fn connect(&self, time_left: Duration) -> Result<Sender, Failure> {
         let connecting = timeout(CONNECT_MAX.min(time_left / 2), self.server.connect());
         let connected =
@@ -109,10 +111,10 @@ impl Connections {
         connected.map_err(|_logged| Failure::Unreachable)
     }
 
-    /// The connection that answered last, if that is not longer ago.
+    /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
     fn take(&self, most: Duration) -> Option<Sender> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // They stand in the order in which they answered, and services close them in that order, too.
+        // The list is sorted oldest first, which is also the order in which services close them.
         let is_over = |idle: &&Idle| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
         let over = idle.iter().take_while(is_over).count();
         idle.drain(..over);
@@ -121,24 +123,25 @@ impl Connections {
 }
 
 impl Held {
-    /// Keeps the connection for the next request; its answer was read to the end.
+    /// Returns the connection to the pool. Its response must have been read to the end.
     pub(super) async fn give_back(mut self) {
         let since = Instant::now();
-        // A server may answer without having read the request, and never take another.
+        // A server may respond without reading the whole request, and never accept another.
         if !matches!(timeout(SETTLE, self.sender.ready()).await, Ok(Ok(()))) {
             return;
         }
         let mut idle = self.connections.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        // Answers leave by the batch, so that as many requests come at once as were under way.
+        // Responses leave in batches, so the next burst of requests is as large as the last one.
         if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
             idle.push(Idle { sender: self.sender, since });
         }
     }
 }
 
-/// Half of what HTP-9 allows: a write is on its way for some time, too, and services close idle connections after a second or later.
+/// Maximum idle time before a write: half of what HTP-9 allows, to leave time for transit. Services
+/// close idle connections after one second or more.
 const WRITE_IDLE: Duration = Duration::from_millis(500);
 const READ_IDLE: Duration = Duration::from_secs(30);
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// For a connection to be ready again, which it is at once.
+/// Maximum wait for a connection to become ready again, which is normally immediate.
 const SETTLE: Duration = Duration::from_millis(20);

@@ -1,32 +1,32 @@
-//! What can go wrong on the way to a service, and what the caller is told.
+//! Failures of a request to an HTTP service.
 
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
 
-/// Why there is no answer that can be passed on.
+/// The reason that there is no response to forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// As many requests are under way as may be; it was not sent.
+    /// Not sent: too many requests are in flight.
     Full,
-    /// There is no connection, or its certificate does not hold; it was not sent.
+    /// Not sent: the connection failed or the certificate is invalid.
     Unreachable,
-    /// The connection was lost before the answer.
+    /// The connection was lost before the response.
     Lost,
-    /// What came is no HTTP.
+    /// The response is not valid HTTP.
     NoHttp,
-    /// The answer ended before its length.
+    /// The response body is truncated.
     BrokenOff,
-    /// The answer is above the node's limit.
+    /// The response exceeds the node's body limit.
     TooLarge,
-    /// The answer leads to where the route does not.
+    /// The response redirects to a location outside the route.
     Elsewhere,
-    /// The status is none of HTTP's.
+    /// The status is outside the range 200 to 599.
     NoStatus,
 }
 
 impl Failure {
-    /// What the caller is told of a request, or of a write.
+    /// Returns the error that is sent to the caller.
     pub(super) fn refusal(self, is_write: bool) -> Refusal {
         let wait = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
         let unusable = |detail| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
@@ -53,5 +53,5 @@ impl From<hyper::Error> for Failure {
 }
 
 const LOST: &str = "the service closed the connection before it answered";
-/// Seconds: about what a service takes to restart.
+/// Retry delay in seconds: about the time that a service takes to restart.
 const RETRY_AFTER: u64 = 1;

@@ -1,4 +1,4 @@
-//! Which headers pass between caller and service.
+//! Filtering of headers between caller and service.
 
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, Status};
@@ -7,7 +7,7 @@ use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 use crate::config::is_for_others;
 use crate::refusal::Refusal;
 
-/// The headers that a route's list adds to those that always pass.
+/// The headers that a route forwards in addition to the default ones.
 pub(super) struct Passing(Vec<String>);
 
 impl Passing {
@@ -15,7 +15,7 @@ impl Passing {
         Self(headers.to_vec())
     }
 
-    /// [HTP-5] The headers that a request's fields become.
+    /// [HTP-5] Converts a request's fields to headers.
     pub(super) fn request(&self, origin: &Layer) -> Result<HeaderMap, Refusal> {
         let mut headers = HeaderMap::new();
         for field in origin.fields() {
@@ -34,7 +34,7 @@ impl Passing {
         Ok(headers)
     }
 
-    /// [HTP-5] The fields that an answer's headers become.
+    /// [HTP-5] Converts a response's headers to fields.
     pub(super) fn answer(&self, headers: &HeaderMap) -> Vec<Field> {
         let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let named: Vec<_> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
@@ -51,13 +51,13 @@ impl Passing {
         passed.filter_map(field).collect()
     }
 
-    /// Whether the route's list has it.
+    /// Returns whether the route lists this header.
     fn lists(&self, name: &str) -> bool {
         self.0.iter().any(|listed| listed == name)
     }
 }
 
-/// Whether a field is one of CMTP's own, which is no header.
+/// Returns whether a field belongs to CMTP itself and so never maps to a header.
 fn is_own(field: &Field) -> bool {
     field.name.index().and_then(FieldIndex::field).is_some_and(|field| field.is_own())
 }
@@ -73,6 +73,6 @@ const OF_REQUESTS: [&str; 9] = [
     "if-range",
     "if-unmodified-since",
 ];
-/// Beside those that begin with `content-`.
+/// Response headers that are always forwarded, in addition to `content-*`.
 const OF_ANSWERS: [&str; 6] =
     ["allow", "cache-control", "etag", "last-modified", "location", "vary"];

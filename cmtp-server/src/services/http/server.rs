@@ -1,4 +1,4 @@
-//! How a service's server is reached.
+//! Connection setup for HTTP services: TCP, TLS and Unix sockets.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,13 +16,13 @@ use tokio_rustls::TlsConnector;
 
 use crate::config::HttpServer;
 
-/// What sends requests over one connection.
+/// The sending half of one connection.
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 
-/// A server, and what is needed to connect to it. No proxy is used, whatever the environment says.
+/// An upstream server. Connections are direct; proxy variables are ignored.
 pub(super) struct Server {
     place: Place,
-    /// What it is called in requests.
+    /// The value of the `host` header.
     pub(super) authority: String,
 }
 
@@ -62,12 +62,14 @@ impl Server {
 async fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Sender> {
     let begun = http1::handshake(TokioIo::new(stream)).await;
     let (sender, connection) = begun.map_err(io::Error::other)?;
-    // It ends when its sender is dropped, or the server closes it; whoever waits for an answer is told why.
+    // The task exits when the sender is dropped or the server closes the connection. A pending
+    // request receives the error.
     tokio::spawn(async move { connection.await.ok() });
     Ok(sender)
 }
 
-/// Trusts the certificate authorities that the system trusts; `SSL_CERT_FILE` names others.
+/// Builds a TLS connector that trusts the system's certificate authorities, or those in
+/// `SSL_CERT_FILE`.
 fn tls() -> Result<TlsConnector, rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

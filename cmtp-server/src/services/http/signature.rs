@@ -1,4 +1,5 @@
-//! The signature by which a service knows that the node says who calls: HTTP Message Signatures (RFC 9421).
+//! HTTP Message Signatures (RFC 9421), which prove to a service that the caller headers come from
+//! the node.
 
 use aws_lc_rs::hmac;
 use cmtp_codec::{Digest, PublicKey};
@@ -8,16 +9,17 @@ use hyper::header::{HeaderMap, HeaderValue};
 use crate::node_keys::HttpKey;
 use crate::services::http::asked::Asked;
 
-/// What a node signs with.
+/// A key for signing requests.
 pub(super) enum Signer {
-    /// A secret that the service has, too.
+    /// A secret shared with the service, and the node's root key as the key id.
     Secret(hmac::Key, PublicKey),
-    /// The node's own key, whose public half everybody has.
+    /// The node's HTTP key, whose public half is published.
     Key(HttpKey),
 }
 
 impl Signer {
-    /// [HTP-7] Signs what is asked, the body, and all headers that are there by now, from one time to another.
+    /// [HTP-7] Signs the method, path, query, body and all headers set so far. `validity` is in
+    /// microseconds since 1970.
     pub(super) fn sign(
         &self,
         headers: &mut HeaderMap,
@@ -44,7 +46,7 @@ impl Signer {
     }
 }
 
-/// What is covered, with its parameters, and the text that is signed: RFC 9421, section 2.5.
+/// Returns the signature parameters and the signature base: RFC 9421, section 2.5.
 fn signature_base(headers: &HeaderMap, asked: &Asked, parameters: &str) -> (String, Vec<u8>) {
     let (mut covered, mut base) = (Vec::new(), Vec::new());
     let mut cover = |name: &str, value: &[u8]| {
@@ -66,13 +68,13 @@ fn signature_base(headers: &HeaderMap, asked: &Asked, parameters: &str) -> (Stri
 }
 
 fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
-    // Printable ASCII.
+    // The values are printable ASCII, so this succeeds.
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }
 }
 
-/// In microseconds.
+/// One second in microseconds.
 const SECOND: u64 = 1_000_000;
 
 #[cfg(test)]

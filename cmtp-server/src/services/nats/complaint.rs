@@ -1,19 +1,19 @@
-//! What a nats-server says is wrong, by its `-ERR` texts.
+//! Parsing of the `-ERR` messages that nats-server sends.
 
-/// An error that came over a connection.
+/// An error reported by the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Complaint {
-    /// A message on this subject was dropped: the node's user may not publish there.
+    /// The node's user may not publish to this subject. The message was dropped.
     Publish(String),
-    /// No message on this subject will come: the node's user may not subscribe to it.
+    /// The node's user may not subscribe to this subject.
     Subscription(String),
-    /// The server, or the node's account, takes no further connection.
+    /// The server or the node's account has reached its connection limit.
     Crowded,
-    /// It takes no further subscription.
+    /// The subscription limit has been reached.
     Full,
-    /// The user was let in, and is not any more.
+    /// The user's authentication has expired or was revoked.
     Expired,
-    /// Something else, after which the connection may end.
+    /// Any other error. The server may close the connection afterwards.
     Other,
 }
 
@@ -23,7 +23,7 @@ impl Complaint {
             let subject = quoted(rest);
             match subject {
                 Some(subject) if rest.starts_with("Publish to ") => return Self::Publish(subject),
-                // Also what was allowed before the server read its configuration again.
+                // Also sent for an existing subscription that a configuration reload disallows.
                 Some(subject) if rest.starts_with("Subscription to ") => {
                     return Self::Subscription(subject);
                 }
@@ -44,7 +44,7 @@ impl Complaint {
     }
 }
 
-/// The first text in quotes, which Go escaped.
+/// Extracts the first quoted string and removes Go's backslash escapes.
 fn quoted(text: &str) -> Option<String> {
     let (_, rest) = text.split_once('"')?;
     let mut subject = String::new();

@@ -1,4 +1,5 @@
-//! The keys of layered routes, and who gets them. `cmtp-spec/spec/11-nats.md`, section Keys.
+//! Derivation and distribution of keys for layered routes. See `cmtp-spec/spec/11-nats.md`, section
+//! Keys.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
@@ -18,14 +19,14 @@ use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
 use crate::services::nats::{ERROR_CODE, ERROR_TEXT};
 
-/// Makes the keys of layered routes, and gives them to the actors that a route pins.
+/// Derives the keys of layered routes, and distributes them to the actors that a route pins.
 ///
-/// Every key is made of a secret that begins and ends with the process, so that nothing is kept for an instance of a service,
-/// and a start changes all of them.
+/// All keys derive from a per-process secret. Nothing needs to be stored per service instance, and
+/// a restart changes every key.
 #[derive(Debug)]
 pub(super) struct Keys {
     node: PublicKey,
-    /// Those of now: the list that services get, and the key that signs it.
+    /// The node's current keys: the list that services receive, and the key that signs it.
     current: RwLock<Arc<NodeKeys>>,
     session: hmac::Key,
     routes: Mutex<HashMap<KeyId, Weak<RouteKeys>>>,
@@ -33,13 +34,13 @@ pub(super) struct Keys {
 
 /// The keys of one route.
 pub(super) struct RouteKeys {
-    /// Names them.
+    /// The id by which services request these keys.
     pub(super) id: KeyId,
     /// The MAC key of requests.
     pub(super) request: MacKey,
-    /// Who may answer, in order.
+    /// The actors that may respond, sorted.
     pub(super) actors: Vec<PublicKey>,
-    /// Under whose layer key the route's requests go out.
+    /// The node keys whose layer key is used for this route's requests.
     pub(super) node: Arc<NodeKeys>,
     request_bytes: [u8; 32],
 }
@@ -57,17 +58,17 @@ impl Keys {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    /// Those that the node shows and signs with now.
+    /// Returns the node's current keys.
     pub(super) fn newest(&self) -> Arc<NodeKeys> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Where the node is asked for keys.
+    /// Returns the subject on which services request keys.
     pub(super) fn subject(&self) -> String {
         self.subject_of(binding::BUS_KEYS_SUFFIX)
     }
 
-    /// Where it cancels requests.
+    /// Returns the subject on which the node publishes cancellations.
     pub(super) fn cancel_subject(&self) -> String {
         self.subject_of(binding::BUS_CANCEL_SUFFIX)
     }
@@ -76,9 +77,10 @@ impl Keys {
         format!("{}{}{suffix}", binding::BUS_SUBJECT_PREFIX, self.node.multibase())
     }
 
-    /// The keys of a route, which are given to who asks for them for as long as somebody holds them.
+    /// Returns the keys of a route. Services can request them for as long as a reference is held.
     ///
-    /// [NAT-19] The same for the same pattern, subject, scheme, pinned actors and layer key, and for no other.
+    /// [NAT-19] Two routes have the same keys only if pattern, subject, scheme, pinned actors and
+    /// layer key all match.
     pub(super) fn of_route(&self, route: &RouteConfig, node: &Arc<NodeKeys>) -> Arc<RouteKeys> {
         let mut actors = route.actors.clone();
         actors.sort_unstable();
@@ -99,7 +101,7 @@ impl Keys {
         keys
     }
 
-    /// The MAC key of answers by one instance of an actor.
+    /// Returns the MAC key for responses from one instance of an actor.
     pub(super) fn answer_key(&self, actor: &PublicKey, instance: KeyId) -> MacKey {
         MacKey::new(self.answer_bytes(actor, instance))
     }
@@ -108,7 +110,8 @@ impl Keys {
         self.made("answer", &[&actor.0, &instance.0])
     }
 
-    /// A key for one purpose. Each purpose has parts of fixed lengths, so that no two ways to cut the same bytes meet.
+    /// Derives a key for one purpose. Each purpose has fixed-length parts, so their concatenation
+    /// is unambiguous.
     fn made(&self, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.session);
         context.update(purpose.as_bytes());
@@ -119,15 +122,15 @@ impl Keys {
         key
     }
 
-    /// Answers an ask.
+    /// Handles a key request.
     ///
-    /// [NAT-20] Only one that names this node, whose tag and time are right, and whose sender is pinned by the route with this
-    /// key id.
+    /// [NAT-20] The request must name this node and have a valid tag and time. Its sender must be
+    /// pinned by the route with this key id.
     fn answer(&self, ask: Bytes) -> Result<Bytes, Denied> {
         let malformed = |error| Denied::new(Status::BAD_REQUEST, error);
         let envelope = Envelope::decode(ask, 0).map_err(malformed)?;
         let (key_id, actor) = (envelope.untrusted().key_id, envelope.untrusted().sender);
-        // What costs least comes first: nobody needs a signature checked whose answer is no in any case.
+        // Cheap checks come first, to avoid verifying the signature of a request that fails anyway.
         let keys = {
             let routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
             routes.get(&key_id).and_then(Weak::upgrade)
@@ -151,13 +154,13 @@ impl Keys {
         let keys = OpenedKeys { request_key: keys.request_bytes, answer_key };
         let current = self.newest();
         let sealed = seal_keys(asked, current.key_list(), &keys)?;
-        // [NAT-21] By a layer key valid now.
+        // [NAT-21] Signed with a currently valid layer key.
         Ok(sealed.sign(asked, current.layer_key()).to_bytes())
     }
 }
 
 impl RouteKeys {
-    /// Whether the route lets `actor` answer.
+    /// Returns whether the route allows `actor` to respond.
     pub(super) fn pins(&self, actor: &PublicKey) -> bool {
         self.actors.binary_search(actor).is_ok()
     }
@@ -169,7 +172,7 @@ impl std::fmt::Debug for RouteKeys {
     }
 }
 
-/// Why an ask gets no keys.
+/// The reason that a key request was rejected.
 #[derive(Debug)]
 struct Denied {
     status: Status,
@@ -182,14 +185,15 @@ impl Denied {
     }
 }
 
-/// Answers asks until the bus is closed, one after the other: a flood of them costs one core at most.
+/// Serves key requests until the subscription closes. They are handled one at a time, so a flood
+/// uses at most one core.
 pub(super) async fn give(keys: Arc<Keys>, client: Client, mut asks: Subscriber, refused: Counter) {
     while let Some(Message { payload, reply, .. }) = asks.next().await {
         let Some(reply) = reply else { continue };
         let published = match keys.answer(payload) {
             Ok(answer) => client.publish(reply, answer).await,
             Err(Denied { status, text }) => {
-                // Whoever is on the bus can cause it, so it is counted and not told each time.
+                // Any NATS client can cause this, so it is counted, and logged only at debug level.
                 tracing::debug!(status = status.0, text, "an ask for bus keys was refused");
                 refused.inc();
                 let mut headers = HeaderMap::new();
@@ -204,9 +208,9 @@ pub(super) async fn give(keys: Arc<Keys>, client: Client, mut asks: Subscriber, 
     }
 }
 
-/// What of a route its keys depend on.
+/// Hashes the route settings that its keys depend on.
 fn digest(route: &RouteConfig, actors: &[PublicKey]) -> Digest {
-    // Neither a pattern nor a subject holds a control character.
+    // NUL is a safe separator: patterns and subjects contain no control characters.
     let mut text = format!("{}\0", route.target).into_bytes();
     text.extend(route.subject().unwrap_or_default().as_bytes());
     text.extend([0, u8::from(route.serves_writes), route.bus_auth.0]);

@@ -1,4 +1,4 @@
-//! Layered services: all layers so far out, the service's own layer back.
+//! Layered services, which receive the request's layers and reply with a layer of their own.
 
 use std::sync::Arc;
 
@@ -22,14 +22,14 @@ use crate::services::nats::keys::RouteKeys;
 use crate::services::nats::{Bus, ERROR_CODE, Unanswered};
 use crate::services::service::{Call, Dispatched, Reply, Service};
 
-/// A layered service, as one route leads to it.
+/// The handler of a route to a layered service.
 pub(crate) struct Layered {
     bus: Bus,
     keys: Arc<RouteKeys>,
     scheme: BusAuth,
     cancel_subject: Subject,
     body_max: u64,
-    /// By actor and instance: to make one costs as much as to check an answer.
+    /// Response MAC keys by actor and instance. Deriving one costs as much as verifying a response.
     answer_keys: Cache<(PublicKey, KeyId), Arc<MacKey>>,
 }
 
@@ -49,7 +49,7 @@ impl Layered {
 
     async fn request(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let Some(Dispatched { frames, chain }) = call.dispatched else {
-            // The node dispatches what is not local: its own mistake.
+            // Every call to a remote service has a dispatch layer, so this is a bug in the node.
             return Err(Refusal::new(Status::INTERNAL_ERROR, "").without_effect());
         };
         let is_write = call.target.is_write();
@@ -64,10 +64,12 @@ impl Layered {
         self.judge(message.payload, *chain, is_write).map_err(|bad| self.bad(&bad))
     }
 
-    /// [NAT-18] That nobody responded is the word of the bus, which whoever reads the bus can forge while a service does the
-    /// write.
+    /// Returns the error for a request that got no reply.
+    ///
+    /// [NAT-18] "No responders" does not prove that a write had no effect. Anyone who can read the
+    /// NATS traffic can forge it while a service performs the write.
     fn unanswered(&self, unanswered: Unanswered, is_write: bool) -> Refusal {
-        // Where the operator asked for no authentication the bus's word is as good as the service's.
+        // Without authentication, NATS is trusted as much as the service.
         let is_proof = self.scheme == BusAuth::NONE;
         match unanswered {
             Unanswered::NoResponders if is_write && !is_proof => {
@@ -90,7 +92,7 @@ impl Layered {
         }
     }
 
-    /// [NAT-8] What the service answers, if it is the answer of a service that the route pins.
+    /// [NAT-8] Verifies that a response is from an actor that the route pins, and decodes it.
     fn judge(&self, payload: Bytes, chain: Chain, is_write: bool) -> Result<Reply, Bad> {
         let envelope = Envelope::decode(payload, self.body_max)?;
         let (sender, instance) = (envelope.untrusted().sender, envelope.untrusted().key_id);
@@ -126,7 +128,7 @@ impl Layered {
 
     fn bad(&self, bad: &Bad) -> Refusal {
         self.bus.metrics.refused.inc();
-        // Whoever is on the bus can cause it, so it is counted and not told each time.
+        // Any NATS client can cause this, so it is counted, and logged only at debug level.
         tracing::debug!(%bad, key_id = %self.keys.id, "an answer on the bus was refused");
         Refusal::new(Status::BAD_SERVICE_ANSWER, bad.to_string())
     }
@@ -142,7 +144,7 @@ impl Service for Layered {
     }
 }
 
-/// [NAT-16] A refused write says what came of it, and nothing else does.
+/// [NAT-16] Checks that a rejected write states its outcome, and that no other response does.
 fn check_outcome(layer: &Layer, is_write: bool) -> Result<(), Bad> {
     let has = |field| layer.value(field).is_some();
     let said = (has(FieldIndex::NO_EFFECT), has(FieldIndex::OUTCOME_UNKNOWN));
@@ -152,7 +154,7 @@ fn check_outcome(layer: &Layer, is_write: bool) -> Result<(), Bad> {
     }
 }
 
-/// Why an answer is none. Its text is for the caller, too.
+/// The reason that a service's response is invalid. The message is also sent to the caller.
 #[derive(Debug, thiserror::Error)]
 enum Bad {
     #[error("the service's answer is no envelope, but a bare NATS micro error: {0}")]
@@ -180,8 +182,8 @@ impl From<DecodeError> for Bad {
     }
 }
 
-/// A request that a service may have. Dropped before it is over, because the caller went away or the deadline passed, it
-/// tells the service so.
+/// A guard that sends the service a cancellation if it is dropped before the request completes,
+/// because the caller disconnected or the deadline passed.
 struct Waiting<'a> {
     layered: &'a Layered,
     head: Digest,
@@ -203,10 +205,10 @@ impl Drop for Waiting<'_> {
         let payload = Bytes::copy_from_slice(&self.head.0);
         let cancel = self.layered.envelope(BusKind::CANCEL, self.head, payload);
         let publishing = bus.client.publish(cancel_subject.clone(), cancel.to_bytes());
-        // A bus that takes nothing at the moment gets no cancel: the service has the deadline.
+        // Best effort: if this can't be published immediately, the service still has the deadline.
         let _published = tokio::task::unconstrained(publishing).now_or_never();
     }
 }
 
-/// Instances of a service whose keys are kept at hand.
+/// Number of service instances whose response keys are cached.
 const INSTANCES: usize = 64;

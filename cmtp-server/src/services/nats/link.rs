@@ -1,8 +1,8 @@
-//! One connection to the bus, which is there again whatever ended it.
+//! A NATS connection that always reconnects.
 //!
-//! The client library mends a connection that was lost, and a client that ended for good is replaced. A reply with a header that the
-//! library can't read costs the connection. So each route has a link of its own: a bad service takes the replies to its own callers
-//! with it, and no others.
+//! async-nats restores a lost connection, and this module replaces a client that has closed
+//! permanently. A reply with a header that async-nats can't parse breaks the connection. Each route
+//! therefore has its own link, so that a faulty service affects only its own callers.
 
 use std::collections::HashSet;
 use std::future::ready;
@@ -30,57 +30,59 @@ use crate::services::nats::replies::{Forbidden, Replies, acknowledged};
 use crate::services::nats::troubles::Kind;
 use crate::services::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, Unanswered, streams};
 
-/// A connection to the bus. It ends when this is dropped.
+/// A connection to NATS. Dropping it closes the connection.
 pub(crate) struct Link {
     line: Arc<Line>,
     _running: AbortOnDropHandle<()>,
 }
 
-/// Where the bus is now; all links share it.
+/// The NATS URL and related state, shared by all links.
 #[derive(Clone)]
 pub(super) struct Place {
     url: Arc<watch::Sender<BusUrl>>,
-    /// A server there asked for TLS, so that none is talked to without.
+    /// Set once a server has required TLS. All later connections then require it too.
     is_tls: Arc<AtomicBool>,
-    /// There are services that need keys.
+    /// Whether any route has a layered service, which needs to request keys.
     is_layered: Arc<AtomicBool>,
 }
 
+/// State shared by a link, its background task and the client's event callback.
 struct Line {
     place: Place,
-    /// The subject that goes over it; nothing for the node's own.
+    /// The subject that this link carries, or empty for the main connection.
     subject: String,
-    /// Whether it can't be asked what streams record, because the subject is made from each target.
+    /// Whether the subject varies with the target, so that streams can't be looked up in advance.
     is_pattern: bool,
-    /// Where services ask for keys, on the node's own.
+    /// The keys to serve to services. Set only on the main connection.
     keys: Option<Arc<Keys>>,
     prefix: String,
     replies: Arc<Replies>,
     client: watch::Sender<Attempt>,
-    /// Changes when a connection is lost or made.
+    /// Notified when the connection is lost or established.
     changed: watch::Sender<()>,
-    /// The server does not let replies come.
+    /// The server denied the inbox subscription, so no replies can arrive. Survives a reconnect.
     is_deaf: AtomicBool,
-    /// It said so of this connection.
+    /// The server denied the inbox subscription, or reported its subscription limit, on the current
+    /// connection.
     is_unheard: AtomicBool,
-    /// It does not let services ask for keys.
+    /// The server denied the subscription for key requests.
     is_keyless: AtomicBool,
-    /// The node ended the connection itself, to see what is allowed now.
+    /// The node forced a reconnect to find out whether its permissions have changed.
     is_looking: AtomicBool,
-    /// The server takes no further connection.
+    /// The server has reached its connection limit.
     is_crowded: AtomicBool,
-    /// It was lost, which the log says once it is known whether the bus was, too.
+    /// A connection loss is not logged yet. The message depends on whether all of NATS is down.
     is_unsaid: AtomicBool,
-    /// What the log has said of this connection.
+    /// Warnings already logged for the current connection.
     said: Mutex<HashSet<String>>,
     metrics: BusMetrics,
 }
 
-/// What came of connecting.
+/// The state of the latest connection attempt.
 enum Attempt {
     Begun,
     Failed,
-    /// There is a client, which may be connected at the moment or not.
+    /// A client exists, although it may currently be reconnecting.
     Made(Arc<Client>),
 }
 
@@ -93,12 +95,12 @@ impl Place {
         }
     }
 
-    /// Notes that services need keys.
+    /// Records that layered services need to request keys.
     pub(super) fn keys_are_needed(&self) {
         self.is_layered.store(true, Ordering::Relaxed);
     }
 
-    /// Has all links connect anew, where it is another URL.
+    /// Makes all links reconnect if `url` differs from the current one.
     pub(super) fn change(&self, url: &BusUrl) {
         self.url.send_if_modified(|there| {
             let is_other = there != url;
@@ -112,7 +114,7 @@ impl Place {
 }
 
 impl Link {
-    /// Begins to connect, for requests on `subject` or, without one, for all that is the node's own.
+    /// Starts connecting in the background.
     pub(super) fn open(
         place: Place,
         (subject, is_pattern): (&str, bool),
@@ -125,7 +127,8 @@ impl Link {
         Self { line, _running: AbortOnDropHandle::new(running) }
     }
 
-    /// The client, once the first attempt to connect is over; `None` where there is none.
+    /// Returns the client, waiting for a connection attempt in progress. Returns `None` if it
+    /// fails.
     pub(crate) async fn client(&self) -> Option<Arc<Client>> {
         if let Attempt::Made(client) = &*self.line.client.borrow() {
             return Some(Arc::clone(client));
@@ -137,27 +140,28 @@ impl Link {
         }
     }
 
-    /// Changes when a connection is lost or made.
+    /// Returns a receiver that is notified when the connection is lost or established.
     pub(crate) fn changed(&self) -> watch::Receiver<()> {
         self.line.changed.subscribe()
     }
 
-    /// Whether the server takes no further connection, so that another one has to do.
+    /// Returns whether the server's connection limit rejected this link, so that another must be
+    /// used.
     pub(super) fn is_crowded(&self) -> bool {
         self.line.is_crowded.load(Ordering::Relaxed)
     }
 
-    /// Publishes what has no reply.
+    /// Publishes a message that expects no reply.
     pub(super) async fn publish(&self, subject: Subject, payload: Bytes) {
         if let Some(client) = self.client().await {
-            // What a bus that is down does not take is lost.
+            // The message is lost if NATS is down.
             let _published = client.publish(subject, payload).await;
         }
     }
 
-    /// Publishes a request, and waits for its reply without an end: that is the caller's to set.
+    /// Publishes a request and waits for its reply. The caller must apply a timeout.
     ///
-    /// Dropped, it gives the place of its reply back, and a reply that comes afterwards is counted and dropped.
+    /// Dropping the future frees the reply slot. A reply that arrives later is counted and dropped.
     pub(super) async fn request(
         &self,
         subject: &str,
@@ -174,7 +178,7 @@ impl Link {
         }
         let mut waiting = line.replies.begin(subject).ok_or(Unanswered::Full)?;
         {
-            // The client gathers what is published at a time into one write.
+            // The client batches concurrent publishes into one write.
             let (subject, reply) = (subject.to_owned(), waiting.subject());
             let mut publishing = pin!(async {
                 if headers.is_empty() {
@@ -183,7 +187,7 @@ impl Link {
                     client.publish_with_reply_and_headers(subject, reply, headers, payload).await
                 }
             });
-            // Where the client takes no more, because the bus went down, this one was not sent.
+            // If the connection is lost while the client's queue is full, the request was not sent.
             tokio::select! {
                 biased;
                 published = &mut publishing => published.map_err(Unanswered::from)?,
@@ -195,7 +199,7 @@ impl Link {
             Ok(Err(Forbidden)) => return Err(Unanswered::Forbidden),
             Err(_lost) => return Err(Unanswered::Lost),
         };
-        // [NAT-5] No responder is 503 at once.
+        // [NAT-5] A subject without responders fails immediately with 503.
         if message.status == Some(StatusCode::NO_RESPONDERS) {
             return Err(Unanswered::NoResponders);
         }
@@ -217,7 +221,7 @@ impl Drop for Link {
     }
 }
 
-/// Connects, and again where a client ended, as long as the link is there.
+/// Connects, and replaces the client whenever it closes. Runs until the link is dropped.
 async fn run(line: Arc<Line>) {
     let (mut pause, mut url) = (PAUSE_MIN, line.place.url.subscribe());
     loop {
@@ -232,7 +236,7 @@ async fn run(line: Arc<Line>) {
                     () = line.tend(&client) => {}
                     _other_url = url.changed() => line.replies.lose(),
                 }
-                // Who asks now waits for the next one.
+                // New requests wait for the next attempt.
                 line.client.send_replace(Attempt::Begun);
             }
             Err(error) => {
@@ -247,7 +251,7 @@ async fn run(line: Arc<Line>) {
     }
 }
 
-/// Takes replies until the client ended.
+/// Delivers replies until the client closes.
 async fn receive(mut received: Subscriber, replies: &Replies) {
     while let Some(message) = received.next().await {
         replies.deliver(message);
@@ -282,7 +286,7 @@ impl Line {
         }
     }
 
-    /// Connects and subscribes; keys are given to services until the last part is dropped.
+    /// Connects and subscribes. Key requests are served until the returned handle is dropped.
     async fn connect(
         self: &Arc<Self>,
         url: &BusUrl,
@@ -297,7 +301,8 @@ impl Line {
                 .custom_inbox_prefix(&self.prefix)
                 .subscription_capacity(REPLIES_MAX)
                 .ping_interval(PING_INTERVAL)
-                // Beyond, this connects, which says what is wrong and gives up with the link.
+                // After that, `run` takes over. It reports the error and stops when the link is
+                // dropped.
                 .max_reconnects(RECONNECTS)
                 .event_callback(move |event| {
                     if let Some(line) = line.upgrade() {
@@ -319,7 +324,7 @@ impl Line {
         Ok((client, received, Some(AbortOnDropHandle::new(giving))))
     }
 
-    /// Takes what the client says of its connection.
+    /// Handles a connection event from the client.
     fn hear(&self, event: Event) {
         match event {
             Event::Connected => self.made(),
@@ -346,12 +351,12 @@ impl Line {
                 let text = error.to_string();
                 self.complained(text.strip_prefix("nats: ").unwrap_or(&text));
             }
-            // It connects again, or ends.
+            // The client either reconnects or closes.
             Event::ClientError(_) | Event::Draining | Event::Closed => {}
         }
     }
 
-    /// The client ended, and with it what was asked.
+    /// Handles a closed client by failing its pending requests.
     fn ended(&self, client: &Client) {
         if client.connection_state() == State::Connected {
             self.metrics.losses.inc();
@@ -363,7 +368,7 @@ impl Line {
     }
 
     fn failed(&self, error: &ConnectError) {
-        // The node's own connection is no further one.
+        // The main connection has no fallback, so for it the limit is an ordinary failure.
         let is_crowded =
             !self.subject.is_empty() && Complaint::read(&error.to_string()) == Complaint::Crowded;
         self.is_crowded.store(is_crowded, Ordering::Relaxed);
@@ -379,7 +384,7 @@ impl Line {
 
     fn made(&self) {
         let is_news = !self.is_looking.swap(false, Ordering::Relaxed);
-        // Whether answers can come again is known in a moment.
+        // If the server still denies a subscription, it reports that again shortly.
         for flag in [&self.is_unheard, &self.is_keyless, &self.is_crowded] {
             flag.store(false, Ordering::Relaxed);
         }
@@ -400,9 +405,9 @@ impl Line {
         self.changed.send_replace(());
     }
 
-    /// Notes that what goes over this connection is refused, and why. Whether that is said at once is the caller's to know.
+    /// Records that the connection is down. Logs the cause immediately if `log_now` is set.
     fn lost(&self, why: &str, is_said: bool) {
-        // What was asked on a connection that is gone has no reply to come.
+        // Requests sent on a lost connection will get no reply.
         self.replies.lose();
         let text = format!("bus {}: {}", *self.place.url.borrow(), printable(why));
         let is_new = self.metrics.troubles.begin(Kind::Connection, &self.subject, &text);
@@ -417,12 +422,12 @@ impl Line {
         self.changed.send_replace(());
     }
 
-    /// Takes an error that the server sent.
+    /// Handles an `-ERR` message from the server.
     fn complained(&self, text: &str) {
         match Complaint::read(text) {
             Complaint::Publish(subject) => {
                 self.replies.forbid(&subject);
-                // That the node may not ask JetStream is said where it matters.
+                // A denied JetStream query is reported where it matters.
                 if !subject.starts_with("$JS.API.STREAM.") {
                     self.metrics.forbidden.inc();
                     let subject = printable(&subject);
@@ -434,13 +439,13 @@ impl Line {
             Complaint::Subscription(subject) if self.replies.are_on(&subject) => {
                 self.is_deaf.store(true, Ordering::Relaxed);
                 self.is_unheard.store(true, Ordering::Relaxed);
-                // They were sent, and have no reply to come.
+                // Requests already sent will get no reply.
                 self.replies.lose();
                 let (inbox, _) = self.prefix.rsplit_once('.').unwrap_or_default();
                 self.unheard(&format!("{inbox}.>"), "no service can answer");
                 self.changed.send_replace(());
             }
-            // Who has no layered services need not allow it: that is known in a moment.
+            // Only a problem if there are layered services, which `monitor` checks shortly.
             Complaint::Subscription(_keys) => self.is_keyless.store(true, Ordering::Relaxed),
             Complaint::Expired => self.lost(text, true),
             Complaint::Full => {
@@ -464,11 +469,12 @@ impl Line {
         }
     }
 
-    /// Looks, after each connection and now and then, at what only an operator changes.
+    /// Checks permissions and streams, which only an operator changes, after each connect and
+    /// periodically.
     async fn tend(&self, client: &Client) {
         let (mut changed, mut is_new) = (self.changed.subscribe(), true);
         loop {
-            // The server's complaints about what was subscribed to come first.
+            // Give the server time to report denied subscriptions.
             sleep(SETTLED).await;
             if client.connection_state() == State::Connected {
                 if !self.is_unheard.load(Ordering::Relaxed) {
@@ -480,7 +486,7 @@ impl Line {
                         }
                     }
                 }
-                // A stream that comes later is known by its first acknowledgement.
+                // A stream created later is detected by its first acknowledgement.
                 let is_due = is_new || self.metrics.troubles.are_of(Kind::Stream);
                 if is_due && !self.subject.is_empty() && !self.is_pattern {
                     self.look_for_streams(client).await;
@@ -490,14 +496,14 @@ impl Line {
             let pause = if is_deaf { LOOK_DEAF } else { LOOK };
             is_new = timeout(pause, changed.changed()).await.is_ok();
             if !is_new && (is_deaf || self.missing_keys().is_some()) {
-                // A server does not say that permissions were widened.
+                // The server does not announce new permissions, so reconnect to test them.
                 self.is_looking.store(true, Ordering::Relaxed);
                 let _asked = client.force_reconnect().await;
             }
         }
     }
 
-    /// Where services can't ask for the keys that they need.
+    /// Returns the subject for key requests, if services need it and the subscription was denied.
     fn missing_keys(&self) -> Option<String> {
         let is_missing = self.is_keyless.load(Ordering::Relaxed)
             && self.place.is_layered.load(Ordering::Relaxed);
@@ -515,9 +521,10 @@ impl Line {
         self.replies.ignore(streams);
     }
 
-    /// Whether what looks like an acknowledgement by `stream` is one.
+    /// Returns whether `stream` really acknowledges requests on `subject`.
     async fn is_recording(&self, client: &Client, stream: &str, subject: &str) -> bool {
-        // Where JetStream does not say, a write that nobody did must not be called done.
+        // If the query fails, assume so: a write that no service performed must not appear
+        // successful.
         let is_recording = streams::acknowledging(client, subject)
             .await
             .is_none_or(|streams| streams.contains(stream));
@@ -538,7 +545,7 @@ impl Line {
         }
     }
 
-    /// Warns, once for each connection.
+    /// Logs a warning once per connection.
     fn say_once(&self, text: &str) {
         if self.is_first(text) {
             tracing::warn!("{text}");
@@ -555,20 +562,20 @@ impl Line {
     }
 }
 
-/// Attempts of the client itself after a connection was lost, at once.
+/// Number of immediate reconnect attempts that the client makes by itself.
 const RECONNECTS: usize = 2;
-/// Before a client that ended is replaced, and twice as long after each attempt that fails.
+/// Delay before a closed client is replaced. Doubles after each failed attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Where the server takes no more connections.
+/// Delay after the server has reported its connection limit.
 const PAUSE_CROWDED: Duration = Duration::from_secs(60);
-/// For a server to say what it does not allow.
+/// Time for the server to report denied subscriptions.
 const SETTLED: Duration = Duration::from_millis(500);
-/// Between two looks at streams and permissions.
+/// Interval between checks of streams and permissions.
 const LOOK: Duration = Duration::from_secs(60);
-/// The same where no answer can come, so that nothing is lost by it.
+/// Check interval while the inbox is denied. Reconnecting then loses no replies.
 const LOOK_DEAF: Duration = Duration::from_secs(5);
-/// Texts of one connection: a caller may choose subjects.
+/// Maximum number of distinct warnings per connection, since callers may choose subjects.
 const SAID_MAX: usize = 64;
 
 #[cfg(test)]
@@ -577,7 +584,7 @@ mod tests {
 
     use super::*;
 
-    /// What `/healthz` says of the bus, and whether requests are refused because no answer could come.
+    /// Returns the `/healthz` text after `events`, and whether the inbox is denied.
     fn after(events: &[Event]) -> (String, bool) {
         let (place, metrics) = (Place::new("nats://ann:secret@bus".into()), BusMetrics::default());
         let line = Line::new(place, ("svc", false), None, metrics);
@@ -604,7 +611,7 @@ mod tests {
             (vec![Event::ServerError(ServerError::AuthorizationViolation)], ""),
             (vec![Event::ServerError(ServerError::SlowConsumer(1))], ""),
             (vec![says("Permissions Violation for Publish to \"svc\"")], ""),
-            // Another one's.
+            // Another link's inbox.
             (vec![says(inbox)], ""),
             (vec![says("maximum subscriptions exceeded")], "subscribe to anything more"),
             (
@@ -631,9 +638,9 @@ mod tests {
         assert!(line.is_deaf.load(Ordering::Relaxed));
         let troubles = line.metrics.troubles.lines().join("\n");
         assert!(troubles.contains("subscribe to _INBOX.>"), "{troubles}");
-        // The name of the inbox is nobody else's to know.
+        // The inbox name must not be disclosed.
         assert!(!troubles.contains(&line.prefix), "{troubles}");
-        // A new connection may be as deaf: the server says so after it was made.
+        // The new connection may be denied too; the server reports that only after connecting.
         line.hear(Event::Connected);
         assert!(line.is_deaf.load(Ordering::Relaxed) && !line.is_unheard.load(Ordering::Relaxed));
     }

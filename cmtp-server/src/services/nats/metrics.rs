@@ -1,4 +1,4 @@
-//! What an operator watches of the bus.
+//! Metrics for NATS and the audit stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,26 +9,26 @@ use prometheus_client::registry::Registry;
 
 use crate::services::nats::troubles::{Kind, Troubles};
 
-/// How the bus's connections are, and replies that reach nobody. Clones count together.
+/// Metrics for NATS connections and undelivered replies. Clones share the counters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BusMetrics {
-    /// Nobody waits for it any more, or ever did.
+    /// Replies that match no pending request.
     pub(crate) late: Counter,
-    /// Another reply came before it.
+    /// Duplicate replies to a request.
     pub(crate) double: Counter,
-    /// Not the answer of a service that the route pins.
+    /// Replies that are not a valid response from a pinned service.
     pub(crate) refused: Counter,
-    /// By nobody that a route pins, or not as it must be.
+    /// Key requests that are invalid or from an actor that is not pinned.
     pub(crate) refused_asks: Counter,
-    /// Of a stream, and not of a service.
+    /// Replies that are JetStream acknowledgements.
     pub(crate) acknowledgements: Counter,
-    /// Came faster than they were taken.
+    /// Replies dropped because they arrived faster than the node could read them.
     pub(crate) dropped: Counter,
-    /// Requests that the bus's server did not take.
+    /// Requests that the server denied permission to publish.
     pub(crate) forbidden: Counter,
-    /// Connections that ended.
+    /// Lost connections.
     pub(crate) losses: Counter,
-    /// Connections that the node keeps, whether they are there or not.
+    /// Connections that the node maintains, whether up or down.
     pub(crate) links: Gauge,
     pub(crate) troubles: Troubles,
 }
@@ -66,7 +66,7 @@ impl BusMetrics {
             gauge
         };
         if self.links.get() == 0 {
-            // There is no bus.
+            // NATS is not configured.
             return;
         }
         let help = "Connections that the node keeps to the bus";
@@ -79,21 +79,21 @@ impl BusMetrics {
     }
 }
 
-/// How far the audit stream is. Clones count together.
+/// Progress of the audit stream. Clones share the counters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuditMetrics {
     published: Counter,
-    /// The entry that the stream wants next.
+    /// Index of the next entry that the stream expects.
     next: Arc<AtomicU64>,
 }
 
 impl AuditMetrics {
-    /// So many entries were published.
+    /// Counts published entries.
     pub(crate) fn published(&self, entries: u64) {
         self.published.inc_by(entries);
     }
 
-    /// The stream holds all entries below `next`.
+    /// Records that the stream has all entries below `next`.
     pub(crate) fn reached(&self, next: u64) {
         self.next.store(next, Ordering::Relaxed);
     }

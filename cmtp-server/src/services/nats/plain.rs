@@ -1,4 +1,4 @@
-//! Plain services: body in, body out.
+//! Plain services, which receive a body and reply with a body.
 
 mod caller;
 
@@ -16,11 +16,11 @@ use crate::services::caller::CallerHeaders;
 use crate::services::nats::{Bus, ERROR_CODE, ERROR_TEXT, Unanswered};
 use crate::services::service::{Call, Reply, Service, is_for_service};
 
-/// A plain service.
+/// The handler of a route to a plain service.
 pub(crate) struct Plain {
     bus: Bus,
     headers: Vec<String>,
-    /// Whether the node signs what it tells of a request.
+    /// Whether the node signs the caller headers.
     signs: bool,
     body_max: u64,
 }
@@ -48,7 +48,8 @@ impl Plain {
                 let is_nobody = matches!(unanswered, Unanswered::NoResponders);
                 let mut refusal = unanswered.refusal(call.target.is_write());
                 if is_nobody {
-                    // A route with a wrong subject looks like a service that is down. The dispatch layer has it, too.
+                    // Name the subject, since a wrong one looks like a service that is down. The
+                    // dispatch layer reveals it anyway.
                     refusal.detail += &format!("; its subject is {}", call.subject);
                 }
                 Err(refusal)
@@ -56,7 +57,7 @@ impl Plain {
         }
     }
 
-    /// [NAT-3] Fields become headers only by the route's list of names.
+    /// [NAT-3] Converts the fields on the route's allowlist to headers.
     fn passed(&self, call: &Call<'_>) -> Result<HeaderMap, Refusal> {
         let mut headers = HeaderMap::new();
         for field in call.origin.fields() {
@@ -64,7 +65,7 @@ impl Plain {
             if !self.headers.iter().any(|allowed| allowed == name) || !is_passable(name) {
                 continue;
             }
-            // Nor a value with CR, LF or NUL (400 for the caller's).
+            // A value with CR, LF or NUL must not pass. In a request, it causes a 400.
             let bad = || {
                 let detail = format!("field {name}: a value for this service is one line of text");
                 Refusal::new(Status::BAD_REQUEST, detail).without_effect()
@@ -75,7 +76,7 @@ impl Plain {
         Ok(headers)
     }
 
-    /// [NAT-23] Who calls, and for what.
+    /// [NAT-23] Adds the headers that identify the caller and the target.
     fn tell(&self, call: &Call<'_>, payload: &[u8], headers: &mut HeaderMap) {
         let keys = self.bus.keys.newest();
         let told = CallerHeaders::new(keys.public(), call);
@@ -84,7 +85,7 @@ impl Plain {
 
     fn incoming(&self, message: Message) -> Result<Reply, Refusal> {
         let headers = message.headers.unwrap_or_default();
-        // [NAT-4] A reply with header `Nats-Service-Error-Code` is a refusal.
+        // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
         if let Some(code) = headers.get(ERROR_CODE) {
             let status = code.as_str().parse().ok().filter(|status| (400..600).contains(status));
             let status = status.map_or(Status::BAD_SERVICE_ANSWER, Status);
@@ -106,8 +107,8 @@ impl Plain {
         })
     }
 
-    /// [NAT-3] Headers of the reply become fields by the same list; what must not pass, and what is not for a service to say,
-    /// is dropped.
+    /// [NAT-3] Converts a reply header on the same allowlist to a field. Drops headers that must
+    /// not pass, and fields that a service may not set.
     fn field(&self, name: &HeaderName, value: &HeaderValue) -> Option<Field> {
         let name = AsRef::<str>::as_ref(name).to_ascii_lowercase();
         let allowed = self.headers.contains(&name) && is_passable(&name);
@@ -127,7 +128,7 @@ impl Service for Plain {
     }
 }
 
-/// A value that may stand in a NATS header: one line of text.
+/// Returns the value as a string if it is valid in a NATS header: a single line of text.
 fn header_text(value: &[u8]) -> Option<&str> {
     std::str::from_utf8(value).ok().filter(|text| !text.contains(['\r', '\n', '\0']))
 }

@@ -1,4 +1,4 @@
-//! Who waits for which reply.
+//! Matching of replies to pending requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,13 +9,14 @@ use tokio::sync::oneshot;
 
 use crate::services::nats::BusMetrics;
 
-/// The replies that this node waits for, each in a slot of its own.
+/// The table of pending replies, with one slot per request.
 ///
-/// One subscription receives them all. A slot is used again, under another generation, only after all others were: so
-/// what comes too late, or twice, is known for what it is for as long as that takes, and reaches nobody.
+/// One subscription receives all replies. A slot is reused, with a new generation, only after all
+/// other free slots. Until then, a reply to it can be identified as late or duplicate. Such replies
+/// are never delivered.
 #[derive(Debug)]
 pub(super) struct Replies {
-    /// The subjects that replies come to begin so; with the dot.
+    /// Prefix of the reply subjects, including the trailing dot.
     prefix: String,
     slots: Mutex<Slots>,
     metrics: BusMetrics,
@@ -24,11 +25,11 @@ pub(super) struct Replies {
 #[derive(Debug)]
 struct Slots {
     all: Box<[Slot]>,
-    /// The longest free comes first.
+    /// Free slots, least recently used first.
     free: VecDeque<u32>,
-    /// Waits that began so far.
+    /// Number of requests started so far.
     begun: u64,
-    /// JetStream streams that record what is asked, and acknowledge it as if they answered.
+    /// JetStream streams that capture requests and send acknowledgements to the reply subject.
     streams: BTreeSet<String>,
 }
 
@@ -42,24 +43,24 @@ struct Slot {
 enum Progress {
     Waiting(AwaitedReply),
     Answered,
-    /// Nobody waits any more, and no reply came.
+    /// The request was dropped before a reply arrived.
     Abandoned,
 }
 
-/// What somebody waits for.
+/// A request that is waiting for its reply.
 #[derive(Debug)]
 struct AwaitedReply {
     subject: Subject,
-    /// Later ones have a greater number.
+    /// Sequence number; later requests have higher ones.
     number: u64,
     sender: oneshot::Sender<Result<Message, Forbidden>>,
 }
 
-/// The bus's server did not take the request, so that it reached nobody.
+/// The server denied permission to publish, so the request reached no service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Forbidden;
 
-/// A slot and the use of it that is meant.
+/// A slot and its generation, encoded as the last token of the reply subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Token {
     slot: u32,
@@ -67,7 +68,7 @@ struct Token {
 }
 
 impl Replies {
-    /// No reply is waited for. `prefix` is what this node's inbox is called; nobody else must use it.
+    /// Creates an empty table. `prefix` names the inbox, which no other client may use.
     pub(super) fn new(prefix: &str, metrics: BusMetrics) -> Self {
         let slot = |_| Slot { generation: 0, state: Progress::Abandoned };
         Self {
@@ -82,17 +83,18 @@ impl Replies {
         }
     }
 
-    /// What to subscribe to.
+    /// Returns the wildcard subject to subscribe to.
     pub(super) fn subject(&self) -> String {
         format!("{}*", self.prefix)
     }
 
-    /// Whether a subject is of this inbox.
+    /// Returns whether `subject` belongs to this inbox.
     pub(super) fn are_on(&self, subject: &str) -> bool {
         subject.starts_with(&self.prefix)
     }
 
-    /// Waits for one more reply, to a request on `subject`; `None` where `in-flight-max` are waited for.
+    /// Reserves a slot for a request on `subject`. Returns `None` if `in-flight-max` replies are
+    /// pending.
     pub(super) fn begin(self: &Arc<Self>, subject: &str) -> Option<Waiting> {
         let (sender, reply) = oneshot::channel();
         let mut slots = self.slots();
@@ -107,7 +109,8 @@ impl Replies {
         Some(Waiting { replies: Arc::clone(self), token, reply })
     }
 
-    /// [NAT-17] Gives a reply to who waits for it; what is late or double is dropped, and counted.
+    /// [NAT-17] Delivers a reply to its request. Late and duplicate replies are counted and
+    /// dropped.
     pub(super) fn deliver(&self, message: Message) {
         let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(Token::parse);
         let mut slots = self.slots();
@@ -142,8 +145,10 @@ impl Replies {
         }
     }
 
-    /// Ends the wait for a request that the server did not take. Its word names the subject alone: it comes at once, so that the
-    /// youngest is meant.
+    /// Fails the request that the server denied.
+    ///
+    /// The server's error names only the subject. It arrives promptly, so it is attributed to the
+    /// newest request on that subject.
     pub(super) fn forbid(&self, subject: &str) {
         let mut slots = self.slots();
         let waits = slots.all.iter_mut().filter_map(|slot| match &slot.state {
@@ -154,22 +159,22 @@ impl Replies {
         });
         let Some((_, slot)) = waits.max_by_key(|(number, _)| *number) else { return };
         if let Progress::Waiting(asked) = std::mem::replace(&mut slot.state, Progress::Abandoned) {
-            // Who does not wait any more need not know.
+            // The request may already have been dropped.
             let _gone = asked.sender.send(Err(Forbidden));
         }
     }
 
-    /// Names the streams whose acknowledgements are no answers.
+    /// Sets the streams whose acknowledgements are ignored.
     pub(super) fn ignore(&self, streams: BTreeSet<String>) {
         self.slots().streams = streams;
     }
 
-    /// One more of them.
+    /// Adds a stream whose acknowledgements are ignored.
     pub(super) fn ignore_also(&self, stream: String) {
         self.slots().streams.insert(stream);
     }
 
-    /// Ends every wait: the bus was lost, and replies with it.
+    /// Fails all pending requests, because the connection was lost.
     pub(super) fn lose(&self) {
         let mut slots = self.slots();
         for slot in &mut slots.all {
@@ -194,17 +199,17 @@ impl Replies {
     }
 }
 
-/// A reply that is waited for. Dropping it gives the slot back.
+/// A handle to a pending reply. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct Waiting {
     replies: Arc<Replies>,
     token: Token,
-    /// Ends without a reply where the bus was lost.
+    /// Closes without a value if the connection is lost.
     pub(super) reply: oneshot::Receiver<Result<Message, Forbidden>>,
 }
 
 impl Waiting {
-    /// Where the reply has to go.
+    /// Returns the reply subject.
     pub(super) fn subject(&self) -> Subject {
         let prefix = &self.replies.prefix;
         let mut subject = String::with_capacity(prefix.len() + Token::LENGTH);
@@ -221,7 +226,7 @@ impl Drop for Waiting {
 }
 
 impl Token {
-    /// Hexadecimal digits of both numbers.
+    /// Number of hexadecimal digits for both fields.
     const LENGTH: usize = 16;
 
     fn push_to(self, text: &mut String) {
@@ -239,11 +244,12 @@ impl Token {
     }
 }
 
-/// The stream that a message acknowledges a publish for, if it looks so. An answer of a service may look the same.
+/// Returns the stream name if `message` looks like a JetStream acknowledgement. A service's
+/// response may look the same.
 pub(super) fn acknowledged(message: &Message) -> Option<String> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "what else an acknowledgement may hold")]
+    #[expect(dead_code, reason = "lists the other fields that an acknowledgement may have")]
     struct Acknowledgement {
         stream: String,
         seq: u64,
@@ -264,9 +270,9 @@ pub(super) fn acknowledged(message: &Message) -> Option<String> {
 }
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// Bytes of an acknowledgement: names of stream and domain have 255 at most.
+/// Maximum size of an acknowledgement in bytes. Stream and domain names have at most 255 each.
 const ACKNOWLEDGEMENT_MAX: usize = 1024;
-/// As many as there are requests at a time.
+/// One slot per request in flight.
 const SLOTS: u32 = limits::IN_FLIGHT_MAX as u32;
 
 #[cfg(test)]
@@ -301,7 +307,7 @@ mod tests {
         assert!(first.reply.try_recv().is_err());
         assert_eq!(second.reply.try_recv().unwrap().unwrap().subject, second.subject());
         assert_eq!(counts(&replies), (0, 0));
-        // [NAT-17] Double while the slot is held and when it was given back.
+        // [NAT-17] A duplicate is recognized both before and after the slot is freed.
         let subject = second.subject();
         replies.deliver(reply_to(&subject));
         drop(second);
@@ -375,7 +381,7 @@ mod tests {
         replies.ignore_also("REC".to_owned());
         replies.deliver(with(acknowledgements[0]));
         assert!(waiting.reply.try_recv().is_err());
-        // Another stream's is what the service has to say.
+        // Another stream's acknowledgement is the service's response.
         let relayed = with(r#"{"stream":"ORDERS","seq":2}"#);
         replies.deliver(relayed.clone());
         assert_eq!(waiting.reply.try_recv().unwrap().unwrap().payload, relayed.payload);

@@ -1,7 +1,8 @@
-//! JetStream streams that record what services are asked.
+//! Detection of JetStream streams that capture requests to services.
 //!
-//! A stream acknowledges each message on its subjects to the message's reply subject, where an answer is waited for, unless it has
-//! `no_ack`. By its looks an acknowledgement can't be told from an answer, so JetStream is asked whose it is.
+//! Unless it has `no_ack`, a stream acknowledges each message to the reply subject, on which the
+//! node expects the service's response. The content alone can't distinguish the two, so the node
+//! queries JetStream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,13 +12,13 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// The streams that acknowledge requests on `subject`; `None` where JetStream does not say.
+/// Returns the streams that acknowledge requests on `subject`, or `None` if the query fails.
 pub(super) async fn acknowledging(client: &Client, subject: &str) -> Option<BTreeSet<String>> {
     let names = ask(client, "NAMES", json!({ "subject": subject })).await?;
     let mut acknowledging = BTreeSet::new();
     for name in names["streams"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         let info = ask(client, &format!("INFO.{name}"), json!({})).await;
-        // One that can't be looked at is taken for what most are.
+        // If a stream can't be inspected, assume the default: it acknowledges.
         if info.is_none_or(|info| info["config"]["no_ack"] != true) {
             acknowledging.insert(name.to_owned());
         }
@@ -25,7 +26,7 @@ pub(super) async fn acknowledging(client: &Client, subject: &str) -> Option<BTre
     Some(acknowledging)
 }
 
-/// `Null` where there is no JetStream.
+/// Calls the JetStream stream API. Returns `Null` if JetStream is not enabled.
 async fn ask(client: &Client, what: &str, question: Value) -> Option<Value> {
     let question = Bytes::from(question.to_string());
     let asking = client.request(format!("$JS.API.STREAM.{what}"), question);
@@ -36,5 +37,5 @@ async fn ask(client: &Client, what: &str, question: Value) -> Option<Value> {
     }
 }
 
-/// For an answer that a caller may be waiting for.
+/// Timeout of a JetStream query. Short, because a caller may be waiting for it.
 const PATIENCE: Duration = Duration::from_secs(2);

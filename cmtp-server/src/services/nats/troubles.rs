@@ -1,30 +1,31 @@
-//! What is wrong with the bus now, for `/healthz`, `/metrics` and the log.
+//! Current problems of the NATS connections, for `/healthz`, `/metrics` and the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What is wrong with which connection. Clones share it.
+/// The current problems of each connection. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Troubles(Arc<Mutex<BTreeMap<Place, String>>>);
 
-/// A connection, by what goes over it (nothing for the node's own), and a kind of trouble.
+/// The kind of a problem, and the connection's subject (empty for the main connection).
 type Place = (Kind, String);
 
-/// What can be wrong.
+/// A kind of connection problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// There is no connection.
+    /// The connection is down.
     Connection,
-    /// Its server stops soon.
+    /// The server is about to shut down.
     Leaving,
-    /// The server does not let the node listen to something.
+    /// The server denied a subscription.
     Listening,
-    /// A stream acknowledges requests, as if it answered.
+    /// A JetStream stream is acknowledging requests in place of the service.
     Stream,
 }
 
 impl Troubles {
-    /// Notes what is wrong; whether the log has to say it: where many connections go for one reason, once is enough.
+    /// Records a problem and returns whether to log it. A problem that several connections share is
+    /// logged once.
     pub(super) fn begin(&self, kind: Kind, of: &str, text: &str) -> bool {
         let mut all = self.all();
         let is_known = all.iter().any(|((other, _), there)| *other == kind && there == text);
@@ -32,19 +33,19 @@ impl Troubles {
         !is_known
     }
 
-    /// Notes that it is well again; whether it was the last connection of which that was to be said.
+    /// Clears a problem, and returns whether it was the last one of its kind.
     pub(super) fn end(&self, kind: Kind, of: &str) -> bool {
         let mut all = self.all();
         let was = all.remove(&(kind, of.to_owned())).is_some();
         was && !all.keys().any(|(other, _)| *other == kind)
     }
 
-    /// Whether there is one of this kind.
+    /// Returns whether any connection has a problem of this kind.
     pub(crate) fn are_of(&self, kind: Kind) -> bool {
         self.all().keys().any(|(other, _)| *other == kind)
     }
 
-    /// A line for each.
+    /// Returns one line per problem.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines: Vec<_> = self.all().values().cloned().collect();
         lines.dedup();

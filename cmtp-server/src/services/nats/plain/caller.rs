@@ -1,4 +1,4 @@
-//! The signature by which a plain service knows that the node says who calls.
+//! Caller headers for plain services, and the signature that proves they come from the node.
 
 use async_nats::header::{HeaderMap, HeaderName};
 use cmtp_codec::Digest;
@@ -9,8 +9,8 @@ use crate::node_keys::NodeKeys;
 use crate::services::caller::CallerHeaders;
 
 impl CallerHeaders<'_> {
-    /// [NAT-23] Sets each of the headers once, whatever stood there. With `keys` the node signs them for this subject and
-    /// payload.
+    /// [NAT-23] Sets each header once, replacing any existing value. If `keys` is given, also signs
+    /// the headers together with `subject` and `payload`.
     pub(super) fn put(
         &self,
         headers: &mut HeaderMap,
@@ -34,7 +34,7 @@ impl CallerHeaders<'_> {
     }
 }
 
-/// What is signed. Neither a subject nor any of the values holds a line feed.
+/// Builds the text to sign. The subject and the values contain no line feeds.
 fn signed_text(subject: &str, told: &[(&str, String)], payload: &[u8]) -> String {
     let values = told.iter().map(|(_, value)| value.as_str());
     let lines: Vec<&str> = [subject].into_iter().chain(values).collect();
@@ -79,7 +79,7 @@ mod tests {
         };
         let keys = NodeKeys::from_seed(&bytes("seed").try_into().unwrap()).unwrap();
         let mut headers = HeaderMap::new();
-        // One that the node does not set would be a second one.
+        // An existing header must be replaced, not duplicated.
         headers.insert(headers::CALLER, "did:key:zSomebody");
         let payload = bytes("payload");
         told.put(&mut headers, (text("subject"), &payload), Some(&keys));
