@@ -1,10 +1,10 @@
 //! Upstream HTTP services. See `cmtp-spec/spec/26-http.md`.
 
-mod answer;
-mod asked;
 mod connections;
 mod failure;
 mod headers;
+mod request;
+mod response;
 mod server;
 mod signature;
 
@@ -26,16 +26,16 @@ use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::caller::{CallerHeaders, ascii};
-use crate::services::http::answer::{Answers, Question};
-use crate::services::http::asked::{Asked, Asks};
 use crate::services::http::connections::Connections;
 use crate::services::http::headers::Passing;
+use crate::services::http::request::{Asked, Asks};
+use crate::services::http::response::{Answers, Question};
 use crate::services::http::server::Server;
 use crate::services::http::signature::Signer;
 use crate::services::service::{Call, Reply};
 use crate::share::pot::Portion;
 
-pub(crate) use self::asked::refuse_query;
+pub(crate) use self::request::refuse_query;
 
 /// The handler of a route to an HTTP service.
 pub(crate) struct HttpService {

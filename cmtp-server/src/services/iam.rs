@@ -3,9 +3,9 @@
 pub(crate) mod access;
 pub(crate) mod issuers;
 pub(crate) mod policies;
+pub(crate) mod recheck;
 pub(crate) mod sessions;
 pub(crate) mod shown;
-pub(crate) mod standing;
 pub(crate) mod token;
 
 use std::sync::{Arc, LazyLock};
@@ -18,6 +18,8 @@ use crate::services::iam::access::Access;
 use crate::services::iam::policies::{Asker, PoliciesInForce};
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenError, TokenKind};
+
+pub(crate) use self::recheck as standing;
 
 /// Identity and access: the node's keys, sessions and policies.
 pub(crate) struct Iam {

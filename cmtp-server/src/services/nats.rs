@@ -1,12 +1,12 @@
 //! Upstream services on NATS. See `cmtp-spec/spec/11-nats.md`.
 
-mod complaint;
 mod keys;
 mod layered;
 pub(crate) mod link;
 mod metrics;
 mod plain;
 mod replies;
+mod server_fault;
 mod streams;
 mod troubles;
 

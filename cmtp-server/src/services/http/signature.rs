@@ -7,7 +7,7 @@ use data_encoding::BASE64;
 use hyper::header::{HeaderMap, HeaderValue};
 
 use crate::node_keys::HttpKey;
-use crate::services::http::asked::Asked;
+use crate::services::http::request::Asked;
 
 /// A key for signing requests.
 pub(super) enum Signer {

@@ -8,9 +8,9 @@ mod cookie;
 mod fault;
 mod grants;
 mod handshake;
-mod kept;
 mod replay;
 mod service;
+mod stored_grant;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,9 +32,9 @@ pub(crate) use crate::services::iam::sessions::cookie::Cookies;
 pub use crate::services::iam::sessions::fault::SessionFault;
 pub(crate) use crate::services::iam::sessions::grants::{Grants, Listed, Most, Revoked};
 pub(crate) use crate::services::iam::sessions::handshake::{Handshake, HandshakeMessage, Made};
-pub(crate) use crate::services::iam::sessions::kept::{Kept, consented};
 pub(crate) use crate::services::iam::sessions::replay::{Unreadable, rows};
 pub(crate) use crate::services::iam::sessions::service::SessionService;
+pub(crate) use crate::services::iam::sessions::stored_grant::{Kept, consented};
 
 /// A node's grants and revocations.
 pub(crate) struct Sessions {

@@ -24,9 +24,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::services::nats::complaint::Complaint;
 use crate::services::nats::keys::{self, Keys};
 use crate::services::nats::replies::{Forbidden, Replies, acknowledged};
+use crate::services::nats::server_fault::Complaint;
 use crate::services::nats::troubles::Kind;
 use crate::services::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, Unanswered, streams};
 

@@ -1,9 +1,9 @@
 //! Tests with valid and invalid tokens from identity providers.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod fetching;
 mod forge;
 mod rfc;
-mod served;
 
 use std::fs;
 use std::path::Path;
