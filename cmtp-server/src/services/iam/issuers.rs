@@ -21,8 +21,7 @@ use cmtp_spec::limits;
 use crate::config::{Config, IssuerSettings};
 pub use crate::services::iam::issuers::error::{IssuerError, IssuerRefusal};
 use crate::services::iam::issuers::keys::KeySet;
-pub use crate::services::iam::issuers::keys::{KeyTrouble, ListedJwk};
-pub use crate::services::iam::issuers::source::KeySetError;
+pub use crate::services::iam::issuers::keys::{KeySetError, KeyTrouble, ListedJwk};
 use crate::services::iam::issuers::source::{AskingPace, Source};
 use crate::services::iam::issuers::token::OutsideToken;
 

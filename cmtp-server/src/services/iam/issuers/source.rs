@@ -15,7 +15,7 @@ use cmtp_spec::limits;
 use tokio::sync::watch;
 use ureq::Agent;
 
-use super::keys::KeySet;
+use super::keys::{KeySet, KeySetError};
 use crate::config::KeySource;
 
 /// The source of one issuer's keys, with the latest key set.
@@ -327,63 +327,6 @@ fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
         Ok(bytes) => KeySet::parse(&bytes),
         Err(ureq::Error::BodyExceedsLimit(_)) => Err(KeySetError::TooLong),
         Err(error) => Err(error.into()),
-    }
-}
-
-/// An error loading or parsing a key set.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum KeySetError {
-    /// The file can't be read.
-    #[error("key set {}: {source}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// The request failed or timed out.
-    #[error("key set: {0}")]
-    Http(#[from] ureq::Error),
-    /// The server responded with a status other than 200.
-    #[error("key set: the server answers with HTTP status {status}{}", hint(*status))]
-    Status {
-        /// The status.
-        status: u16,
-    },
-    /// The key set is larger than `jwks-max`.
-    #[error("key set: longer than {} bytes", limits::JWKS_MAX)]
-    TooLong,
-    /// The key set has more than `jwks-keys-max` keys.
-    #[error("key set: {count} keys, and {} are taken at most", limits::JWKS_KEYS_MAX)]
-    TooMany {
-        /// The number of keys.
-        count: usize,
-    },
-    /// The content is not a JSON object with unique members.
-    #[error("key set: {0}; expected a JWK Set, {{\"keys\": […]}}")]
-    Json(serde_json::Error),
-    /// The content is a format that is often mistaken for a JWK Set.
-    #[error("key set: {what}")]
-    Other {
-        /// A description of the content, and the fix.
-        what: String,
-    },
-    /// The object has no `keys` array.
-    #[error(
-        "key set: no list `keys`; expected a JWK Set, {{\"keys\": […]}}, which OpenID Connect providers have at jwks_uri"
-    )]
-    NoList,
-    /// The fetch thread could not be spawned.
-    #[error("no thread to ask for keys: {0}")]
-    Thread(io::Error),
-}
-
-const fn hint(status: u16) -> &'static str {
-    match status {
-        300..=399 => "; redirects are not followed: name the URL that it leads to",
-        404 => "; the URL is `jwks_uri` in the issuer's /.well-known/openid-configuration",
-        _ => "",
     }
 }
 

@@ -16,8 +16,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::forge::{Forge, Secret, b64, jwk_of, rsa, rsa_also};
-use super::keys::{KeySet, KeyTrouble};
-use super::source::KeySetError;
+use super::keys::{KeySet, KeySetError, KeyTrouble};
 use super::{IssuerCheck, IssuerError, Issuers};
 use crate::config::Config;
 use crate::node::Node;
