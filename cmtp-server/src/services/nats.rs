@@ -1,5 +1,6 @@
 //! Upstream services on NATS. See `cmtp-spec/spec/11-nats.md`.
 
+mod endpoint;
 mod keys;
 mod layered;
 pub(crate) mod link;
@@ -25,8 +26,9 @@ use cmtp_spec::Status;
 use crate::config::{self, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
+use crate::services::nats::endpoint::Place;
 use crate::services::nats::keys::Keys;
-use crate::services::nats::link::{Link, Place};
+use crate::services::nats::link::Link;
 
 pub(crate) use self::layered::Layered;
 pub(crate) use self::metrics::{AuditMetrics, BusMetrics};
