@@ -147,7 +147,7 @@ impl HttpService {
             headers.append(VIA, NODE);
         }
         if let Some(signer) = &self.signer {
-            signer.sign(&mut headers, (asked, body), (clock::now(), told.deadline));
+            signer.sign(&mut headers, asked, body, clock::now()..told.deadline);
         }
         headers.extend(self.send.iter().cloned());
         headers.entry(VIA).or_insert(NODE);

@@ -62,8 +62,7 @@ impl Bus {
         let keys = Keys::new(Arc::clone(node_keys)).map_err(|_unspecified| NoEntropy)?;
         let keys = Arc::new(keys);
         let place = Place::new(url.clone());
-        let client =
-            Link::open(place.clone(), ("", false), Some(Arc::clone(&keys)), metrics.clone());
+        let client = Link::open(place.clone(), "", false, Some(Arc::clone(&keys)), metrics.clone());
         // If the server is up, connect before the node starts serving.
         client.client().await;
         let (client, routes) = (Arc::new(client), Arc::default());
@@ -78,16 +77,24 @@ impl Bus {
             self.place.keys_are_needed();
         }
         let pattern = route.target.to_string();
-        let of = route.subject().map_or((pattern.as_str(), true), |subject| (subject, false));
+        let (subject, is_pattern) =
+            route.subject().map_or((pattern.as_str(), true), |subject| (subject, false));
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         routes.retain(|_, link| link.strong_count() > 0);
-        let link = routes.get(of.0).and_then(Weak::upgrade).or_else(|| {
+        let link = routes.get(subject).and_then(Weak::upgrade).or_else(|| {
             let is_room = routes.len() < ROUTES_MAX;
-            is_room
-                .then(|| Arc::new(Link::open(self.place.clone(), of, None, self.metrics.clone())))
+            is_room.then(|| {
+                Arc::new(Link::open(
+                    self.place.clone(),
+                    subject,
+                    is_pattern,
+                    None,
+                    self.metrics.clone(),
+                ))
+            })
         });
         if let Some(link) = &link {
-            routes.insert(of.0.to_owned(), Arc::downgrade(link));
+            routes.insert(subject.to_owned(), Arc::downgrade(link));
         }
         Self { route: link, ..self.clone() }
     }

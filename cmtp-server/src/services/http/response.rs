@@ -66,12 +66,7 @@ impl Answers {
                 _ => None,
             };
             let body = body.filter(|body| !asked.is_head && !body.is_empty());
-            return Err(self.refusal(
-                &head.headers,
-                head.status,
-                (fields, body),
-                asked.is_write,
-            )?);
+            return Err(self.refusal(&head.headers, head.status, fields, body, asked.is_write)?);
         }
         let reply = Reply { fields, ..Reply::empty(Status(status)) };
         let has_body = !asked.is_head && ![204, 304].contains(&status);
@@ -131,7 +126,8 @@ impl Answers {
         &self,
         headers: &HeaderMap,
         status: StatusCode,
-        (fields, body): (Vec<Field>, Option<Bytes>),
+        fields: Vec<Field>,
+        body: Option<Bytes>,
         is_write: bool,
     ) -> Result<Refusal, Refusal> {
         let salt = || {

@@ -1,6 +1,8 @@
 //! HTTP Message Signatures (RFC 9421), which prove to a service that the caller headers come from
 //! the node.
 
+use std::ops::Range;
+
 use aws_lc_rs::hmac;
 use cmtp_codec::{Digest, PublicKey};
 use data_encoding::BASE64;
@@ -23,8 +25,9 @@ impl Signer {
     pub(super) fn sign(
         &self,
         headers: &mut HeaderMap,
-        (asked, body): (&Asked, &[u8]),
-        (created, expires): (u64, u64),
+        asked: &Asked,
+        body: &[u8],
+        validity: Range<u64>,
     ) {
         let digest = format!("sha-256=:{}:", BASE64.encode(&Digest::of(body).0));
         insert(headers, "content-digest", &digest);
@@ -32,7 +35,7 @@ impl Signer {
             Self::Secret(_, node) => (node.to_string(), "hmac-sha256"),
             Self::Key(key) => (key.id().to_owned(), "ed25519"),
         };
-        let (created, expires) = (created / SECOND, expires.div_ceil(SECOND));
+        let (created, expires) = (validity.start / SECOND, validity.end.div_ceil(SECOND));
         let parameters = format!(
             "created={created};expires={expires};keyid=\"{key}\";alg=\"{algorithm}\";tag=\"cmtp\""
         );
@@ -144,8 +147,8 @@ mod tests {
                 let name: HeaderName = name.parse().unwrap();
                 headers.append(name, value.parse().unwrap());
             }
-            let times = (number("created"), number("expires"));
-            signer.sign(&mut headers, (&asked, &bytes("payload")), times);
+            let validity = number("created")..number("expires");
+            signer.sign(&mut headers, &asked, &bytes("payload"), validity);
             for pair in test["added"].as_array().unwrap() {
                 let found = headers[pair[0].as_str().unwrap()].to_str().unwrap();
                 assert_eq!(found, pair[1].as_str().unwrap(), "{}", test["comment"]);

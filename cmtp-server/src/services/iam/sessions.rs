@@ -94,7 +94,7 @@ impl Sessions {
             // entries may be in either order.
             self.revoke(Revoked::Grant(name)).await?;
         }
-        self.grants().begin(name, (kept, Some(address)), index);
+        self.grants().begin(name, kept, Some(address), index);
         Ok(())
     }
 

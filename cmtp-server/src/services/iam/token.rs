@@ -1,5 +1,6 @@
 //! Minting and verification of the node's tokens. See `cmtp-spec/spec/10-admission.md`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use cmtp_codec::object::{Object, object};
@@ -37,15 +38,16 @@ impl Grant {
         let mut id = [0; 16];
         aws_lc_rs::rand::fill(&mut id).map_err(|_no_entropy| SignatureError::Mismatch)?;
         let id = format!("{}{}", binding::OPERATOR_TOKEN, BASE64URL_NOPAD.encode(&id));
-        mint(keys, (&self.to, &self.scope), (now, now + lifetime), id)
+        mint(keys, &self.to, &self.scope, now..now + lifetime, id)
     }
 }
 
 /// Mints a token for the holder `to`. `validity` is in seconds since 1970.
 pub(crate) fn mint(
     keys: &NodeKeys,
-    (to, scope): (&PublicKey, &Scope),
-    (from, until): (u64, u64),
+    to: &PublicKey,
+    scope: &Scope,
+    validity: Range<u64>,
     id: String,
 ) -> Result<String, MintError> {
     let node = keys.public().to_string();
@@ -53,9 +55,9 @@ pub(crate) fn mint(
         iss: node.clone(),
         aud: node,
         sub: to.to_string(),
-        iat: from,
-        nbf: from,
-        exp: until,
+        iat: validity.start,
+        nbf: validity.start,
+        exp: validity.end,
         jti: id,
         scope: ScopeTexts::from(scope),
         cnf: Confirmation { jwk: Jwk::of(to) },

@@ -78,15 +78,16 @@ enum Attempt {
 }
 
 impl Link {
-    /// Starts connecting in the background.
+    /// Starts connecting in the background. `subject` is empty for the main connection.
     pub(super) fn open(
         place: Place,
-        (subject, is_pattern): (&str, bool),
+        subject: &str,
+        is_pattern: bool,
         keys: Option<Arc<Keys>>,
         metrics: BusMetrics,
     ) -> Self {
         metrics.links.inc();
-        let line = Arc::new(Line::new(place, (subject, is_pattern), keys, metrics));
+        let line = Arc::new(Line::new(place, subject, is_pattern, keys, metrics));
         let running = tokio::spawn(run(Arc::clone(&line)));
         Self { line, _running: AbortOnDropHandle::new(running) }
     }
@@ -225,7 +226,8 @@ async fn receive(mut received: Subscriber, replies: &Replies) {
 impl Line {
     fn new(
         place: Place,
-        (subject, is_pattern): (&str, bool),
+        subject: &str,
+        is_pattern: bool,
         keys: Option<Arc<Keys>>,
         metrics: BusMetrics,
     ) -> Self {

@@ -80,7 +80,7 @@ impl Plain {
     fn tell(&self, call: &Call<'_>, payload: &[u8], headers: &mut HeaderMap) {
         let keys = self.bus.keys.newest();
         let told = CallerHeaders::new(keys.public(), call);
-        told.put(headers, (call.subject, payload), self.signs.then_some(keys.as_ref()));
+        told.put(headers, call.subject, payload, self.signs.then_some(keys.as_ref()));
     }
 
     fn incoming(&self, message: Message) -> Result<Reply, Refusal> {

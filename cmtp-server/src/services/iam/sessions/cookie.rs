@@ -63,7 +63,9 @@ impl Cookies {
     pub(crate) fn open(
         &self,
         sealed: Option<&[u8]>,
-        (exporter, persona, step): (&[u8; 32], &PublicKey, u8),
+        exporter: &[u8; 32],
+        persona: &PublicKey,
+        step: u8,
         now: u64,
     ) -> Result<Cookie, SessionFault> {
         let foreign = SessionFault::Cookie;
@@ -114,7 +116,7 @@ mod tests {
         let cookie = Cookie { step: 2, transcript, persona, made: 0, rest: vec![4] };
         let sealed = cookies.seal(&cookie, &[5; 32]).unwrap();
         let open = |cookies: &Cookies, sealed: &[u8], exporter, persona, step, now| {
-            cookies.open(Some(sealed), (&exporter, &persona, step), now)
+            cookies.open(Some(sealed), &exporter, &persona, step, now)
         };
         assert_eq!(open(&cookies, &sealed, [5; 32], persona, 2, 0), Ok(cookie));
         let foreign = Err(SessionFault::Cookie);

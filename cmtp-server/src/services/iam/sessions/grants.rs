@@ -154,8 +154,10 @@ impl Grants {
     pub(crate) fn admits(
         &mut self,
         name: GrantName,
-        (persona, address): (&PublicKey, IpAddr),
-        (offered, now): (u64, u64),
+        persona: &PublicKey,
+        address: IpAddr,
+        offered: u64,
+        now: u64,
     ) -> Result<Option<Arc<Kept>>, SessionFault> {
         let reading = Reading { wall: now, monotonic: Instant::now() };
         let clock = self.clock.get_or_insert(SteadyClock::new(0, reading));
@@ -204,7 +206,8 @@ impl Grants {
     pub(crate) fn begin(
         &mut self,
         name: GrantName,
-        (kept, address): (Kept, Option<IpAddr>),
+        kept: Kept,
+        address: Option<IpAddr>,
         index: Index,
     ) {
         if kept.recovery.is_some() {
@@ -404,42 +407,42 @@ mod tests {
     fn a_grant_lasts_until_its_end_or_its_revocation() {
         // [SES-12] [SES-11]
         let mut grants = Grants::default();
-        grants.begin(A, (kept(1, 10, 20), None), 0);
-        grants.begin(B, (kept(1, 10, 30), None), 0);
+        grants.begin(A, kept(1, 10, 20), None, 0);
+        grants.begin(B, kept(1, 10, 30), None, 0);
         assert!(grants.find(A, 20 * SECOND - 1).is_some() && grants.find(A, 20 * SECOND).is_none());
         assert_eq!(grants.of(&persona(1), 15 * SECOND).len(), 2);
         grants.revoke(&Revoked::Grant(B), 2);
         assert!(grants.find(B, 15 * SECOND).is_none());
         assert_eq!(
-            grants.admits(B, (&persona(1), HOME), (16 * SECOND, 16 * SECOND)),
+            grants.admits(B, &persona(1), HOME, 16 * SECOND, 16 * SECOND),
             Err(SessionFault::Grant)
         );
-        assert!(
-            grants.admits(A, (&persona(1), HOME), (16 * SECOND, 16 * SECOND)).unwrap().is_some()
-        );
+        assert!(grants.admits(A, &persona(1), HOME, 16 * SECOND, 16 * SECOND).unwrap().is_some());
         // The cookie may outlive the grant.
-        let again = |at: u64| (10 * SECOND, at * SECOND);
-        assert_eq!(grants.admits(A, (&persona(1), HOME), again(20)), Err(SessionFault::Grant));
+        let retry = |grants: &mut Grants, at: u64| {
+            grants.admits(A, &persona(1), HOME, 10 * SECOND, at * SECOND)
+        };
+        assert_eq!(retry(&mut grants, 20), Err(SessionFault::Grant));
         let old = 10 + limits::SESSION_COOKIE_LIFETIME;
-        assert_eq!(grants.admits(A, (&persona(1), HOME), again(old - 1)), Err(SessionFault::Grant));
+        assert_eq!(retry(&mut grants, old - 1), Err(SessionFault::Grant));
         grants.drop_ended((old - 1) * SECOND);
         assert_eq!(grants.ended.len(), 2);
         grants.drop_ended(old * SECOND);
-        assert_eq!(grants.admits(A, (&persona(1), HOME), again(old)), Ok(None));
+        assert_eq!(retry(&mut grants, old), Ok(None));
         assert!(grants.ended.is_empty());
         grants.revoke(&Revoked::Grant(B), 2);
-        grants.begin(B, (kept(1, 10, 30), None), 1);
+        grants.begin(B, kept(1, 10, 30), None, 1);
         assert!(grants.find(B, 15 * SECOND).is_none());
     }
 
     #[test]
     fn a_login_while_the_clock_is_ahead_forgets_nothing() {
         let mut grants = Grants::default();
-        grants.begin(A, (kept(1, 10, 20), None), 0);
+        grants.begin(A, kept(1, 10, 20), None, 0);
         grants.revoke(&Revoked::Token("id".to_owned(), 900 * SECOND), 1);
         grants.revoke(&Revoked::Persona(persona(2), 12 * SECOND), 2);
         let ahead = 1_000_000 * SECOND;
-        assert_eq!(grants.admits(B, (&persona(3), HOME), (ahead, ahead)), Ok(None));
+        assert_eq!(grants.admits(B, &persona(3), HOME, ahead, ahead), Ok(None));
         assert!(grants.find(A, 15 * SECOND).is_some());
         assert!(grants.is_revoked("id", &persona(1), 10));
         assert!(grants.is_revoked("other", &persona(2), 10));
@@ -450,7 +453,7 @@ mod tests {
         let mut grants = Grants::default();
         // Two end in the same second, and one has expired.
         for (number, ends) in [(1, 20), (2, 30), (3, 30), (4, 40), (5, 9)] {
-            grants.begin(GrantName([number; 16]), (kept(number, 1, ends), Some(HOME)), 0);
+            grants.begin(GrantName([number; 16]), kept(number, 1, ends), Some(HOME), 0);
         }
         let page = |after| grants.page(after, 10 * SECOND, 2);
         let names = |page: &[Listed]| page.iter().map(|(name, ..)| name.0[0]).collect::<Vec<_>>();
@@ -465,26 +468,26 @@ mod tests {
     fn a_persona_can_be_revoked_for_a_time_and_for_good() {
         // [SES-15] [SES-16]
         let mut grants = Grants::default();
-        grants.begin(A, (kept(1, 10, 90), None), 0);
-        grants.begin(B, (kept(2, 10, 90), None), 0);
+        grants.begin(A, kept(1, 10, 90), None, 0);
+        grants.begin(B, kept(2, 10, 90), None, 0);
         grants.revoke(&Revoked::Persona(persona(1), 20 * SECOND), 5);
         assert!(grants.find(A, 0).is_none() && grants.find(B, 0).is_some());
         assert!(grants.is_revoked("op.x", &persona(1), 20));
         assert!(!grants.is_revoked("op.x", &persona(1), 21));
         let later = GrantName([3; 16]);
         // A grant journalled before the revocation is revoked, whichever was applied first.
-        grants.begin(later, (kept(1, 21, 90), None), 4);
+        grants.begin(later, kept(1, 21, 90), None, 4);
         assert!(grants.find(later, 0).is_none());
-        grants.begin(later, (kept(1, 21, 90), None), 6);
+        grants.begin(later, kept(1, 21, 90), None, 6);
         assert!(grants.find(later, 0).is_some());
         // [SES-15] A consent to an earlier offer is rejected too.
         let other = GrantName([4; 16]);
-        let offered = |at| (at, 25 * SECOND);
+        let now = 25 * SECOND;
         assert_eq!(
-            grants.admits(other, (&persona(1), HOME), offered(20 * SECOND)),
+            grants.admits(other, &persona(1), HOME, 20 * SECOND, now),
             Err(SessionFault::Grant)
         );
-        assert_eq!(grants.admits(other, (&persona(1), HOME), offered(20 * SECOND + 1)), Ok(None));
+        assert_eq!(grants.admits(other, &persona(1), HOME, 20 * SECOND + 1, now), Ok(None));
         grants.revoke(&Revoked::Stolen(persona(1)), 7);
         assert!(grants.is_stolen(&persona(1)) && grants.find(later, 0).is_none());
         assert!(grants.is_revoked("op.x", &persona(1), 99));
@@ -504,10 +507,10 @@ mod tests {
             let taken = personas.cycle().take_while(|&seed| {
                 number += 1;
                 let name = GrantName([number; 16]);
-                let is_taken = grants.admits(name, (&persona(seed), address), (1, 1)) == Ok(None)
+                let is_taken = grants.admits(name, &persona(seed), address, 1, 1) == Ok(None)
                     && grants.may_commit(&persona(seed));
                 if is_taken {
-                    grants.begin(name, (kept(seed, 0, 90), Some(address)), number.into());
+                    grants.begin(name, kept(seed, 0, 90), Some(address), number.into());
                 }
                 is_taken
             });
@@ -521,7 +524,7 @@ mod tests {
         assert!(grants.may_commit(&persona(1)) && !grants.may_commit(&persona(40)));
         // No grant was evicted, and a retried consent needs no capacity.
         assert!(grants.find(GrantName([1; 16]), 0).is_some());
-        let again = grants.admits(GrantName([1; 16]), (&persona(1), HOME), (1, 1));
+        let again = grants.admits(GrantName([1; 16]), &persona(1), HOME, 1, 1);
         assert!(again.unwrap().is_some());
         assert_eq!(SessionFault::Full.refusal().status, cmtp_spec::Status::UNAVAILABLE);
     }
@@ -531,12 +534,11 @@ mod tests {
         // [SES-14]
         let mut grants = Grants::default();
         let uncommitted = Kept { recovery: None, ..kept(1, 10, 90) };
-        grants.begin(A, (uncommitted, None), 0);
-        grants.begin(B, (kept(2, 10, 90), None), 1);
+        grants.begin(A, uncommitted, None, 0);
+        grants.begin(B, kept(2, 10, 90), None, 1);
         assert_eq!((grants.personas.len(), grants.commitments.len()), (2, 1));
         let admits = |grants: &mut Grants, offered: u64, now: u64| {
-            let times = (offered * SECOND, now * SECOND);
-            grants.admits(GrantName([3; 16]), (&persona(1), HOME), times)
+            grants.admits(GrantName([3; 16]), &persona(1), HOME, offered * SECOND, now * SECOND)
         };
         assert_eq!(admits(&mut grants, 90, 90), Ok(None));
         grants.drop_ended(90 * SECOND);
@@ -555,20 +557,20 @@ mod tests {
     fn nothing_slips_in_behind_a_revocation() {
         // [SES-11] [SES-15]
         let mut grants = Grants::default();
-        grants.begin(A, (kept(1, 10, 90), None), 1);
+        grants.begin(A, kept(1, 10, 90), None, 1);
         // A retried consent does not count as a later grant.
-        grants.begin(A, (kept(1, 11, 91), None), 3);
+        grants.begin(A, kept(1, 11, 91), None, 3);
         grants.revoke(&Revoked::Persona(persona(1), 20 * SECOND), 2);
         assert!(grants.find(A, 0).is_none());
         // A revocation that is not yet journalled already invalidates earlier offers.
         grants.withdraw(&persona(2), 20 * SECOND);
-        let offered = |at: u64| (at * SECOND, 21 * SECOND);
-        assert_eq!(grants.admits(B, (&persona(2), HOME), offered(20)), Err(SessionFault::Grant));
-        assert_eq!(grants.admits(B, (&persona(2), HOME), offered(21)), Ok(None));
+        let now = 21 * SECOND;
+        assert_eq!(grants.admits(B, &persona(2), HOME, 20 * SECOND, now), Err(SessionFault::Grant));
+        assert_eq!(grants.admits(B, &persona(2), HOME, now, now), Ok(None));
         // Operator tokens are unaffected until it is journalled.
         assert!(!grants.is_revoked("op.x", &persona(2), 20));
         // A stolen persona loses all grants, whichever was applied first.
-        grants.begin(B, (kept(2, 10, 90), None), 9);
+        grants.begin(B, kept(2, 10, 90), None, 9);
         grants.revoke(&Revoked::Stolen(persona(2)), 8);
         assert!(grants.find(B, 0).is_none());
     }

@@ -150,8 +150,7 @@ impl Handshake<'_> {
             return Err(SessionFault::Stolen);
         }
         // [SES-11] A retried consent MUST NOT create a second grant; it gets the same token.
-        let from = (&said.actor, self.address);
-        let kept = match grants.admits(name, from, (cookie.made, self.now))? {
+        let kept = match grants.admits(name, &said.actor, self.address, cookie.made, self.now)? {
             Some(kept) => (*kept).clone(),
             None => {
                 let offered = granted?;
@@ -233,8 +232,8 @@ impl Handshake<'_> {
         said: HandshakeMessage<'_>,
         step: u8,
     ) -> Result<(Cookie, Transcript), SessionFault> {
-        let of = (&self.exporter, &said.actor, step);
-        let cookie = self.sessions.cookies.open(said.cookie, of, self.now)?;
+        let cookie =
+            self.sessions.cookies.open(said.cookie, &self.exporter, &said.actor, step, self.now)?;
         let transcript = cookie.transcript().then(said.body);
         self.verify(said, transcript)?;
         Ok((cookie, transcript))
@@ -281,8 +280,7 @@ impl Handshake<'_> {
             None => name.to_string(),
             Some(number) => format!("{name}.{number}"),
         };
-        let times = (from, kept.token_end(from));
-        let minted = mint(self.keys, (&kept.persona, &kept.scope), times, id);
+        let minted = mint(self.keys, &kept.persona, &kept.scope, from..kept.token_end(from), id);
         // With a valid key, minting can only fail on length.
         minted.map_err(|_too_long| SessionFault::Scope)
     }

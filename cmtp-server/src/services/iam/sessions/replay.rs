@@ -85,7 +85,7 @@ impl Grants {
                 }
                 Said::Consent { .. } => {
                     if let Some((name, kept)) = consented(&read(at)?) {
-                        grants.begin(name, (kept, None), at);
+                        grants.begin(name, kept, None, at);
                     }
                 }
             }

@@ -274,7 +274,7 @@ mod tests {
     /// Returns the `/healthz` text after `events`, and whether the inbox is denied.
     fn after(events: &[Event]) -> (String, bool) {
         let (place, metrics) = (Place::new("nats://ann:secret@bus".into()), BusMetrics::default());
-        let line = Line::new(place, ("svc", false), None, metrics);
+        let line = Line::new(place, "svc", false, None, metrics);
         events.iter().for_each(|event| line.hear(event.clone()));
         let is_deaf = line.is_deaf.load(Ordering::Relaxed);
         (line.metrics.troubles.lines().join("\n").replace(&line.prefix, "INBOX"), is_deaf)
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn a_line_that_hears_no_answers_knows_it() {
         let place = Place::new("nats://bus".into());
-        let line = Line::new(place, ("svc", false), None, BusMetrics::default());
+        let line = Line::new(place, "svc", false, None, BusMetrics::default());
         let text =
             format!("Permissions Violation for Subscription to \"{}\"", line.replies.subject());
         line.hear(Event::ServerError(ServerError::Other(text)));

@@ -14,7 +14,8 @@ impl CallerHeaders<'_> {
     pub(super) fn put(
         &self,
         headers: &mut HeaderMap,
-        (subject, payload): (&str, &[u8]),
+        subject: &str,
+        payload: &[u8],
         keys: Option<&NodeKeys>,
     ) {
         let told = self.headers();
@@ -82,7 +83,7 @@ mod tests {
         // An existing header must be replaced, not duplicated.
         headers.insert(headers::CALLER, "did:key:zSomebody");
         let payload = bytes("payload");
-        told.put(&mut headers, (text("subject"), &payload), Some(&keys));
+        told.put(&mut headers, text("subject"), &payload, Some(&keys));
         for (name, value) in test["headers"].as_object().unwrap() {
             let found: Vec<_> = headers.get_all(name.as_str()).map(HeaderValue::as_str).collect();
             assert_eq!(found, [value.as_str().unwrap()], "{}: {name}", test["comment"]);
