@@ -27,9 +27,9 @@ use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::caller::{CallerHeaders, ascii};
 use crate::services::http::connections::Connections;
-use crate::services::http::headers::Passing;
-use crate::services::http::request::{Asked, Asks};
-use crate::services::http::response::{Answers, Question};
+use crate::services::http::headers::HeaderFilter;
+use crate::services::http::request::{RequestLine, RequestMapper};
+use crate::services::http::response::{RequestInfo, ResponseReader};
 use crate::services::http::server::Server;
 use crate::services::http::signature::Signer;
 use crate::services::service::{Call, Reply};
@@ -42,13 +42,13 @@ pub(crate) struct HttpService {
     /// The route's pattern, which lets a service check that a request is meant for it.
     name: String,
     node: PublicKey,
-    asks: Asks,
-    passing: Passing,
+    mapper: RequestMapper,
+    filter: HeaderFilter,
     connections: Arc<Connections>,
     /// Headers with the service's own credentials.
-    send: Vec<(HeaderName, HeaderValue)>,
+    credentials: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
-    answers: Answers,
+    responses: ResponseReader,
     pub(crate) bus_auth: BusAuth,
 }
 
@@ -62,7 +62,7 @@ impl HttpService {
     ) -> Result<Self, HttpRouteError> {
         let node = keys.public();
         let secrets = http.secrets()?;
-        let send = secrets.send.into_iter().filter_map(|(name, value)| {
+        let credentials = secrets.send.into_iter().filter_map(|(name, value)| {
             // Name and value were validated when they were read.
             let mut value = HeaderValue::from_str(&value).ok()?;
             value.set_sensitive(true);
@@ -79,11 +79,11 @@ impl HttpService {
         let server = Server::new(&http.server)?;
         Ok(Self {
             node,
-            asks: Asks::new(&route.target, http),
-            passing: Passing::new(&route.headers),
-            send: send.collect(),
+            mapper: RequestMapper::new(&route.target, http),
+            filter: HeaderFilter::new(&route.headers),
+            credentials: credentials.collect(),
             signer,
-            answers: Answers {
+            responses: ResponseReader {
                 path: http.path.clone(),
                 authority: server.authority.clone(),
                 body_max,
@@ -97,67 +97,71 @@ impl HttpService {
 
     /// Returns the subject for the dispatch layer: the route, method and path.
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<String, Refusal> {
-        let asked = self.asks.read(target, origin)?;
-        self.passing.request(origin)?;
-        Ok(format!("{} {} {}", self.name, asked.method, asked.path))
+        let line = self.mapper.map(target, origin)?;
+        self.filter.request(origin)?;
+        Ok(format!("{} {} {}", self.name, line.method, line.path))
     }
 
     /// Sends the request, and charges its connection and response to the account of `budget`.
     pub(crate) async fn call(
         &self,
         call: &Call<'_>,
-        room: &mut Portion<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
-        let asked = self.asks.read(call.target, call.origin)?;
+        let line = self.mapper.map(call.target, call.origin)?;
         let body = call.origin.data().cloned().unwrap_or_default();
-        let headers = self.headers(call, &asked, &body)?;
+        let headers = self.headers(call, &line, &body)?;
         let mut request = Request::new(Full::new(body));
-        *request.method_mut() = asked.method.clone();
-        *request.uri_mut() = asked.uri.clone();
+        *request.method_mut() = line.method.clone();
+        *request.uri_mut() = line.uri.clone();
         *request.headers_mut() = headers;
         let is_write = call.target.is_write();
-        let exchange = self.connections.send(request, call, room.account()).await;
+        let exchange = self.connections.send(request, call, budget.account()).await;
         let exchange = exchange.map_err(|failure| failure.refusal(is_write))?;
-        let question =
-            Question { path: &asked.path, is_head: asked.method == Method::HEAD, is_write };
-        self.answers.read(exchange, &self.passing, question, room).await
+        let info = RequestInfo { path: &line.path, is_head: line.method == Method::HEAD, is_write };
+        self.responses.read(exchange, &self.filter, info, budget).await
     }
 
-    fn headers(&self, call: &Call<'_>, asked: &Asked, body: &Bytes) -> Result<HeaderMap, Refusal> {
-        let mut headers = self.passing.request(call.origin)?;
+    fn headers(
+        &self,
+        call: &Call<'_>,
+        line: &RequestLine,
+        body: &Bytes,
+    ) -> Result<HeaderMap, Refusal> {
+        let mut headers = self.filter.request(call.origin)?;
         // [HTP-6] A node MUST set each of these headers once.
-        let told = CallerHeaders::new(self.node, call);
+        let caller = CallerHeaders::new(self.node, call);
         let own = [
             (http_headers::SERVICE, self.name.clone()),
             (http_headers::ORIGIN, HEXLOWER.encode(&call.origin_hash.0)),
         ];
-        for (name, value) in told.headers().into_iter().chain(own) {
+        for (name, value) in caller.headers().into_iter().chain(own) {
             // The values are DIDs, digits and printable ASCII, so this succeeds.
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(name, value);
             }
         }
-        if told.is_write
+        if caller.is_write
             && let Ok(key) = HeaderValue::from_str(&idempotency_key(call))
         {
             headers.insert("idempotency-key", key);
         }
         // RFC 9110 section 7.6.3. A caller's `via` is signed, so it is extended first.
         if headers.contains_key(VIA) {
-            headers.append(VIA, NODE);
+            headers.append(VIA, VIA_NODE);
         }
         if let Some(signer) = &self.signer {
-            signer.sign(&mut headers, asked, body, clock::now()..told.deadline);
+            signer.sign(&mut headers, line, body, clock::now()..caller.deadline);
         }
-        headers.extend(self.send.iter().cloned());
-        headers.entry(VIA).or_insert(NODE);
+        headers.extend(self.credentials.iter().cloned());
+        headers.entry(VIA).or_insert(VIA_NODE);
         // The authority was parsed from a URL or is `localhost`, so this succeeds.
         if let Ok(host) = HeaderValue::from_str(&self.connections.server.authority) {
             headers.insert(HOST, host);
         }
         // Unless the caller requested an encoding, it may be unable to decode one.
         headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
-        if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&asked.method) {
+        if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&line.method) {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         Ok(headers)
@@ -172,4 +176,4 @@ fn idempotency_key(call: &Call<'_>) -> String {
 }
 
 /// The node's entry in the header `via`.
-const NODE: HeaderValue = HeaderValue::from_static("CMTP/0 cmtpd");
+const VIA_NODE: HeaderValue = HeaderValue::from_static("CMTP/0 cmtpd");

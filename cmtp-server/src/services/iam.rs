@@ -40,13 +40,13 @@ pub(crate) enum Lapse {
 
 impl Iam {
     /// Verifies a presented token. Proof of possession is checked separately.
-    pub(crate) fn verify(&self, shown: &[u8], now: u64) -> Result<Token, TokenError> {
-        self.keys.with(|keys| Token::verify(shown, keys, now))
+    pub(crate) fn verify(&self, presented: &[u8], now: u64) -> Result<Token, TokenError> {
+        self.keys.with(|keys| Token::verify(presented, keys, now))
     }
 
     /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.
     pub(crate) fn holds(&self, token: &Token, now: u64) -> Result<u64, Lapse> {
-        holds(&self.keys, &self.sessions, token, now)
+        check_validity(&self.keys, &self.sessions, token, now)
     }
 
     /// Returns the token's holder as a caller to be evaluated by `policies`.
@@ -69,31 +69,36 @@ impl Iam {
 /// [SES-13] Groups and attributes come from the grant that the `jti` names. An operator token has
 /// none.
 fn asker(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) -> Asker {
-    let (granted, subject) = match (token.kind(), sessions.kept(token)) {
-        (TokenKind::Session(_), Some(kept)) => (GrantedBy::Session, Arc::clone(&kept.subject)),
+    let (granted, subject) = match (token.kind(), sessions.grant_of(token)) {
+        (TokenKind::Session(_), Some(grant)) => (GrantedBy::Session, Arc::clone(&grant.subject)),
         // The grant ended after the token was checked.
-        (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&NOBODY)),
-        (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&NOBODY)),
+        (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&EMPTY_SUBJECT)),
+        (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&EMPTY_SUBJECT)),
     };
     Asker { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
 }
 
 /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.
-fn holds(keys: &CurrentKeys, sessions: &Sessions, token: &Token, now: u64) -> Result<u64, Lapse> {
+fn check_validity(
+    keys: &CurrentKeys,
+    sessions: &Sessions,
+    token: &Token,
+    now: u64,
+) -> Result<u64, Lapse> {
     // [NKY-8] A token signed by a replaced key MUST be rejected, even on a connection that
     // presented it earlier.
-    if !keys.with(|keys| token.is_by(keys, now)) {
+    if !keys.with(|keys| token.has_current_key(keys, now)) {
         return Err(Lapse::KeyRetired);
     }
     // [QUI-13] [ADM-4] Expiry and revocation are checked on every request.
     if !token.is_valid_at(now) {
         return Err(Lapse::OutsideTimes);
     }
-    if sessions.refuses(token) {
+    if sessions.is_revoked(token) {
         return Err(Lapse::Revoked);
     }
     Ok(token.expires_at())
 }
 
 /// A subject with no groups or attributes.
-static NOBODY: LazyLock<Arc<Subject>> = LazyLock::new(Arc::default);
+static EMPTY_SUBJECT: LazyLock<Arc<Subject>> = LazyLock::new(Arc::default);

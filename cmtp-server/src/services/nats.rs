@@ -26,8 +26,8 @@ use cmtp_spec::Status;
 use crate::config::{self, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::nats::endpoint::Place;
-use crate::services::nats::keys::Keys;
+use crate::services::nats::endpoint::NatsEndpoint;
+use crate::services::nats::keys::KeyIssuer;
 use crate::services::nats::link::Link;
 
 pub(crate) use self::layered::Layered;
@@ -46,8 +46,8 @@ pub(crate) struct Bus {
     route: Option<Arc<Link>>,
     /// The dedicated connections of all routes, by subject or pattern.
     routes: Arc<Mutex<HashMap<String, Weak<Link>>>>,
-    place: Place,
-    keys: Arc<Keys>,
+    endpoint: NatsEndpoint,
+    keys: Arc<KeyIssuer>,
     metrics: BusMetrics,
 }
 
@@ -59,14 +59,15 @@ impl Bus {
         metrics: BusMetrics,
     ) -> Result<Option<Self>, NoEntropy> {
         let config::Bus::Nats(url) = configured else { return Ok(None) };
-        let keys = Keys::new(Arc::clone(node_keys)).map_err(|_unspecified| NoEntropy)?;
+        let keys = KeyIssuer::new(Arc::clone(node_keys)).map_err(|_unspecified| NoEntropy)?;
         let keys = Arc::new(keys);
-        let place = Place::new(url.clone());
-        let client = Link::open(place.clone(), "", false, Some(Arc::clone(&keys)), metrics.clone());
+        let endpoint = NatsEndpoint::new(url.clone());
+        let client =
+            Link::open(endpoint.clone(), "", false, Some(Arc::clone(&keys)), metrics.clone());
         // If the server is up, connect before the node starts serving.
         client.client().await;
         let (client, routes) = (Arc::new(client), Arc::default());
-        Ok(Some(Self { client, route: None, routes, place, keys, metrics }))
+        Ok(Some(Self { client, route: None, routes, endpoint, keys, metrics }))
     }
 
     /// Returns a handle for one route, with a connection dedicated to its subject.
@@ -74,7 +75,7 @@ impl Bus {
     /// A service that sends unparsable replies then affects only its own callers.
     pub(crate) fn for_route(&self, route: &RouteConfig) -> Self {
         if !route.actors.is_empty() {
-            self.place.keys_are_needed();
+            self.endpoint.require_keys();
         }
         let pattern = route.target.to_string();
         let (subject, is_pattern) =
@@ -82,10 +83,10 @@ impl Bus {
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         routes.retain(|_, link| link.strong_count() > 0);
         let link = routes.get(subject).and_then(Weak::upgrade).or_else(|| {
-            let is_room = routes.len() < ROUTES_MAX;
-            is_room.then(|| {
+            let has_capacity = routes.len() < ROUTES_MAX;
+            has_capacity.then(|| {
                 Arc::new(Link::open(
-                    self.place.clone(),
+                    self.endpoint.clone(),
                     subject,
                     is_pattern,
                     None,
@@ -101,7 +102,7 @@ impl Bus {
 
     /// Reconnects if the URL or its credentials have changed. Requests in flight fail.
     pub(crate) fn reach(&self, url: &BusUrl) {
-        self.place.change(url);
+        self.endpoint.set_url(url);
     }
 
     /// Replaces the key list that is sent to services.
@@ -115,15 +116,15 @@ impl Bus {
         subject: &str,
         headers: HeaderMap,
         payload: Bytes,
-    ) -> Result<Message, Unanswered> {
-        let own = self.route.as_ref().filter(|link| !link.is_crowded());
-        own.unwrap_or(&self.client).request(subject, headers, payload).await
+    ) -> Result<Message, RequestFailure> {
+        let dedicated = self.route.as_ref().filter(|link| !link.is_at_connection_limit());
+        dedicated.unwrap_or(&self.client).request(subject, headers, payload).await
     }
 }
 
 /// The reason that a NATS request got no reply.
 #[derive(Debug)]
-enum Unanswered {
+enum RequestFailure {
     /// Not sent: the connection is down.
     Down,
     /// Not sent: too many requests are in flight.
@@ -131,20 +132,20 @@ enum Unanswered {
     /// Not sent: the message exceeds the server's maximum payload.
     TooLarge,
     /// Not sent: the client library rejected it.
-    Unsent(async_nats::PublishError),
+    Publish(async_nats::PublishError),
     /// The server denied permission to publish.
     Forbidden,
     /// Not sent: the server denied the subscription to the reply inbox.
-    Deaf,
+    InboxDenied,
     /// The subject has no subscribers.
     NoResponders,
     /// This JetStream stream acknowledged the request. A service may or may not have received it.
-    Recorded(String),
+    StreamAck(String),
     /// The connection was lost after the request may have been sent.
     Lost,
 }
 
-impl Unanswered {
+impl RequestFailure {
     /// Returns the error that is sent to the caller.
     ///
     /// [NAT-18] A write that was not sent, or had no subscriber, had no effect. Otherwise its
@@ -157,20 +158,24 @@ impl Unanswered {
                 let detail = "the request is larger than the bus takes";
                 Refusal::new(Status::BODY_TOO_LARGE, detail).without_effect()
             }
-            Self::Unsent(error) => {
+            Self::Publish(error) => {
                 tracing::warn!(%error, "a request could not be given to the bus");
                 unavailable("the bus does not take the request").without_effect()
             }
             Self::Forbidden => {
                 let detail = "the bus does not let this node ask the service; its operator has to allow the subject";
-                Refusal::new(Status::UNAVAILABLE, detail).after(OPERATOR).without_effect()
+                Refusal::new(Status::UNAVAILABLE, detail)
+                    .after(OPERATOR_RETRY_AFTER)
+                    .without_effect()
             }
-            Self::Deaf => {
+            Self::InboxDenied => {
                 let detail = "the bus does not let this node have answers; its operator has to allow the node's inbox";
-                Refusal::new(Status::UNAVAILABLE, detail).after(OPERATOR).without_effect()
+                Refusal::new(Status::UNAVAILABLE, detail)
+                    .after(OPERATOR_RETRY_AFTER)
+                    .without_effect()
             }
             Self::NoResponders => unavailable("no service answers this target").without_effect(),
-            Self::Recorded(stream) => {
+            Self::StreamAck(stream) => {
                 let detail = format!(
                     "the JetStream stream {} acknowledged the request in the service's place; it needs no_ack",
                     printable(&stream)
@@ -184,13 +189,13 @@ impl Unanswered {
     }
 }
 
-impl From<async_nats::PublishError> for Unanswered {
+impl From<async_nats::PublishError> for RequestFailure {
     fn from(error: async_nats::PublishError) -> Self {
         match error.kind() {
             PublishErrorKind::MaxPayloadExceeded => Self::TooLarge,
             // The client has closed and is being replaced.
             PublishErrorKind::Send => Self::Down,
-            PublishErrorKind::InvalidSubject => Self::Unsent(error),
+            PublishErrorKind::InvalidSubject => Self::Publish(error),
         }
     }
 }
@@ -216,7 +221,7 @@ const REPLIES_MAX: usize = 16 * cmtp_spec::limits::IN_FLIGHT_MAX as usize;
 /// Retry delay in seconds: about the time that a service takes to restart.
 const RETRY_AFTER: u64 = 1;
 /// Retry delay in seconds for errors that an operator has to fix.
-const OPERATOR: u64 = 60;
+const OPERATOR_RETRY_AFTER: u64 = 60;
 /// Maximum number of dedicated connections. Further subjects share the main one.
 const ROUTES_MAX: usize = 64;
 
@@ -227,25 +232,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_failure_says_whether_a_write_was_done() {
-        let publish = |kind| Unanswered::from(PublishError::new(kind));
+    fn each_failure_reports_the_outcome_of_a_write() {
+        let publish = |kind| RequestFailure::from(PublishError::new(kind));
         let table = [
-            (Unanswered::Down, Status::UNAVAILABLE, true),
-            (Unanswered::Full, Status::UNAVAILABLE, true),
+            (RequestFailure::Down, Status::UNAVAILABLE, true),
+            (RequestFailure::Full, Status::UNAVAILABLE, true),
             (publish(PublishErrorKind::MaxPayloadExceeded), Status::BODY_TOO_LARGE, true),
             (publish(PublishErrorKind::InvalidSubject), Status::UNAVAILABLE, true),
             (publish(PublishErrorKind::Send), Status::UNAVAILABLE, true),
-            (Unanswered::Forbidden, Status::UNAVAILABLE, true),
-            (Unanswered::Deaf, Status::UNAVAILABLE, true),
-            (Unanswered::NoResponders, Status::UNAVAILABLE, true),
-            (Unanswered::Recorded("REC".into()), Status::BAD_SERVICE_ANSWER, false),
-            (Unanswered::Lost, Status::BAD_SERVICE_ANSWER, false),
+            (RequestFailure::Forbidden, Status::UNAVAILABLE, true),
+            (RequestFailure::InboxDenied, Status::UNAVAILABLE, true),
+            (RequestFailure::NoResponders, Status::UNAVAILABLE, true),
+            (RequestFailure::StreamAck("REC".into()), Status::BAD_SERVICE_ANSWER, false),
+            (RequestFailure::Lost, Status::BAD_SERVICE_ANSWER, false),
         ];
-        for (unanswered, status, no_effect) in table {
-            let name = format!("{unanswered:?}");
-            let refusal = unanswered.refusal(true);
+        for (failure, status, no_effect) in table {
+            let name = format!("{failure:?}");
+            let refusal = failure.refusal(true);
             assert_eq!((refusal.status, refusal.no_effect), (status, no_effect), "{name}");
         }
-        assert_eq!(Unanswered::Lost.refusal(false).status, Status::UNAVAILABLE);
+        assert_eq!(RequestFailure::Lost.refusal(false).status, Status::UNAVAILABLE);
     }
 }

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::time::{Instant, timeout};
 
-use crate::services::http::failure::Failure;
+use crate::services::http::failure::HttpFailure;
 use crate::services::http::server::{Sender, Server};
 use crate::services::service::Call;
 use crate::share::pot::{Account, Kind, Portion, Pot};
@@ -22,14 +22,14 @@ pub(super) struct Connections {
     pub(super) server: Server,
     /// The route's pattern, for log messages.
     name: String,
-    idle: Mutex<Vec<Idle>>,
-    room: Pot,
+    idle: Mutex<Vec<IdleConnection>>,
+    slots: Pot,
     /// Whether the service has been logged as unreachable.
-    is_missed: AtomicBool,
+    is_unreachable: AtomicBool,
 }
 
 /// An idle connection.
-struct Idle {
+struct IdleConnection {
     sender: Sender,
     /// The time at which its last response ended.
     since: Instant,
@@ -38,20 +38,20 @@ struct Idle {
 /// A response whose body has not been read yet, and its connection.
 pub(super) struct Exchange {
     pub(super) response: Response<Incoming>,
-    pub(super) held: Held,
+    pub(super) lease: Lease,
 }
 
 /// A connection that is in use.
-pub(super) struct Held {
+pub(super) struct Lease {
     sender: Sender,
     connections: Arc<Connections>,
-    _room: Portion<'static>,
+    _permit: Portion<'static>,
 }
 
 impl Connections {
     pub(super) fn new(server: Server, name: String) -> Self {
-        let room = Pot::new(Kind::Service, limits::ROUTE_CONNECTIONS);
-        Self { server, name, idle: Mutex::default(), room, is_missed: AtomicBool::new(false) }
+        let slots = Pot::new(Kind::Service, limits::ROUTE_CONNECTIONS);
+        Self { server, name, idle: Mutex::default(), slots, is_unreachable: AtomicBool::new(false) }
     }
 
     /// Sends a request and waits for the head of its response.
@@ -60,80 +60,81 @@ impl Connections {
         mut request: Request<Full<Bytes>>,
         call: &Call<'_>,
         account: &Arc<Account>,
-    ) -> Result<Exchange, Failure> {
-        let (is_write, begun) = (call.target.is_write(), Instant::now());
+    ) -> Result<Exchange, HttpFailure> {
+        let (is_write, started) = (call.target.is_write(), Instant::now());
         // [LIM-15] An address gets its share of the connections. Giving up early lets the caller know that nothing was sent.
-        let room = timeout(call.time_left / 2, self.room.place(account)).await;
-        let room = room.map_err(|_elapsed| Failure::Full)?;
-        let time_left = call.time_left.saturating_sub(begun.elapsed());
+        let permit = timeout(call.time_left / 2, self.slots.place(account)).await;
+        let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
+        let time_left = call.time_left.saturating_sub(started.elapsed());
         let exchange = |response, sender| Exchange {
             response,
-            held: Held { sender, connections: Arc::clone(self), _room: room },
+            lease: Lease { sender, connections: Arc::clone(self), _permit: permit },
         };
         // [HTP-9] A write uses a new connection, or one that responded very recently.
-        let most = if is_write { WRITE_IDLE } else { READ_IDLE };
-        while let Some(mut sender) = self.take(most) {
-            let again = (!is_write).then(|| request.clone());
+        let max_idle = if is_write { WRITE_IDLE } else { READ_IDLE };
+        while let Some(mut sender) = self.take(max_idle) {
+            let retry = (!is_write).then(|| request.clone());
             match sender.try_send_request(request).await {
                 Ok(response) => return Ok(exchange(response, sender)),
                 // A returned request was never sent, so it can be retried. A read is also retried
                 // if the service closed the connection.
                 Err(mut error) => {
                     let unsent = error.take_message();
-                    let failure = Failure::from(error.into_error());
-                    let again = again.filter(|_| failure == Failure::Lost);
-                    request = unsent.or(again).ok_or(failure)?;
+                    let failure = HttpFailure::from(error.into_error());
+                    let retry = retry.filter(|_| failure == HttpFailure::Lost);
+                    request = unsent.or(retry).ok_or(failure)?;
                 }
             }
         }
         let mut sender = self.connect(time_left).await?;
         match sender.try_send_request(request).await {
             Ok(response) => Ok(exchange(response, sender)),
-            Err(error) if error.message().is_some() => Err(Failure::Unreachable),
+            Err(error) if error.message().is_some() => Err(HttpFailure::Unreachable),
             Err(error) => Err(error.into_error().into()),
         }
     }
 
     /// Connects within half of the time left, so that the caller can still learn that nothing was
     /// sent.
-    async fn connect(&self, time_left: Duration) -> Result<Sender, Failure> {
-        let connecting = timeout(CONNECT_MAX.min(time_left / 2), self.server.connect());
+    async fn connect(&self, time_left: Duration) -> Result<Sender, HttpFailure> {
+        let connecting = timeout(CONNECT_TIMEOUT.min(time_left / 2), self.server.connect());
         let connected =
             connecting.await.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
-        let was_missed = self.is_missed.swap(connected.is_err(), Ordering::Relaxed);
+        let was_unreachable = self.is_unreachable.swap(connected.is_err(), Ordering::Relaxed);
         match &connected {
-            Err(error) if !was_missed => {
+            Err(error) if !was_unreachable => {
                 tracing::warn!(route = self.name, %error, "the service can't be reached");
             }
-            Ok(_) if was_missed => tracing::info!(route = self.name, "the service is back"),
+            Ok(_) if was_unreachable => tracing::info!(route = self.name, "the service is back"),
             _ => {}
         }
-        connected.map_err(|_logged| Failure::Unreachable)
+        connected.map_err(|_logged| HttpFailure::Unreachable)
     }
 
     /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
-    fn take(&self, most: Duration) -> Option<Sender> {
+    fn take(&self, max_idle: Duration) -> Option<Sender> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // The list is sorted oldest first, which is also the order in which services close them.
-        let is_over = |idle: &&Idle| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
-        let over = idle.iter().take_while(is_over).count();
-        idle.drain(..over);
-        idle.pop_if(|idle| idle.since.elapsed() < most).map(|idle| idle.sender)
+        let is_stale =
+            |idle: &&IdleConnection| idle.sender.is_closed() || idle.since.elapsed() >= READ_IDLE;
+        let stale = idle.iter().take_while(is_stale).count();
+        idle.drain(..stale);
+        idle.pop_if(|idle| idle.since.elapsed() < max_idle).map(|idle| idle.sender)
     }
 }
 
-impl Held {
+impl Lease {
     /// Returns the connection to the pool. Its response must have been read to the end.
-    pub(super) async fn give_back(mut self) {
+    pub(super) async fn release(mut self) {
         let since = Instant::now();
         // A server may respond without reading the whole request, and never accept another.
-        if !matches!(timeout(SETTLE, self.sender.ready()).await, Ok(Ok(()))) {
+        if !matches!(timeout(READY_TIMEOUT, self.sender.ready()).await, Ok(Ok(()))) {
             return;
         }
         let mut idle = self.connections.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // Responses leave in batches, so the next burst of requests is as large as the last one.
         if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
-            idle.push(Idle { sender: self.sender, since });
+            idle.push(IdleConnection { sender: self.sender, since });
         }
     }
 }
@@ -142,6 +143,6 @@ impl Held {
 /// close idle connections after one second or more.
 const WRITE_IDLE: Duration = Duration::from_millis(500);
 const READ_IDLE: Duration = Duration::from_secs(30);
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a connection to become ready again, which is normally immediate.
-const SETTLE: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_millis(20);

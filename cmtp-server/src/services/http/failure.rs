@@ -6,7 +6,7 @@ use crate::refusal::Refusal;
 
 /// The reason that there is no response to forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum HttpFailure {
     /// Not sent: too many requests are in flight.
     Full,
     /// Not sent: the connection failed or the certificate is invalid.
@@ -14,18 +14,18 @@ pub(super) enum Failure {
     /// The connection was lost before the response.
     Lost,
     /// The response is not valid HTTP.
-    NoHttp,
+    NotHttp,
     /// The response body is truncated.
-    BrokenOff,
+    Truncated,
     /// The response exceeds the node's body limit.
     TooLarge,
     /// The response redirects to a location outside the route.
-    Elsewhere,
+    ForeignRedirect,
     /// The status is outside the range 200 to 599.
-    NoStatus,
+    InvalidStatus,
 }
 
-impl Failure {
+impl HttpFailure {
     /// Returns the error that is sent to the caller.
     pub(super) fn refusal(self, is_write: bool) -> Refusal {
         let wait = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
@@ -35,20 +35,20 @@ impl Failure {
             Self::Unreachable => wait("the service can't be reached").without_effect(),
             Self::Lost if is_write => unusable(LOST),
             Self::Lost => wait(LOST),
-            Self::NoHttp => unusable("the service's answer is no HTTP"),
-            Self::BrokenOff => unusable("the service's answer ended before its end"),
+            Self::NotHttp => unusable("the service's answer is no HTTP"),
+            Self::Truncated => unusable("the service's answer ended before its end"),
             Self::TooLarge => unusable("the service's answer is larger than this node takes"),
-            Self::Elsewhere => unusable(
+            Self::ForeignRedirect => unusable(
                 "the service redirects to where its route does not lead, and the node follows no redirects",
             ),
-            Self::NoStatus => unusable("the service's status is none of HTTP's"),
+            Self::InvalidStatus => unusable("the service's status is none of HTTP's"),
         }
     }
 }
 
-impl From<hyper::Error> for Failure {
+impl From<hyper::Error> for HttpFailure {
     fn from(error: hyper::Error) -> Self {
-        if error.is_parse() { Self::NoHttp } else { Self::Lost }
+        if error.is_parse() { Self::NotHttp } else { Self::Lost }
     }
 }
 

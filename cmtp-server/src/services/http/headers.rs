@@ -8,9 +8,9 @@ use crate::config::is_for_others;
 use crate::refusal::Refusal;
 
 /// The headers that a route forwards in addition to the default ones.
-pub(super) struct Passing(Vec<String>);
+pub(super) struct HeaderFilter(Vec<String>);
 
-impl Passing {
+impl HeaderFilter {
     pub(super) fn new(headers: &[String]) -> Self {
         Self(headers.to_vec())
     }
@@ -20,7 +20,7 @@ impl Passing {
         let mut headers = HeaderMap::new();
         for field in origin.fields() {
             let name = field.name.as_str();
-            if is_own(field) || !(OF_REQUESTS.contains(&name) || self.lists(name)) {
+            if is_own(field) || !(REQUEST_HEADERS.contains(&name) || self.lists(name)) {
                 continue;
             }
             let bad = || {
@@ -35,11 +35,11 @@ impl Passing {
     }
 
     /// [HTP-5] Converts a response's headers to fields.
-    pub(super) fn answer(&self, headers: &HeaderMap) -> Vec<Field> {
+    pub(super) fn response(&self, headers: &HeaderMap) -> Vec<Field> {
         let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let named: Vec<_> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
         let passes = |name: &str| {
-            let describes = name.starts_with("content-") || OF_ANSWERS.contains(&name);
+            let describes = name.starts_with("content-") || RESPONSE_HEADERS.contains(&name);
             (describes || self.lists(name))
                 && is_for_others(name)
                 && !named.iter().any(|named| named.eq_ignore_ascii_case(name))
@@ -62,7 +62,7 @@ fn is_own(field: &Field) -> bool {
     field.name.index().and_then(FieldIndex::field).is_some_and(|field| field.is_own())
 }
 
-const OF_REQUESTS: [&str; 9] = [
+const REQUEST_HEADERS: [&str; 9] = [
     "accept",
     "content-encoding",
     "content-language",
@@ -74,5 +74,5 @@ const OF_REQUESTS: [&str; 9] = [
     "if-unmodified-since",
 ];
 /// Response headers that are always forwarded, in addition to `content-*`.
-const OF_ANSWERS: [&str; 6] =
+const RESPONSE_HEADERS: [&str; 6] =
     ["allow", "cache-control", "etag", "last-modified", "location", "vary"];

@@ -8,7 +8,7 @@ use crate::config::{HttpRoute, is_read};
 use crate::refusal::Refusal;
 
 /// Maps the requests of one route to HTTP.
-pub(super) struct Asks {
+pub(super) struct RequestMapper {
     /// The route's base path.
     path: String,
     /// Number of leading target elements that are literal in the route's pattern.
@@ -17,7 +17,7 @@ pub(super) struct Asks {
 }
 
 /// The method, path and query of an HTTP request.
-pub(super) struct Asked {
+pub(super) struct RequestLine {
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) query: String,
@@ -25,7 +25,7 @@ pub(super) struct Asked {
     pub(super) uri: Uri,
 }
 
-impl Asks {
+impl RequestMapper {
     pub(super) fn new(pattern: &Pattern, http: &HttpRoute) -> Self {
         let pattern = pattern.to_string();
         let fixed = pattern.split(':').take_while(|element| !["*", "**"].contains(element));
@@ -33,7 +33,7 @@ impl Asks {
     }
 
     /// Maps a request, or rejects it if any part can't be forwarded.
-    pub(super) fn read(&self, target: &Fqmn, origin: &Layer) -> Result<Asked, Refusal> {
+    pub(super) fn map(&self, target: &Fqmn, origin: &Layer) -> Result<RequestLine, Refusal> {
         let method = self.method(target, literal(origin, binding::HTTP_METHOD)?)?;
         // [HTP-4] A node MUST reject anything that it can't forward, rather than drop it.
         if target.args().is_some() || origin.text(FieldIndex::ARGS).is_some() {
@@ -58,27 +58,27 @@ impl Asks {
         }
         let uri = if query.is_empty() { path.parse() } else { format!("{path}?{query}").parse() };
         let uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
-        Ok(Asked { method, path, query, uri })
+        Ok(RequestLine { method, path, query, uri })
     }
 
     /// [HTP-2] Returns the method, if it matches the target's read or write form and the route
     /// allows it.
-    fn method(&self, target: &Fqmn, asked: Option<&str>) -> Result<Method, Refusal> {
+    fn method(&self, target: &Fqmn, requested: Option<&str>) -> Result<Method, Refusal> {
         let is_write = target.is_write();
-        let method = asked.unwrap_or(if is_write { "POST" } else { "GET" });
-        let refuse = |detail| Refusal::new(Status::WRITE_FORM_REQUIRED, detail).without_effect();
+        let method = requested.unwrap_or(if is_write { "POST" } else { "GET" });
+        let reject = |detail| Refusal::new(Status::WRITE_FORM_REQUIRED, detail).without_effect();
         if is_read(method) == is_write {
             let form = if is_write {
                 "reads; call the read form, such as 0xS for 0xSW"
             } else {
                 "writes; call the write form, such as 0xSW for 0xS"
             };
-            return Err(refuse(format!("{method:?} {form}")));
+            return Err(reject(format!("{method:?} {form}")));
         }
-        if !self.methods.iter().any(|taken| taken == method) {
+        if !self.methods.iter().any(|allowed| allowed == method) {
             let detail =
                 format!("{method:?} is none of the route's methods: {}", self.methods.join(", "));
-            return Err(refuse(detail).with_remedy(remedies::FIX_REQUEST));
+            return Err(reject(detail).with_remedy(remedies::FIX_REQUEST));
         }
         method.parse().map_err(|_no_method| bad("http-method is no method"))
     }
@@ -126,10 +126,10 @@ pub(crate) fn refuse_query(origin: &Layer) -> Result<(), Refusal> {
 /// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
 /// class (public or private).
 fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
-    let is_it = |field: &&Field| field.name.as_str() == name;
-    let mut fields = origin.fields().filter(is_it);
+    let has_name = |field: &&Field| field.name.as_str() == name;
+    let mut fields = origin.fields().filter(has_name);
     let Some(field) = fields.next() else { return Ok(None) };
-    let is_public = origin.public.iter().any(|field| is_it(&field));
+    let is_public = origin.public.iter().any(|field| has_name(&field));
     if fields.next().is_some() || is_public != (field.name.default_class() == FieldClass::Public) {
         return Err(bad(format!(
             "{name} stands once, http-method among the public fields and http-query among the private ones"
@@ -153,11 +153,11 @@ mod tests {
 
     const SALT: Salt = Salt([0; 16]);
 
-    fn asks(target: &str, to: &str) -> Asks {
+    fn mapper(target: &str, to: &str) -> RequestMapper {
         let config = format!("[[route]]\ntarget = \"{target}\"\nto = \"{to}\"");
         let route = Config::from_toml(&config).unwrap().routes.remove(0);
         let Destination::Http(http) = &route.to else { unreachable!("it is HTTP") };
-        Asks::new(&route.target, http)
+        RequestMapper::new(&route.target, http)
     }
 
     fn origin() -> Layer {
@@ -169,11 +169,11 @@ mod tests {
     }
 
     #[test]
-    fn an_element_is_one_segment_and_climbs_nowhere() {
+    fn maps_elements_to_segments_without_path_traversal() {
         // [HTP-3]
-        let files = asks("0xS:files:**", "http://127.0.0.1/files/");
-        let all = asks("0xS:**", "http://127.0.0.1");
-        let one = asks("0xS:orders", "http://127.0.0.1/v1/orders");
+        let files = mapper("0xS:files:**", "http://127.0.0.1/files/");
+        let all = mapper("0xS:**", "http://127.0.0.1");
+        let one = mapper("0xS:orders", "http://127.0.0.1/v1/orders");
         let table = [
             (&files, "0xS:files:a", Ok("/files/a")),
             (&files, "0xS:files:a:b.c:0x001", Ok("/files/a/b.c/0x001")),
@@ -188,9 +188,9 @@ mod tests {
             (&files, "0xS:files:..\\admin", Err(())),
             (&files, "0xS:files:a%0Ab", Err(())),
         ];
-        for (asks, target, path) in table {
-            let asked = asks.read(&Fqmn::parse(target).unwrap(), &origin());
-            let found = asked.as_ref().map(|asked| asked.path.as_str()).map_err(|refusal| {
+        for (mapper, target, path) in table {
+            let line = mapper.map(&Fqmn::parse(target).unwrap(), &origin());
+            let found = line.as_ref().map(|line| line.path.as_str()).map_err(|refusal| {
                 assert_eq!((refusal.status, refusal.no_effect), (Status::BAD_REQUEST, true));
             });
             assert_eq!(found, path, "{target}");
@@ -198,10 +198,10 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_passed_on_is_refused() {
+    fn rejects_requests_that_cannot_be_forwarded() {
         // [HTP-1] [HTP-2] [HTP-4]
-        let reads = asks("0xS:a", "http://127.0.0.1");
-        let writes = asks("0xSW:a", "http://127.0.0.1");
+        let reads = mapper("0xS:a", "http://127.0.0.1");
+        let writes = mapper("0xSW:a", "http://127.0.0.1");
         let method = |method| origin().with_public(field("http-method", method));
         let query = |query| origin().with_private(SALT, field("http-query", query));
         let args = Field::bytes(FieldIndex::ARGS, "[1]");
@@ -227,12 +227,12 @@ mod tests {
             (&reads, origin().with_private(SALT, args), Err(bad)),
             (&writes, origin().with_public(version(7)), Err(bad)),
         ];
-        for (asks, origin, expected) in table {
-            let is_read = std::ptr::eq(asks, &raw const reads);
+        for (mapper, origin, expected) in table {
+            let is_read = std::ptr::eq(mapper, &raw const reads);
             let target = Fqmn::parse(if is_read { "0xS:a" } else { "0xSW:a" }).unwrap();
-            let asked = asks.read(&target, &origin);
-            let asked = asked.map(|asked| format!("{} {}", asked.method, asked.uri));
-            let found = asked.as_deref().map_err(|refusal| refusal.status);
+            let line = mapper.map(&target, &origin);
+            let line = line.map(|line| format!("{} {}", line.method, line.uri));
+            let found = line.as_deref().map_err(|refusal| refusal.status);
             assert_eq!(found, expected, "{origin:?}");
         }
         assert!(refuse_query(&origin()).is_ok() && refuse_query(&query("a")).is_err());

@@ -14,14 +14,14 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
 use tokio::time::{Instant, sleep_until};
 
 use crate::refusal::{Refusal, Said};
-use crate::services::http::connections::{Exchange, Held};
-use crate::services::http::failure::Failure;
-use crate::services::http::headers::Passing;
+use crate::services::http::connections::{Exchange, Lease};
+use crate::services::http::failure::HttpFailure;
+use crate::services::http::headers::HeaderFilter;
 use crate::services::service::{Reply, Segments};
 use crate::share::pot::Portion;
 
 /// Reads the responses of one route.
-pub(super) struct Answers {
+pub(super) struct ResponseReader {
     /// The route's base path.
     pub(super) path: String,
     pub(super) authority: String,
@@ -31,86 +31,98 @@ pub(super) struct Answers {
 
 /// The parts of a request that affect how its response is read.
 #[derive(Clone, Copy)]
-pub(super) struct Question<'a> {
+pub(super) struct RequestInfo<'a> {
     pub(super) path: &'a str,
     pub(super) is_head: bool,
     pub(super) is_write: bool,
 }
 
-impl Answers {
+impl ResponseReader {
     /// Reads a response to its end, or until it turns out to be a stream.
     pub(super) async fn read(
         &self,
-        Exchange { response, held }: Exchange,
-        passing: &Passing,
-        asked: Question<'_>,
-        room: &mut Portion<'_>,
+        Exchange { response, lease }: Exchange,
+        filter: &HeaderFilter,
+        request: RequestInfo<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
-        let failed = |failure: Failure| failure.refusal(asked.is_write);
+        let failed = |failure: HttpFailure| failure.refusal(request.is_write);
         let (head, body) = response.into_parts();
         let status = head.status.as_u16();
         if !(200..600).contains(&status) {
-            return Err(failed(Failure::NoStatus));
+            return Err(failed(HttpFailure::InvalidStatus));
         }
-        let mut fields = passing.answer(&head.headers);
-        self.place(&head.headers, head.status, &mut fields, asked.path).map_err(failed)?;
-        let is_refusal = status >= Status::BAD_REQUEST.0;
-        let most = if is_refusal { self.body_max.min(REFUSAL_MAX) } else { self.body_max };
-        let may_last = !asked.is_write && !is_refusal;
-        let read =
-            Reading { body, held, most }.read(may_last, is_events(&head.headers), room).await;
-        if is_refusal {
+        let mut fields = filter.response(&head.headers);
+        self.forward_location(&head.headers, head.status, &mut fields, request.path)
+            .map_err(failed)?;
+        let is_error = status >= Status::BAD_REQUEST.0;
+        let max_len = if is_error { self.body_max.min(ERROR_BODY_MAX) } else { self.body_max };
+        let may_stream = !request.is_write && !is_error;
+        let read = BodyReader { body, lease, max_len }
+            .read(may_stream, is_event_stream(&head.headers), budget)
+            .await;
+        if is_error {
             // If the body is too long or truncated, the status is still forwarded.
             let body = match read {
-                Ok(Read::Whole(body)) => Some(body),
+                Ok(ResponseBody::Complete(body)) => Some(body),
                 _ => None,
             };
-            let body = body.filter(|body| !asked.is_head && !body.is_empty());
-            return Err(self.refusal(&head.headers, head.status, fields, body, asked.is_write)?);
+            let body = body.filter(|body| !request.is_head && !body.is_empty());
+            return Err(self.refusal(
+                &head.headers,
+                head.status,
+                fields,
+                body,
+                request.is_write,
+            )?);
         }
         let reply = Reply { fields, ..Reply::empty(Status(status)) };
-        let has_body = !asked.is_head && ![204, 304].contains(&status);
+        let has_body = !request.is_head && ![204, 304].contains(&status);
         Ok(match read.map_err(failed)? {
-            Read::Whole(body) => Reply { body: has_body.then_some(body), ..reply },
-            Read::Stream(segments) => Reply { segments: Some(segments), ..reply },
+            ResponseBody::Complete(body) => Reply { body: has_body.then_some(body), ..reply },
+            ResponseBody::Stream(segments) => Reply { segments: Some(segments), ..reply },
         })
     }
 
     /// [HTP-8] Forwards `location` if it is under the route's base path. A redirect to anywhere
     /// else fails.
-    fn place(
+    fn forward_location(
         &self,
         headers: &HeaderMap,
         status: StatusCode,
         fields: &mut Vec<Field>,
-        asked: &str,
-    ) -> Result<(), Failure> {
+        request_path: &str,
+    ) -> Result<(), HttpFailure> {
         fields.retain(|field| field.name.as_str() != LOCATION.as_str());
         let Some(location) = headers.get(LOCATION) else { return Ok(()) };
-        match location.to_str().ok().and_then(|location| self.below(location, asked)) {
-            Some(place) => fields.extend(Field::new(LOCATION.as_str(), place).ok()),
-            None if status.is_redirection() => return Err(Failure::Elsewhere),
+        match location
+            .to_str()
+            .ok()
+            .and_then(|location| self.resolve_location(location, request_path))
+        {
+            Some(resolved) => fields.extend(Field::new(LOCATION.as_str(), resolved).ok()),
+            None if status.is_redirection() => return Err(HttpFailure::ForeignRedirect),
             None => {}
         }
         Ok(())
     }
 
     /// Returns the path and query of `location`, if it is under the route's base path.
-    fn below(&self, location: &str, asked: &str) -> Option<String> {
+    fn resolve_location(&self, location: &str, request_path: &str) -> Option<String> {
         let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let place = match location.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) {
+        let resolved = match location.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) {
             Some((_, rest)) => {
-                let (authority, place) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                authority.eq_ignore_ascii_case(&self.authority).then(|| place.to_owned())?
+                let (authority, resolved) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+                authority.eq_ignore_ascii_case(&self.authority).then(|| resolved.to_owned())?
             }
             None if location.starts_with("//") => return None,
             None if location.starts_with('/') => location.to_owned(),
             None => {
-                let folder = asked.rsplit_once('/').map_or("", |(folder, _)| folder);
-                format!("{folder}/{location}")
+                let dir = request_path.rsplit_once('/').map_or("", |(dir, _)| dir);
+                format!("{dir}/{location}")
             }
         };
-        let path = place.split(['?', '#']).next().unwrap_or_default();
+        let path = resolved.split(['?', '#']).next().unwrap_or_default();
         // Browsers read `//host` and `/\host` as another host, treat a backslash as a slash, and
         // skip tabs.
         if path.starts_with("//") || path.contains(['\\', '\t']) {
@@ -118,7 +130,7 @@ impl Answers {
         }
         let climbs = path.to_ascii_lowercase().replace("%2e", ".").split('/').any(|it| it == "..");
         let rest = path.strip_prefix(self.path.trim_end_matches('/'))?;
-        (!climbs && (rest.is_empty() || rest.starts_with('/'))).then_some(place)
+        (!climbs && (rest.is_empty() || rest.starts_with('/'))).then_some(resolved)
     }
 
     /// [HTP-10] Converts the service's error response.
@@ -154,82 +166,83 @@ impl Answers {
 }
 
 /// A response body, either complete or streamed.
-enum Read {
-    Whole(Bytes),
+enum ResponseBody {
+    Complete(Bytes),
     Stream(Segments),
 }
 
 /// A response body that is being received.
-struct Reading {
+struct BodyReader {
     body: Incoming,
-    held: Held,
+    lease: Lease,
     /// Maximum size in bytes.
-    most: u64,
+    max_len: u64,
 }
 
-impl Reading {
+impl BodyReader {
     async fn read(
         mut self,
-        may_last: bool,
-        is_events: bool,
-        room: &mut Portion<'_>,
-    ) -> Result<Read, Failure> {
+        may_stream: bool,
+        is_event_stream: bool,
+        budget: &mut Portion<'_>,
+    ) -> Result<ResponseBody, HttpFailure> {
         let length = self.body.size_hint().exact();
-        if length.is_some_and(|length| length > self.most) {
-            return Err(Failure::TooLarge);
+        if length.is_some_and(|length| length > self.max_len) {
+            return Err(HttpFailure::TooLarge);
         }
-        let may_last = may_last && length.is_none();
-        if may_last && is_events {
-            return Ok(Read::Stream(self.stream(Bytes::new())));
+        let may_stream = may_stream && length.is_none();
+        if may_stream && is_event_stream {
+            return Ok(ResponseBody::Stream(self.stream(Bytes::new())));
         }
         // [LIM-10] Memory is reserved before the body is read into it.
         let length = length.and_then(|length| usize::try_from(length).ok()).unwrap_or_default();
-        reserve(room, length).await;
-        let (mut read, patience) = (BytesMut::with_capacity(length), Instant::now() + PATIENCE);
+        reserve(budget, length).await;
+        let (mut read, stream_at) =
+            (BytesMut::with_capacity(length), Instant::now() + STREAM_AFTER);
         loop {
             let frame = tokio::select! {
                 frame = self.body.frame() => frame,
-                () = sleep_until(patience), if may_last => {
-                    return Ok(Read::Stream(self.stream(read.freeze())));
+                () = sleep_until(stream_at), if may_stream => {
+                    return Ok(ResponseBody::Stream(self.stream(read.freeze())));
                 }
             };
             let Some(frame) = frame else { break };
-            let data = frame.map_err(|_error| Failure::BrokenOff)?.into_data();
+            let data = frame.map_err(|_error| HttpFailure::Truncated)?.into_data();
             // Trailers are dropped.
             let data = data.unwrap_or_default();
-            if (read.len() + data.len()) as u64 > self.most {
-                return Err(Failure::TooLarge);
+            if (read.len() + data.len()) as u64 > self.max_len {
+                return Err(HttpFailure::TooLarge);
             }
-            reserve(room, read.len() + data.len()).await;
+            reserve(budget, read.len() + data.len()).await;
             read.extend_from_slice(&data);
         }
-        self.held.give_back().await;
-        Ok(Read::Whole(read.freeze()))
+        self.lease.release().await;
+        Ok(ResponseBody::Complete(read.freeze()))
     }
 
     /// Streams the bytes already received, followed by the rest of the body.
-    fn stream(self, came: Bytes) -> Segments {
-        let next = |reading: Option<Self>| async {
-            let mut reading = reading?;
-            match reading.body.frame().await {
-                Some(Ok(frame)) => Some((Ok(frame.into_data().unwrap_or_default()), Some(reading))),
-                Some(Err(_error)) => Some((Err(Failure::BrokenOff.refusal(false)), None)),
+    fn stream(self, received: Bytes) -> Segments {
+        let next = |reader: Option<Self>| async {
+            let mut reader = reader?;
+            match reader.body.frame().await {
+                Some(Ok(frame)) => Some((Ok(frame.into_data().unwrap_or_default()), Some(reader))),
+                Some(Err(_error)) => Some((Err(HttpFailure::Truncated.refusal(false)), None)),
                 None => {
-                    reading.held.give_back().await;
+                    reader.lease.release().await;
                     None
                 }
             }
         };
-        stream::iter([Ok(came)]).chain(stream::unfold(Some(self), next)).boxed()
+        stream::iter([Ok(received)]).chain(stream::unfold(Some(self), next)).boxed()
     }
 }
 
 /// Reserves memory for a body that is longer than a segment.
 ///
 /// The wait counts against the deadline. A short body is charged after it was read, so that the outcome of a write is not lost.
-async fn reserve(room: &mut Portion<'_>, bytes: usize) {
+async fn reserve(budget: &mut Portion<'_>, bytes: usize) {
     if bytes as u64 > limits::SEGMENT_BYTES_MAX {
-        room.reserve(bytes).await;
+        budget.reserve(bytes).await;
     }
 }
 
@@ -244,16 +257,16 @@ const fn remedy(status: u16) -> Remedy {
     }
 }
 
-fn is_events(headers: &HeaderMap) -> bool {
+fn is_event_stream(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let kind = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
     kind.trim().eq_ignore_ascii_case("text/event-stream")
 }
 
 /// Time after which a response of unknown length is treated as a stream.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STREAM_AFTER: Duration = Duration::from_secs(1);
 /// Maximum size of an error body in bytes: enough for an HTML page or a JSON problem document.
-const REFUSAL_MAX: u64 = 64 * 1024;
+const ERROR_BODY_MAX: u64 = 64 * 1024;
 /// Maximum size in bytes and number of an error's headers. They share a layer with the node's own
 /// fields.
 const HEADERS_MAX: usize = limits::LAYER_FRAME_MAX as usize / 4;
@@ -264,9 +277,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_leads_below_its_route_or_nowhere() {
+    fn forwards_only_locations_under_the_route() {
         // [HTP-8]
-        let answers = |path: &str| Answers {
+        let reader = |path: &str| ResponseReader {
             path: path.to_owned(),
             authority: "orders:80".to_owned(),
             body_max: 0,
@@ -291,9 +304,9 @@ mod tests {
             ("/", "/search?path=a\\b//c", Some("/search?path=a\\b//c")),
             ("/", "http://orders:80@elsewhere/", None),
         ];
-        for (path, location, place) in table {
-            let found = answers(path).below(location, "/v1/orders/7");
-            assert_eq!(found.as_deref(), place, "{location} below {path}");
+        for (path, location, resolved) in table {
+            let found = reader(path).resolve_location(location, "/v1/orders/7");
+            assert_eq!(found.as_deref(), resolved, "{location} below {path}");
         }
     }
 }

@@ -21,12 +21,12 @@ pub(super) type Sender = SendRequest<Full<Bytes>>;
 
 /// An upstream server. Connections are direct; proxy variables are ignored.
 pub(super) struct Server {
-    place: Place,
+    address: ServerAddress,
     /// The value of the `host` header.
     pub(super) authority: String,
 }
 
-enum Place {
+enum ServerAddress {
     Tcp { host: String, port: u16, tls: Option<TlsConnector> },
     Unix(PathBuf),
 }
@@ -36,32 +36,35 @@ impl Server {
         Ok(match server {
             HttpServer::Tcp { host, port, is_tls, authority } => {
                 let (host, port) = (host.clone(), *port);
-                let place = Place::Tcp { host, port, tls: is_tls.then(tls).transpose()? };
-                Self { place, authority: authority.clone() }
+                let address = ServerAddress::Tcp { host, port, tls: is_tls.then(tls).transpose()? };
+                Self { address, authority: authority.clone() }
             }
-            HttpServer::Unix(path) => {
-                Self { place: Place::Unix(path.clone()), authority: "localhost".to_owned() }
-            }
+            HttpServer::Unix(path) => Self {
+                address: ServerAddress::Unix(path.clone()),
+                authority: "localhost".to_owned(),
+            },
         })
     }
 
     pub(super) async fn connect(&self) -> io::Result<Sender> {
-        match &self.place {
-            Place::Tcp { host, port, tls } => {
+        match &self.address {
+            ServerAddress::Tcp { host, port, tls } => {
                 let stream = TcpStream::connect((host.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
-                let Some(tls) = tls else { return begin(stream).await };
+                let Some(tls) = tls else { return handshake(stream).await };
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-                begin(tls.connect(name, stream).await?).await
+                handshake(tls.connect(name, stream).await?).await
             }
-            Place::Unix(path) => begin(UnixStream::connect(path).await?).await,
+            ServerAddress::Unix(path) => handshake(UnixStream::connect(path).await?).await,
         }
     }
 }
 
-async fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Sender> {
-    let begun = http1::handshake(TokioIo::new(stream)).await;
-    let (sender, connection) = begun.map_err(io::Error::other)?;
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<Sender> {
+    let result = http1::handshake(TokioIo::new(stream)).await;
+    let (sender, connection) = result.map_err(io::Error::other)?;
     // The task exits when the sender is dropped or the server closes the connection. A pending
     // request receives the error.
     tokio::spawn(async move { connection.await.ok() });

@@ -9,7 +9,7 @@ use data_encoding::BASE64;
 use hyper::header::{HeaderMap, HeaderValue};
 
 use crate::node_keys::HttpKey;
-use crate::services::http::request::Asked;
+use crate::services::http::request::RequestLine;
 
 /// A key for signing requests.
 pub(super) enum Signer {
@@ -25,7 +25,7 @@ impl Signer {
     pub(super) fn sign(
         &self,
         headers: &mut HeaderMap,
-        asked: &Asked,
+        line: &RequestLine,
         body: &[u8],
         validity: Range<u64>,
     ) {
@@ -39,7 +39,7 @@ impl Signer {
         let parameters = format!(
             "created={created};expires={expires};keyid=\"{key}\";alg=\"{algorithm}\";tag=\"cmtp\""
         );
-        let (parameters, base) = signature_base(headers, asked, &parameters);
+        let (parameters, base) = signature_base(headers, line, &parameters);
         let signature = match self {
             Self::Secret(secret, _) => hmac::sign(secret, &base).as_ref().to_vec(),
             Self::Key(key) => key.sign(&base),
@@ -50,7 +50,7 @@ impl Signer {
 }
 
 /// Returns the signature parameters and the signature base: RFC 9421, section 2.5.
-fn signature_base(headers: &HeaderMap, asked: &Asked, parameters: &str) -> (String, Vec<u8>) {
+fn signature_base(headers: &HeaderMap, line: &RequestLine, parameters: &str) -> (String, Vec<u8>) {
     let (mut covered, mut base) = (Vec::new(), Vec::new());
     let mut cover = |name: &str, value: &[u8]| {
         covered.push(format!("\"{name}\""));
@@ -58,9 +58,9 @@ fn signature_base(headers: &HeaderMap, asked: &Asked, parameters: &str) -> (Stri
         base.extend_from_slice(value);
         base.push(b'\n');
     };
-    cover("@method", asked.method.as_str().as_bytes());
-    cover("@path", asked.path.as_bytes());
-    cover("@query", format!("?{}", asked.query).as_bytes());
+    cover("@method", line.method.as_str().as_bytes());
+    cover("@path", line.path.as_bytes());
+    cover("@query", format!("?{}", line.query).as_bytes());
     for name in headers.keys() {
         let values = headers.get_all(name).iter().map(|value| value.as_bytes().trim_ascii());
         cover(name.as_str(), &values.collect::<Vec<_>>().join(&b", "[..]));
@@ -91,19 +91,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_signed_is_laid_out_as_the_rfc_says() {
+    fn signature_base_follows_rfc_9421() {
         // RFC 9421, section 2.5
         let mut headers = HeaderMap::new();
         headers.insert("date", HeaderValue::from_static("Tue, 20 Apr 2021 02:07:55 GMT"));
         headers.append("x-list", HeaderValue::from_static(" a "));
         headers.append("x-list", HeaderValue::from_static("b"));
-        let asked = Asked {
+        let line = RequestLine {
             method: Method::POST,
             path: "/foo".to_owned(),
             query: "param=Value&Pet=dog".to_owned(),
             uri: Uri::from_static("/foo?param=Value&Pet=dog"),
         };
-        let (parameters, base) = signature_base(&headers, &asked, "created=1618884473");
+        let (parameters, base) = signature_base(&headers, &line, "created=1618884473");
         let covered = "(\"@method\" \"@path\" \"@query\" \"date\" \"x-list\");created=1618884473";
         assert_eq!(parameters, covered);
         let expected = format!(
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_vectors_of_what_a_service_is_told() {
+    fn http_signature_vectors() {
         // [HTP-7] cmtp-spec/vectors/http-signature.json
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../cmtp-spec/vectors/http-signature.json");
         let file: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
@@ -135,7 +135,7 @@ mod tests {
                     Signer::Key(HttpKey::from_seed(&bytes("seed").try_into().unwrap()).unwrap())
                 }
             };
-            let asked = Asked {
+            let line = RequestLine {
                 method: text("method").parse().unwrap(),
                 path: text("path").to_owned(),
                 query: text("query").to_owned(),
@@ -148,7 +148,7 @@ mod tests {
                 headers.append(name, value.parse().unwrap());
             }
             let validity = number("created")..number("expires");
-            signer.sign(&mut headers, &asked, &bytes("payload"), validity);
+            signer.sign(&mut headers, &line, &bytes("payload"), validity);
             for pair in test["added"].as_array().unwrap() {
                 let found = headers[pair[0].as_str().unwrap()].to_str().unwrap();
                 assert_eq!(found, pair[1].as_str().unwrap(), "{}", test["comment"]);

@@ -22,7 +22,7 @@ use crate::config::{Config, IssuerSettings};
 pub use crate::services::iam::issuers::error::{IssuerError, IssuerRefusal};
 use crate::services::iam::issuers::keys::KeySet;
 pub use crate::services::iam::issuers::keys::{KeySetError, KeyTrouble, ListedJwk};
-use crate::services::iam::issuers::source::{AskingPace, Source};
+use crate::services::iam::issuers::source::{FetchSchedule, Source};
 use crate::services::iam::issuers::token::OutsideToken;
 
 /// The identity providers that a node trusts, and their keys.
@@ -51,15 +51,17 @@ impl Issuers {
     /// As [`Issuers::open`].
     pub(crate) fn reopen(&self, config: &Config) -> Result<Self, IssuerOpenError> {
         let open = |settings: &IssuerSettings| {
-            let is_same = |before: &&Issuer| {
-                before.settings.jwks == settings.jwks && before.settings.name == settings.name
+            let is_same = |previous: &&Issuer| {
+                previous.settings.jwks == settings.jwks && previous.settings.name == settings.name
             };
             let source = match self.0.iter().find(is_same) {
-                Some(before) => Arc::clone(&before.source),
+                Some(previous) => Arc::clone(&previous.source),
                 None => Arc::new(
-                    Source::open(&settings.name, &settings.jwks, AskingPace::default()).map_err(
-                        |source| IssuerOpenError { name: settings.name.clone(), source },
-                    )?,
+                    Source::open(&settings.name, &settings.jwks, FetchSchedule::default())
+                        .map_err(|source| IssuerOpenError {
+                            name: settings.name.clone(),
+                            source,
+                        })?,
                 ),
             };
             Ok(Issuer { settings: settings.clone(), source })
@@ -101,7 +103,7 @@ impl Issuers {
         persona: &PublicKey,
         now: u64,
     ) -> Result<Subject, IssuerError> {
-        let (mut issuers, mut joined) = (Vec::new(), Subject::default());
+        let (mut issuers, mut merged) = (Vec::new(), Subject::default());
         for token in tokens {
             let (issuer, subject) = self.verify_one(token, persona, now)?;
             // [ISS-14] At most one token per issuer.
@@ -109,27 +111,27 @@ impl Issuers {
                 return Err(IssuerError::Repeated);
             }
             issuers.push(issuer);
-            join(&mut joined, subject)?;
+            merge(&mut merged, subject)?;
         }
-        Ok(joined)
+        Ok(merged)
     }
 
     /// Returns an operator warning for each issuer whose keys currently can't be loaded.
     pub(crate) fn troubles(&self) -> Vec<String> {
         let trouble = |issuer: &Issuer| {
             let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
-            let meanwhile = match issuer.source.keys() {
+            let consequence = match issuer.source.keys() {
                 Some(_keys) => "the keys of before stay in force",
                 None => "nobody can log in with its tokens",
             };
-            Some(format!("issuer {name:?}: {trouble}; {meanwhile}"))
+            Some(format!("issuer {name:?}: {trouble}; {consequence}"))
         };
         self.0.iter().filter_map(trouble).collect()
     }
 
     /// Returns the number of completed key set fetches, across all issuers.
     pub(crate) fn looks(&self) -> u64 {
-        self.0.iter().map(|issuer| issuer.source.looks()).sum()
+        self.0.iter().map(|issuer| issuer.source.fetch_count()).sum()
     }
 
     /// Waits for the fetches that rejected tokens triggered.
@@ -137,7 +139,7 @@ impl Issuers {
     /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
     /// is worth verifying again.
     pub(crate) async fn looked_since(&self, since: u64) -> bool {
-        futures::future::join_all(self.0.iter().map(|issuer| issuer.source.looked())).await;
+        futures::future::join_all(self.0.iter().map(|issuer| issuer.source.wait_for_fetch())).await;
         self.looks() > since
     }
 
@@ -147,14 +149,14 @@ impl Issuers {
         persona: &PublicKey,
         now: u64,
     ) -> Result<(&str, Subject), IssuerError> {
-        self.examine(token, persona, now).map_err(|refusal| {
+        self.verify_detailed(token, persona, now).map_err(|refusal| {
             // [ISS-15] The peer MUST NOT learn which check failed; the operator may.
             tracing::debug!(%refusal, "an outside token is refused");
             refusal.error
         })
     }
 
-    fn examine(
+    fn verify_detailed(
         &self,
         token: &str,
         persona: &PublicKey,
@@ -162,33 +164,33 @@ impl Issuers {
     ) -> Result<(&str, Subject), IssuerRefusal> {
         let token = OutsideToken::read(token)?;
         // [ISS-4] A node MUST reject tokens from any other issuer.
-        let issuer = self.0.iter().find(|issuer| token.is_of(&issuer.settings.iss));
-        let issuer = issuer.ok_or_else(|| token.refuse_issuer("one that the node trusts"))?;
-        let judged = issuer.source.keys().ok_or(IssuerError::NoKeys.into()).and_then(|keys| {
-            claims::judge(&token, &issuer.settings, &keys, Some(persona), now / 1_000_000)
+        let issuer = self.0.iter().find(|issuer| token.is_issued_by(&issuer.settings.iss));
+        let issuer = issuer.ok_or_else(|| token.wrong_issuer("one that the node trusts"))?;
+        let verified = issuer.source.keys().ok_or(IssuerError::NoKeys.into()).and_then(|keys| {
+            claims::verify(&token, &issuer.settings, &keys, Some(persona), now / 1_000_000)
         });
         // [ISS-16] After a rotation, the new key may reuse the old `kid` or have none.
-        if judged.as_ref().is_err_and(|refusal| refusal.error.is_of_keys()) {
-            issuer.source.look_again();
+        if verified.as_ref().is_err_and(|refusal| refusal.error.depends_on_keys()) {
+            issuer.source.request_fetch();
         }
-        Ok((&issuer.settings.name, judged?))
+        Ok((&issuer.settings.name, verified?))
     }
 }
 
 /// [ISS-14] Merges two subjects. Fails if they disagree on an attribute, or together exceed the
 /// limits for one token.
-fn join(joined: &mut Subject, subject: Subject) -> Result<(), IssuerError> {
-    joined.groups.extend(subject.groups);
+fn merge(merged: &mut Subject, subject: Subject) -> Result<(), IssuerError> {
+    merged.groups.extend(subject.groups);
     for (attribute, value) in subject.attributes {
-        match joined.attributes.insert(attribute, value.clone()) {
-            Some(before) if before != value => return Err(IssuerError::Conflict),
+        match merged.attributes.insert(attribute, value.clone()) {
+            Some(previous) if previous != value => return Err(IssuerError::Conflict),
             _ => {}
         }
     }
-    if joined.attributes.len() as u64 > limits::ATTRIBUTES_MAX {
+    if merged.attributes.len() as u64 > limits::ATTRIBUTES_MAX {
         return Err(IssuerError::Excess);
     }
-    claims::check_size(joined).map_err(|refusal| refusal.error)
+    claims::check_size(merged).map_err(|refusal| refusal.error)
 }
 
 /// A diagnostic view of one issuer, for listing its current keys and testing tokens against them.
@@ -204,7 +206,7 @@ impl IssuerCheck {
     /// # Errors
     /// [`KeySetError`] if the key set can't be loaded.
     pub fn new(settings: &IssuerSettings) -> Result<Self, KeySetError> {
-        let keys = source::look(&settings.jwks)?.for_algorithms(&settings.algorithms);
+        let keys = source::load(&settings.jwks)?.for_algorithms(&settings.algorithms);
         Ok(Self { settings: settings.clone(), keys })
     }
 
@@ -226,10 +228,10 @@ impl IssuerCheck {
         now: u64,
     ) -> Result<Subject, IssuerRefusal> {
         let token = OutsideToken::read(token)?;
-        if !token.is_of(&self.settings.iss) {
-            return Err(token.refuse_issuer(&self.settings.iss));
+        if !token.is_issued_by(&self.settings.iss) {
+            return Err(token.wrong_issuer(&self.settings.iss));
         }
-        claims::judge(&token, &self.settings, &self.keys, persona, now / 1_000_000)
+        claims::verify(&token, &self.settings, &self.keys, persona, now / 1_000_000)
     }
 }
 

@@ -57,39 +57,39 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
 
 /// The active policy set, and the directory in which the operator edits it.
 pub(crate) struct PoliciesInForce {
-    folder: PathBuf,
-    in_force: watch::Sender<Arc<Decider>>,
-    looks: Mutex<Looks>,
-    reloads: Family<Reload, Counter>,
+    dir: PathBuf,
+    active: watch::Sender<Arc<Decider>>,
+    watcher: Mutex<Watcher>,
+    reloads: Family<ReloadLabels, Counter>,
     /// The load error, if the set in the directory was rejected.
-    refused: std::sync::Mutex<Option<String>>,
+    load_error: std::sync::Mutex<Option<String>>,
 }
 
 /// Metric labels for the result of a reload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Reload {
+struct ReloadLabels {
     result: &'static str,
 }
 
 /// State of the directory watcher.
-struct Looks {
+struct Watcher {
     /// The directory at the last poll.
     last: Stamps,
     /// The directory at the last load, even if that set was invalid.
-    read: Stamps,
+    loaded: Stamps,
     /// Whether the active set is in the journal.
-    is_noted: bool,
+    is_journalled: bool,
     /// Whether the failure to journal a new set has been logged.
-    is_said: bool,
+    is_failure_logged: bool,
     /// Files that look like policies but are not part of the set.
-    passed_over: Vec<String>,
+    ignored: Vec<String>,
 }
 
 impl PoliciesInForce {
     /// Loads the initial set. Creates the default directory, with example policies, if it is
     /// missing.
     pub(crate) fn open(config: &Config) -> Result<Self, PolicyError> {
-        let folder = config.policy_folder();
+        let dir = config.policy_folder();
         if !IS_BUILT_IN {
             tracing::warn!("built without policies: the scope of a token alone decides");
             if config.session.is_open {
@@ -100,35 +100,35 @@ impl PoliciesInForce {
                     "whoever opens a session here may do all of this, and sessions of before keep what they have"
                 );
             }
-        } else if config.policy.is_none() && !folder.exists() {
-            make(&folder)
-                .map_err(|source| PolicyError::Io { name: folder.display().to_string(), source })?;
+        } else if config.policy.is_none() && !dir.exists() {
+            create_default_dir(&dir)
+                .map_err(|source| PolicyError::Io { name: dir.display().to_string(), source })?;
             tracing::info!(
-                folder = %folder.display(),
+                folder = %dir.display(),
                 "policies decide beside the scope of tokens; a first file was written there, look at it"
             );
         }
-        let read = stamps(&folder);
-        let policies = match Policies::load(&folder) {
-            Err(_missing) if !IS_BUILT_IN && !folder.exists() => Policies::none(),
+        let initial = stamps(&dir);
+        let policies = match Policies::load(&dir) {
+            Err(_missing) if !IS_BUILT_IN && !dir.exists() => Policies::none(),
             loaded => loaded?,
         };
-        say(&folder, &policies);
-        let mut looks = Looks {
-            last: read.clone(),
-            read,
-            is_noted: false,
-            is_said: false,
-            passed_over: Vec::new(),
+        log_active(&dir, &policies);
+        let mut watcher = Watcher {
+            last: initial.clone(),
+            loaded: initial,
+            is_journalled: false,
+            is_failure_logged: false,
+            ignored: Vec::new(),
         };
-        looks.say_passed_over(&folder);
-        let in_force = watch::Sender::new(Arc::new(Decider::new(policies)));
+        watcher.warn_ignored(&dir);
+        let active = watch::Sender::new(Arc::new(Decider::new(policies)));
         Ok(Self {
-            folder,
-            in_force,
-            looks: Mutex::new(looks),
+            dir,
+            active,
+            watcher: Mutex::new(watcher),
             reloads: Family::default(),
-            refused: std::sync::Mutex::default(),
+            load_error: std::sync::Mutex::default(),
         })
     }
 
@@ -138,24 +138,24 @@ impl PoliciesInForce {
     }
 
     /// Counts a reload in the metrics.
-    fn reloaded(&self, is_good: bool) {
-        let result = if is_good { "ok" } else { "invalid" };
-        self.reloads.get_or_create(&Reload { result }).inc();
+    fn count_reload(&self, is_valid: bool) {
+        let result = if is_valid { "ok" } else { "invalid" };
+        self.reloads.get_or_create(&ReloadLabels { result }).inc();
     }
 
     /// Returns an operator warning if the set in the directory was rejected.
     pub(crate) fn trouble(&self) -> Option<String> {
-        let refused = lock(&self.refused).clone()?;
-        Some(format!("the old policies stay in force, and a start would fail: {refused}"))
+        let load_error = lock(&self.load_error).clone()?;
+        Some(format!("the old policies stay in force, and a start would fail: {load_error}"))
     }
 
     /// Subscribes to the active set.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Decider>> {
-        self.in_force.subscribe()
+        self.active.subscribe()
     }
 
     pub(crate) fn get(&self) -> Arc<Decider> {
-        Arc::clone(&self.in_force.borrow())
+        Arc::clone(&self.active.borrow())
     }
 
     /// Checks that the node may start with its set. `last` is the digest of the last journalled
@@ -169,40 +169,40 @@ impl PoliciesInForce {
         let policies = policies.policies();
         if last != Some(policies.digest()) {
             let checked = policies.check(&Policies::none());
-            return checked.map_err(|error| error.in_folder(&self.folder));
+            return checked.map_err(|error| error.in_folder(&self.dir));
         }
         Ok(())
     }
 }
 
-impl Looks {
+impl Watcher {
     /// Warns once about each ignored file, since its author may be relying on it.
-    fn say_passed_over(&mut self, folder: &Path) {
+    fn warn_ignored(&mut self, dir: &Path) {
         // An unreadable directory is reported when the policies are loaded.
-        let now = passed_over(folder).unwrap_or_default();
-        for file in now.iter().filter(|file| !self.passed_over.contains(file)) {
-            tracing::warn!(folder = %folder.display(), file, "{PASSED_OVER}");
+        let now = passed_over(dir).unwrap_or_default();
+        for file in now.iter().filter(|file| !self.ignored.contains(file)) {
+            tracing::warn!(folder = %dir.display(), file, "{IGNORED_FILE}");
         }
-        self.passed_over = now;
+        self.ignored = now;
     }
 }
 
 impl PoliciesInForce {
     /// Polls the directory twice a second and activates changes. Never returns.
     pub(crate) async fn keep(&self, ledger: &Ledger) {
-        let mut every = tokio::time::interval(INTERVAL);
-        every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = tokio::time::interval(INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            every.tick().await;
-            self.look(ledger).await;
+            interval.tick().await;
+            self.poll(ledger).await;
         }
     }
 
     /// Reloads the directory now. On error, logs it and leaves the active set unchanged.
     pub(crate) async fn reload(&self, ledger: &Ledger) {
-        let mut looks = self.looks.lock().await;
-        looks.last = self.stamps().await;
-        self.read(ledger, &mut looks).await;
+        let mut watcher = self.watcher.lock().await;
+        watcher.last = self.stamps().await;
+        self.load(ledger, &mut watcher).await;
     }
 
     /// Journals the active set, unless it is already the last one journalled.
@@ -211,89 +211,89 @@ impl PoliciesInForce {
         ledger: &Ledger,
         last: Option<Digest>,
     ) -> Result<(), RebuildError> {
-        let mut looks = self.looks.lock().await;
+        let mut watcher = self.watcher.lock().await;
         let policies = self.get();
         let policies = policies.policies();
         // A journal without a policy entry is from a node that authorized by scope alone.
         if last.unwrap_or(Policies::none().digest()) != policies.digest() {
-            note(ledger, policies).await?;
+            journal_set(ledger, policies).await?;
         }
-        looks.is_noted = true;
+        watcher.is_journalled = true;
         Ok(())
     }
 
-    async fn look(&self, ledger: &Ledger) {
-        let mut looks = self.looks.lock().await;
+    async fn poll(&self, ledger: &Ledger) {
+        let mut watcher = self.watcher.lock().await;
         let now = self.stamps().await;
-        let is_steady = now == looks.last;
-        looks.last = now;
-        if !looks.is_noted {
+        let is_steady = now == watcher.last;
+        watcher.last = now;
+        if !watcher.is_journalled {
             let policies = self.get();
-            looks.is_noted = note(ledger, policies.policies()).await.is_ok();
+            watcher.is_journalled = journal_set(ledger, policies.policies()).await.is_ok();
         }
         // Wait until two polls agree, so that a partly copied file is not loaded.
-        if is_steady && looks.last != looks.read {
-            self.read(ledger, &mut looks).await;
+        if is_steady && watcher.last != watcher.loaded {
+            self.load(ledger, &mut watcher).await;
         }
     }
 
-    async fn read(&self, ledger: &Ledger, looks: &mut Looks) {
-        let folder = self.folder.clone();
-        let loading = tokio::task::spawn_blocking(move || Policies::load(&folder));
+    async fn load(&self, ledger: &Ledger, watcher: &mut Watcher) {
+        let dir = self.dir.clone();
+        let loading = tokio::task::spawn_blocking(move || Policies::load(&dir));
         // If the task panicked, nothing was loaded.
         let Ok(loaded) = loading.await else { return };
-        if self.stamps().await != looks.last {
+        if self.stamps().await != watcher.last {
             // The directory changed during the load; a later poll picks that up.
             return;
         }
-        looks.say_passed_over(&self.folder);
+        watcher.warn_ignored(&self.dir);
         let loaded = loaded.and_then(|policies| {
             let checked = policies.check(self.get().policies());
-            checked.map_err(|error| error.in_folder(&self.folder))?;
+            checked.map_err(|error| error.in_folder(&self.dir))?;
             Ok(policies)
         });
         match loaded {
             // [POL-11] A node MUST NOT replace the active policies with an invalid or unreadable
             // set.
             Err(error) => {
-                looks.read = looks.last.clone();
-                self.reloaded(false);
-                *lock(&self.refused) = Some(error.to_string());
+                watcher.loaded = watcher.last.clone();
+                self.count_reload(false);
+                *lock(&self.load_error) = Some(error.to_string());
                 tracing::error!(%error, "the old policies stay in force");
             }
             Ok(policies) if policies.digest() == self.get().policies().digest() => {
-                looks.read = looks.last.clone();
-                *lock(&self.refused) = None;
+                watcher.loaded = watcher.last.clone();
+                *lock(&self.load_error) = None;
             }
             Ok(policies) => {
                 // [POL-10] A set MUST be journalled before it takes effect.
-                if let Err(error) = note(ledger, &policies).await {
-                    if !std::mem::replace(&mut looks.is_said, true) {
+                if let Err(error) = journal_set(ledger, &policies).await {
+                    if !std::mem::replace(&mut watcher.is_failure_logged, true) {
                         tracing::error!(%error, "new policies can't be journalled, and wait");
                     }
                     return;
                 }
-                (looks.is_noted, looks.is_said) = (true, false);
-                looks.read = looks.last.clone();
-                self.reloaded(true);
-                *lock(&self.refused) = None;
+                (watcher.is_journalled, watcher.is_failure_logged) = (true, false);
+                watcher.loaded = watcher.last.clone();
+                self.count_reload(true);
+                *lock(&self.load_error) = None;
                 // Activate before logging, so that a logging failure can't hold back a `forbid`.
                 let decider = Arc::new(Decider::new(policies));
-                self.in_force.send_replace(Arc::clone(&decider));
-                say(&self.folder, decider.policies());
+                self.active.send_replace(Arc::clone(&decider));
+                log_active(&self.dir, decider.policies());
             }
         }
     }
 
     async fn stamps(&self) -> Stamps {
-        let folder = self.folder.clone();
-        let looking = tokio::task::spawn_blocking(move || stamps(&folder));
+        let dir = self.dir.clone();
+        let scanning = tokio::task::spawn_blocking(move || stamps(&dir));
         // If the task panicked, treat the directory as unreadable.
-        looking.await.unwrap_or(Stamps::Unreadable(io::ErrorKind::Other))
+        scanning.await.unwrap_or(Stamps::Unreadable(io::ErrorKind::Other))
     }
 }
 
-async fn note(ledger: &Ledger, policies: &Policies) -> Result<(), RebuildError> {
+async fn journal_set(ledger: &Ledger, policies: &Policies) -> Result<(), RebuildError> {
     ledger.note(EntryType::POLICY, policies.note()).await
 }
 
@@ -313,22 +313,23 @@ struct Stamp {
     times: [i64; 4],
 }
 
-fn stamps(folder: &Path) -> Stamps {
+fn stamps(dir: &Path) -> Stamps {
     let read = || -> io::Result<Vec<Stamp>> {
         let mut found = Vec::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             // Ignored files are included, so that the warning about them is logged promptly.
             if name.starts_with('.') {
                 continue;
             }
-            let of = match fs::metadata(&path) {
+            let metadata = match fs::metadata(&path) {
                 Err(_unread) if !is_policy_file(&name) => continue,
-                of => of?,
+                metadata => metadata?,
             };
-            let times = [of.mtime(), of.mtime_nsec(), of.ctime(), of.ctime_nsec()];
-            found.push(Stamp { name, inode: of.ino(), length: of.len(), times });
+            let times =
+                [metadata.mtime(), metadata.mtime_nsec(), metadata.ctime(), metadata.ctime_nsec()];
+            found.push(Stamp { name, inode: metadata.ino(), length: metadata.len(), times });
         }
         found.sort_unstable();
         Ok(found)
@@ -336,32 +337,32 @@ fn stamps(folder: &Path) -> Stamps {
     read().map_or_else(|error| Stamps::Unreadable(error.kind()), Stamps::Files)
 }
 
-fn make(folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    write_whole(&folder.join(FIRST), DEFAULT_POLICIES.as_bytes(), Existing::Keep)
+fn create_default_dir(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    write_whole(&dir.join(DEFAULT_FILE), DEFAULT_POLICIES.as_bytes(), Existing::Keep)
 }
 
-fn say(folder: &Path, policies: &Policies) {
+fn log_active(dir: &Path, policies: &Policies) {
     if !policies.are_asked() {
         return;
     }
-    let folder = folder.display();
+    let dir = dir.display();
     match policies.ids().count() {
         0 => {
-            tracing::warn!(%folder, "there are no policies: every request is denied, whatever its token's scope");
+            tracing::warn!(folder = %dir, "there are no policies: every request is denied, whatever its token's scope");
         }
         count => {
-            tracing::info!(%folder, count, digest = %policies.digest(), "policies are in force")
+            tracing::info!(folder = %dir, count, digest = %policies.digest(), "policies are in force")
         }
     }
     for misspelled in policies.misspelled() {
-        tracing::warn!(%folder, %misspelled, "{MATCHES_NOTHING}");
+        tracing::warn!(folder = %dir, %misspelled, "{MATCHES_NOTHING}");
     }
 }
 
 /// Name of the example file in a new policy directory.
-const FIRST: &str = "default.cedar";
-const PASSED_OVER: &str = "this file is no part of the policies: their names end in .cedar, and they lie in the folder itself";
+const DEFAULT_FILE: &str = "default.cedar";
+const IGNORED_FILE: &str = "this file is no part of the policies: their names end in .cedar, and they lie in the folder itself";
 const MATCHES_NOTHING: &str = "a policy that is in force does not do what it says; releases of before took it, and this one takes no new one";
 const INTERVAL: Duration = Duration::from_millis(limits::POLICY_INTERVAL_MS);
 
@@ -371,68 +372,65 @@ mod tests {
     use super::*;
     use crate::node::Node;
 
-    fn in_force(node: &Node) -> Arc<Decider> {
+    fn active(node: &Node) -> Arc<Decider> {
         node.pipeline().iam.policies.get()
     }
 
-    async fn look(node: &Node) {
-        node.pipeline().iam.policies.look(&node.pipeline().ledger).await;
+    async fn poll(node: &Node) {
+        node.pipeline().iam.policies.poll(&node.pipeline().ledger).await;
     }
 
     fn policies(node: &Node) -> Digest {
-        in_force(node).policies().digest()
+        active(node).policies().digest()
     }
 
-    fn write(folder: &Path, text: &str) {
-        fs::write(folder.join("policies/default.cedar"), text).unwrap();
+    fn write(dir: &Path, text: &str) {
+        fs::write(dir.join("policies/default.cedar"), text).unwrap();
     }
 
     #[tokio::test]
-    async fn what_two_looks_see_alike_comes_into_force_and_a_bad_set_does_not() {
+    async fn activates_a_valid_set_after_two_identical_polls() {
         // [POL-11]
-        let folder = tempfile::tempdir().unwrap();
-        let node = Node::open(&Config::new(folder.path())).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let node = Node::open(&Config::new(dir.path())).await.unwrap();
         let first = policies(&node);
-        write(folder.path(), "permit (principal, action, resource);");
-        look(&node).await;
+        write(dir.path(), "permit (principal, action, resource);");
+        poll(&node).await;
         assert_eq!(policies(&node), first, "one look may have seen half a file");
-        look(&node).await;
+        poll(&node).await;
         let second = policies(&node);
         assert_ne!(second, first);
-        write(folder.path(), "permit (principal, action);");
+        write(dir.path(), "permit (principal, action);");
         for _ in 0..3 {
-            look(&node).await;
+            poll(&node).await;
             assert_eq!(policies(&node), second);
         }
-        let said = node.monitor().metrics_text();
-        assert!(said.contains("cmtpd_policy_reloads_total{result=\"invalid\"} 1"), "{said}");
-        assert!(said.contains("cmtpd_policy_reloads_total{result=\"ok\"} 1"), "{said}");
-        fs::rename(folder.path().join("policies"), folder.path().join("away")).unwrap();
-        look(&node).await;
-        look(&node).await;
+        let metrics = node.monitor().metrics_text();
+        assert!(metrics.contains("cmtpd_policy_reloads_total{result=\"invalid\"} 1"), "{metrics}");
+        assert!(metrics.contains("cmtpd_policy_reloads_total{result=\"ok\"} 1"), "{metrics}");
+        fs::rename(dir.path().join("policies"), dir.path().join("away")).unwrap();
+        poll(&node).await;
+        poll(&node).await;
         assert_eq!(policies(&node), second, "a folder that is gone is no empty set");
-        fs::create_dir(folder.path().join("policies")).unwrap();
+        fs::create_dir(dir.path().join("policies")).unwrap();
         node.reload_policies().await;
-        assert_eq!(
-            policies(&node),
-            Policies::load(&folder.path().join("policies")).unwrap().digest()
-        );
-        assert!(in_force(&node).policies().are_asked());
+        assert_eq!(policies(&node), Policies::load(&dir.path().join("policies")).unwrap().digest());
+        assert!(active(&node).policies().are_asked());
         node.close();
     }
 
     #[tokio::test]
-    async fn a_set_is_noted_once_and_known_again() {
+    async fn journals_a_set_once_across_restarts() {
         // [POL-10]
-        let folder = tempfile::tempdir().unwrap();
-        let config = Config::new(folder.path());
-        let noted = async |config: &Config| {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config::new(dir.path());
+        let journalled = async |config: &Config| {
             let node = Node::open(config).await.unwrap();
             node.close();
-            let key = crate::NodeKeys::load_or_create(folder.path()).unwrap();
+            let key = crate::NodeKeys::load_or_create(dir.path()).unwrap();
             let mut notes = Vec::new();
             let checked =
-                crate::check_journal(&folder.path().join("journal"), &key.public(), |entry| {
+                crate::check_journal(&dir.path().join("journal"), &key.public(), |entry| {
                     if entry.entry.entry_type == EntryType::POLICY {
                         notes.push(entry.entry.seal);
                     }
@@ -440,54 +438,54 @@ mod tests {
             checked.unwrap();
             notes
         };
-        let first = noted(&config).await;
+        let first = journalled(&config).await;
         assert_eq!(first, [Policies::load(&config.policy_folder()).unwrap().digest()]);
-        assert_eq!(noted(&config).await, first);
-        fs::remove_file(folder.path().join("policies/default.cedar")).unwrap();
+        assert_eq!(journalled(&config).await, first);
+        fs::remove_file(dir.path().join("policies/default.cedar")).unwrap();
         // An emptied directory stays empty.
-        assert_eq!(noted(&config).await.len(), 2);
-        assert_eq!(fs::read_dir(folder.path().join("policies")).unwrap().count(), 0);
+        assert_eq!(journalled(&config).await.len(), 2);
+        assert_eq!(fs::read_dir(dir.path().join("policies")).unwrap().count(), 0);
     }
 
     #[tokio::test]
-    async fn a_bad_set_and_a_named_folder_that_is_not_there_keep_a_node_from_starting() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = Config { policy: Some(folder.path().join("x")), ..Config::new(folder.path()) };
+    async fn invalid_set_or_missing_directory_prevents_startup() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { policy: Some(dir.path().join("x")), ..Config::new(dir.path()) };
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("/x") && error.contains("No such file"), "{error}");
-        let config = Config::new(folder.path());
-        fs::create_dir(folder.path().join("policies")).unwrap();
-        write(folder.path(), "\npermit;");
+        let config = Config::new(dir.path());
+        fs::create_dir(dir.path().join("policies")).unwrap();
+        write(dir.path(), "\npermit;");
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("default.cedar, line 2"), "{error}");
     }
     #[tokio::test]
-    async fn a_misspelled_policy_stays_in_force_and_no_new_one_comes() {
+    async fn misspelled_policy_is_accepted_only_if_already_active() {
         // [POL-15]
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("policies")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("policies")).unwrap();
         let misspelled = "@id(\"old\") forbid (principal, action, resource in Fqmn::\"0xSW:a\");";
-        write(folder.path(), misspelled);
-        let config = Config::new(folder.path());
+        write(dir.path(), misspelled);
+        let config = Config::new(dir.path());
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("default.cedar, line 1, policy old"), "{error}");
         // An older release accepted this set.
-        let keeper = PoliciesInForce::open(&config).unwrap();
-        let digest = keeper.get().policies().digest();
-        assert!(keeper.check(Some(digest)).is_ok() && keeper.check(None).is_err());
+        let store = PoliciesInForce::open(&config).unwrap();
+        let digest = store.get().policies().digest();
+        assert!(store.check(Some(digest)).is_ok() && store.check(None).is_err());
 
-        write(folder.path(), "permit (principal, action, resource);");
+        write(dir.path(), "permit (principal, action, resource);");
         let node = Node::open(&config).await.unwrap();
         let first = policies(&node);
-        write(folder.path(), misspelled);
+        write(dir.path(), misspelled);
         node.reload_policies().await;
         assert_eq!(policies(&node), first);
-        let old = Policies::load(&folder.path().join("policies")).unwrap();
-        node.pipeline().iam.policies.in_force.send_replace(Arc::new(Decider::new(old)));
+        let old = Policies::load(&dir.path().join("policies")).unwrap();
+        node.pipeline().iam.policies.active.send_replace(Arc::new(Decider::new(old)));
         let more = "@id(\"new\") forbid (principal, action, resource);";
-        write(folder.path(), &format!("{misspelled}\n{more}"));
+        write(dir.path(), &format!("{misspelled}\n{more}"));
         node.reload_policies().await;
-        let in_force = in_force(&node);
-        assert_eq!(in_force.policies().ids().collect::<Vec<_>>(), ["new", "old"]);
+        let active = active(&node);
+        assert_eq!(active.policies().ids().collect::<Vec<_>>(), ["new", "old"]);
     }
 }

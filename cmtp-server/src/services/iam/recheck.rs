@@ -19,7 +19,7 @@ use crate::services::iam::policies::Asker;
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::shown::ShownTokens;
 use crate::services::iam::token::Token;
-use crate::services::iam::{Iam, asker, holds};
+use crate::services::iam::{Iam, asker, check_validity};
 
 /// An admitted caller, and every target that its request depends on.
 #[derive(Clone)]
@@ -97,12 +97,12 @@ impl Standing {
     /// auditor evaluates those.
     pub(crate) fn is_permitted(&self, target: &Fqmn) -> bool {
         let permits = |asker: &Asker| self.access(asker).check_policies(target).is_ok();
-        permits(&self.asker) && self.newer().as_ref().is_none_or(permits)
+        permits(&self.asker) && self.under_new_policies().as_ref().is_none_or(permits)
     }
 
     /// Whether a current `forbid` policy matches the target.
     pub(crate) fn is_forbidden(&self, target: &Fqmn) -> bool {
-        self.access(self.newer().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
+        self.access(self.under_new_policies().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
     }
 
     /// Whether the caller may read every target that `pattern` covers.
@@ -119,11 +119,11 @@ impl Standing {
 
     /// [SES-17] [POL-8] Rejects a request whose token has lapsed, or that newer policies deny.
     pub(crate) fn check(&self, now: u64) -> Result<(), Refusal> {
-        holds(&self.keys, &self.sessions, &self.token, now).map_err(|_lapse| {
+        check_validity(&self.keys, &self.sessions, &self.token, now).map_err(|_lapse| {
             let detail = "the token does not hold any more; get a new one";
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
-        self.newer().map_or(Ok(()), |asker| self.check_policies(self.access(&asker)))
+        self.under_new_policies().map_or(Ok(()), |asker| self.check_policies(self.access(&asker)))
     }
 
     /// [QUI-26] Returns a stream's current rights: those of its own token while it is valid, then
@@ -131,12 +131,13 @@ impl Standing {
     pub(crate) fn stream_rights(&self, now: u64) -> Result<StreamRights, Unauthorized> {
         // [SES-17] Revoking a token closes the streams that it admitted, even if the connection has
         // other tokens.
-        if self.sessions.refuses(&self.token) {
+        if self.sessions.is_revoked(&self.token) {
             return Err(Unauthorized::NoToken);
         }
         let is_valid = |token: &Arc<Token>| {
             // A token that is about to become valid counts too.
-            let expires = holds(&self.keys, &self.sessions, token, now.max(token.valid_from()));
+            let expires =
+                check_validity(&self.keys, &self.sessions, token, now.max(token.valid_from()));
             expires.is_ok_and(|expires| expires > now)
         };
         let tokens = match is_valid(&self.token) {
@@ -167,7 +168,7 @@ impl Standing {
             policies.mark_unchanged();
             let until = match self.stream_rights(clock::now()) {
                 Ok(rights) => rights.until,
-                Err(why) => return why,
+                Err(reason) => return reason,
             };
             tokio::select! {
                 () = sleep_until_wall_time(until) => {}
@@ -184,7 +185,7 @@ impl Standing {
     }
 
     /// Returns the caller under the current policies, if they have changed since admission.
-    fn newer(&self) -> Option<Asker> {
+    fn under_new_policies(&self) -> Option<Asker> {
         let policies = self.policies.borrow();
         let has_changed = !Arc::ptr_eq(&policies, &self.asker.policies);
         has_changed.then(|| Asker { policies: Arc::clone(&policies), ..self.asker.clone() })
@@ -232,11 +233,11 @@ mod tests {
     use crate::services::iam::token::Grant;
 
     #[tokio::test]
-    async fn each_target_is_judged_again_where_policies_changed() {
+    async fn rechecks_every_target_after_a_policy_change() {
         // [STT-3] [STT-7]
-        let folder = tempfile::tempdir().unwrap();
-        let node = Node::open(&Config::new(folder.path())).await.unwrap();
-        let keys = NodeKeys::load_or_create(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let node = Node::open(&Config::new(dir.path())).await.unwrap();
+        let keys = NodeKeys::load_or_create(dir.path()).unwrap();
         let scope = Scope::new(vec![], vec![Pattern::parse("0xS:**").unwrap()]).unwrap();
         let grant = Grant { to: keys.public(), scope, lifetime: Duration::from_secs(60) };
         let token = grant.mint(&keys, now() / 1_000_000).unwrap();
@@ -250,7 +251,7 @@ mod tests {
         assert!(alone.may(&size));
         assert_eq!((alone.check(now()), batch.check(now())), (Ok(()), Ok(())));
         let forbids = "forbid (principal, action, resource == Fqmn::\"0xS:0x001:size\");";
-        fs::write(folder.path().join("policies/size.cedar"), forbids).unwrap();
+        fs::write(dir.path().join("policies/size.cedar"), forbids).unwrap();
         node.reload_policies().await;
         assert_eq!(alone.check(now()), Ok(()));
         assert!(!alone.may(&size));

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::node_keys::NodeKeys;
-use crate::services::iam::sessions::commitments::Committed;
+use crate::services::iam::sessions::commitments::CommitmentLocation;
 use crate::services::iam::token::{Token, TokenKind};
 use crate::storage::journal::{Draft, Journal, JournalError};
 
@@ -34,7 +34,7 @@ pub(crate) use crate::services::iam::sessions::grants::{Grants, Listed, Most, Re
 pub(crate) use crate::services::iam::sessions::handshake::{Handshake, HandshakeMessage, Made};
 pub(crate) use crate::services::iam::sessions::replay::{Unreadable, rows};
 pub(crate) use crate::services::iam::sessions::service::SessionService;
-pub(crate) use crate::services::iam::sessions::stored_grant::{Kept, consented};
+pub(crate) use crate::services::iam::sessions::stored_grant::{StoredGrant, grant_of_consent};
 
 /// A node's grants and revocations.
 pub(crate) struct Sessions {
@@ -52,21 +52,21 @@ impl Sessions {
     }
 
     /// Returns whether a verified token was revoked or its grant has ended.
-    pub(crate) fn refuses(&self, token: &Token) -> bool {
+    pub(crate) fn is_revoked(&self, token: &Token) -> bool {
         let grants = self.grants();
         match token.kind() {
             // [SES-12] A node MUST reject a session token whose grant is unknown, has ended, or
             // belongs to another persona.
             TokenKind::Session(name) => {
-                let kept = grants.find(name, clock::now());
-                kept.is_none_or(|kept| kept.persona != token.holder)
+                let grant = grants.find(name, clock::now());
+                grant.is_none_or(|grant| grant.persona != token.holder)
             }
             TokenKind::Operator => grants.is_revoked(token.id(), &token.holder, token.issued_at()),
         }
     }
 
     /// Returns the active grant of a session token, or `None` for an operator token.
-    pub(crate) fn kept(&self, token: &Token) -> Option<Arc<Kept>> {
+    pub(crate) fn grant_of(&self, token: &Token) -> Option<Arc<StoredGrant>> {
         match token.kind() {
             TokenKind::Session(name) => self.grants().find(name, clock::now()),
             TokenKind::Operator => None,
@@ -84,17 +84,17 @@ impl Sessions {
     /// `address` the source of the consent.
     pub(crate) async fn begin(
         &self,
-        (name, kept): (GrantName, Kept),
+        (name, grant): (GrantName, StoredGrant),
         (offered, address): (u64, IpAddr),
         index: u64,
     ) -> Result<(), JournalError> {
-        let is_over = self.grants().is_withdrawn(&kept.persona, offered);
-        if is_over {
+        let is_withdrawn = self.grants().is_withdrawn(&grant.persona, offered);
+        if is_withdrawn {
             // [SES-15] The persona was revoked while the consent was being journalled. The two
             // entries may be in either order.
             self.revoke(Revoked::Grant(name)).await?;
         }
-        self.grants().begin(name, kept, Some(address), index);
+        self.grants().activate(name, grant, Some(address), index);
         Ok(())
     }
 
@@ -113,31 +113,33 @@ impl Sessions {
 
     /// Returns a persona's first recovery commitment. Lookups are rare, so this reads the journal.
     fn recovery(&self, persona: &PublicKey) -> Option<Random> {
-        let committed = self.grants().commitments.find(persona)?;
-        let index = match committed {
-            Committed::To(recovery) => return Some(recovery),
-            Committed::At(index) => index,
+        let location = self.grants().commitments.find(persona)?;
+        let index = match location {
+            CommitmentLocation::Memory(recovery) => return Some(recovery),
+            CommitmentLocation::Journal(index) => index,
         };
-        let piece = self.journal.piece(index);
-        let piece = piece.inspect_err(|error| tracing::error!(%error, index, "a consent"));
-        let (_, kept) = consented(&piece.ok()?)?;
+        let record = self.journal.piece(index);
+        let record = record.inspect_err(|error| tracing::error!(%error, index, "a consent"));
+        let (_, grant) = grant_of_consent(&record.ok()?)?;
         // Two personas' hashes collide in about one of 100,000 full tables.
-        (kept.persona == *persona).then_some(kept.recovery)?
+        (grant.persona == *persona).then_some(grant.recovery)?
     }
 
     /// Preserves the recovery commitment in the journal entry at `index`, which is about to be
     /// erased.
-    pub(crate) fn keep_commitment(&self, index: u64, piece: &Record) {
-        if let Some((_, Kept { persona, recovery: Some(recovery), .. })) = consented(piece) {
-            self.grants().commitments.keep(&persona, index, recovery);
+    pub(crate) fn keep_commitment(&self, index: u64, record: &Record) {
+        if let Some((_, StoredGrant { persona, recovery: Some(recovery), .. })) =
+            grant_of_consent(record)
+        {
+            self.grants().commitments.preserve(&persona, index, recovery);
         }
     }
 
     /// [NKY-13] Permanently revokes the node's own personas whose keys may be compromised.
     pub(crate) async fn retire(&self, keys: &NodeKeys) -> Result<(), JournalError> {
         for persona in keys.retired_personas() {
-            let is_over = self.grants().is_stolen(&persona);
-            if !is_over {
+            let is_revoked = self.grants().is_stolen(&persona);
+            if !is_revoked {
                 self.revoke(Revoked::Stolen(persona)).await?;
             }
         }
@@ -145,7 +147,7 @@ impl Sessions {
     }
 
     /// Returns a persona's active grants.
-    pub(crate) fn list(&self, persona: &PublicKey) -> Vec<(GrantName, Arc<Kept>)> {
+    pub(crate) fn list(&self, persona: &PublicKey) -> Vec<(GrantName, Arc<StoredGrant>)> {
         self.grants().of(persona, clock::now())
     }
 
@@ -164,7 +166,7 @@ impl Sessions {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn vectors(name: &str) -> serde_json::Value {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../cmtp-spec/vectors");
-    let text = std::fs::read(folder.join(name).with_extension("json")).unwrap();
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../cmtp-spec/vectors");
+    let text = std::fs::read(dir.join(name).with_extension("json")).unwrap();
     serde_json::from_slice(&text).unwrap()
 }

@@ -164,7 +164,7 @@ impl Token {
     }
 
     /// [NKY-8] Whether the signing key is still one of the node's token keys at `now`.
-    pub(crate) fn is_by(&self, keys: &NodeKeys, now: u64) -> bool {
+    pub(crate) fn has_current_key(&self, keys: &NodeKeys, now: u64) -> bool {
         keys.list().allows(KeyUse::TOKEN, &self.key, now)
     }
 

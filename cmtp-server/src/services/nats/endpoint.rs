@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 /// The NATS URL and related state, shared by all links.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct NatsEndpoint {
     pub(super) url: Arc<watch::Sender<BusUrl>>,
     /// Set once a server has required TLS. All later connections then require it too.
     pub(super) is_tls: Arc<AtomicBool>,
@@ -16,7 +16,7 @@ pub(super) struct Place {
     pub(super) is_layered: Arc<AtomicBool>,
 }
 
-impl Place {
+impl NatsEndpoint {
     pub(super) fn new(url: BusUrl) -> Self {
         Self {
             url: Arc::new(watch::Sender::new(url)),
@@ -26,19 +26,19 @@ impl Place {
     }
 
     /// Records that layered services need to request keys.
-    pub(super) fn keys_are_needed(&self) {
+    pub(super) fn require_keys(&self) {
         self.is_layered.store(true, Ordering::Relaxed);
     }
 
     /// Makes all links reconnect if `url` differs from the current one.
-    pub(super) fn change(&self, url: &BusUrl) {
-        self.url.send_if_modified(|there| {
-            let is_other = there != url;
-            if is_other {
-                there.clone_from(url);
+    pub(super) fn set_url(&self, url: &BusUrl) {
+        self.url.send_if_modified(|current| {
+            let is_changed = current != url;
+            if is_changed {
+                current.clone_from(url);
                 self.is_tls.store(false, Ordering::Relaxed);
             }
-            is_other
+            is_changed
         });
     }
 }

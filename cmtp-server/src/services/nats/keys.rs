@@ -24,11 +24,11 @@ use crate::services::nats::{ERROR_CODE, ERROR_TEXT};
 /// All keys derive from a per-process secret. Nothing needs to be stored per service instance, and
 /// a restart changes every key.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(super) struct KeyIssuer {
     node: PublicKey,
     /// The node's current keys: the list that services receive, and the key that signs it.
     current: RwLock<Arc<NodeKeys>>,
-    session: hmac::Key,
+    secret: hmac::Key,
     routes: Mutex<HashMap<KeyId, Weak<RouteKeys>>>,
 }
 
@@ -45,13 +45,13 @@ pub(super) struct RouteKeys {
     request_bytes: [u8; 32],
 }
 
-impl Keys {
+impl KeyIssuer {
     pub(super) fn new(current: Arc<NodeKeys>) -> Result<Self, aws_lc_rs::error::Unspecified> {
         let mut secret = [0; 32];
         aws_lc_rs::rand::fill(&mut secret)?;
-        let session = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let (node, current) = (current.public(), RwLock::new(current));
-        Ok(Self { node, current, session, routes: Mutex::default() })
+        Ok(Self { node, current, secret, routes: Mutex::default() })
     }
 
     pub(super) fn renew(&self, keys: Arc<NodeKeys>) {
@@ -59,7 +59,7 @@ impl Keys {
     }
 
     /// Returns the node's current keys.
-    pub(super) fn newest(&self) -> Arc<NodeKeys> {
+    pub(super) fn current_keys(&self) -> Arc<NodeKeys> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -87,13 +87,13 @@ impl Keys {
         actors.dedup();
         let digest = digest(route, &actors);
         let layer = node.layer_key().public();
-        let id = KeyId(truncated(self.made("request id", &[&digest.0, &layer.0])));
+        let id = KeyId(truncated(self.derive("request id", &[&digest.0, &layer.0])));
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         routes.retain(|_, keys| keys.strong_count() > 0);
         if let Some(keys) = routes.get(&id).and_then(Weak::upgrade) {
             return keys;
         }
-        let request_bytes = self.made("request", &[&digest.0, &layer.0]);
+        let request_bytes = self.derive("request", &[&digest.0, &layer.0]);
         let request = MacKey::new(request_bytes);
         let keys =
             Arc::new(RouteKeys { id, request, actors, node: Arc::clone(node), request_bytes });
@@ -102,18 +102,18 @@ impl Keys {
     }
 
     /// Returns the MAC key for responses from one instance of an actor.
-    pub(super) fn answer_key(&self, actor: &PublicKey, instance: KeyId) -> MacKey {
-        MacKey::new(self.answer_bytes(actor, instance))
+    pub(super) fn response_key(&self, actor: &PublicKey, instance: KeyId) -> MacKey {
+        MacKey::new(self.response_key_bytes(actor, instance))
     }
 
-    fn answer_bytes(&self, actor: &PublicKey, instance: KeyId) -> [u8; 32] {
-        self.made("answer", &[&actor.0, &instance.0])
+    fn response_key_bytes(&self, actor: &PublicKey, instance: KeyId) -> [u8; 32] {
+        self.derive("answer", &[&actor.0, &instance.0])
     }
 
     /// Derives a key for one purpose. Each purpose has fixed-length parts, so their concatenation
     /// is unambiguous.
-    fn made(&self, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
-        let mut context = hmac::Context::with_key(&self.session);
+    fn derive(&self, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
+        let mut context = hmac::Context::with_key(&self.secret);
         context.update(purpose.as_bytes());
         context.update(&[0]);
         parts.iter().for_each(|part| context.update(part));
@@ -126,9 +126,9 @@ impl Keys {
     ///
     /// [NAT-20] The request must name this node and have a valid tag and time. Its sender must be
     /// pinned by the route with this key id.
-    fn answer(&self, ask: Bytes) -> Result<Bytes, Denied> {
-        let malformed = |error| Denied::new(Status::BAD_REQUEST, error);
-        let envelope = Envelope::decode(ask, 0).map_err(malformed)?;
+    fn handle_request(&self, payload: Bytes) -> Result<Bytes, KeyRequestError> {
+        let malformed = |error| KeyRequestError::new(Status::BAD_REQUEST, error);
+        let envelope = Envelope::decode(payload, 0).map_err(malformed)?;
         let (key_id, actor) = (envelope.untrusted().key_id, envelope.untrusted().sender);
         // Cheap checks come first, to avoid verifying the signature of a request that fails anyway.
         let keys = {
@@ -137,25 +137,25 @@ impl Keys {
         };
         let keys = keys.ok_or_else(|| {
             let text = "no route of this node has keys of this id; it may have started again";
-            Denied::new(Status::NOT_FOUND, text)
+            KeyRequestError::new(Status::NOT_FOUND, text)
         })?;
         if !keys.pins(&actor) {
             let text =
                 format!("no route with this key id pins {actor}; add it to the route's `actors`");
-            return Err(Denied::new(Status::FORBIDDEN, text));
+            return Err(KeyRequestError::new(Status::FORBIDDEN, text));
         }
-        let asked = Ask::verify(envelope, self.node, clock::now())
-            .map_err(|error| Denied::new(error.status(), error))?;
-        self.seal(&asked, &keys).map_err(|error| Denied::new(Status::BAD_REQUEST, error))
+        let request = Ask::verify(envelope, self.node, clock::now())
+            .map_err(|error| KeyRequestError::new(error.status(), error))?;
+        self.seal(&request, &keys).map_err(|error| KeyRequestError::new(Status::BAD_REQUEST, error))
     }
 
-    fn seal(&self, asked: &Verified<Asked>, keys: &RouteKeys) -> Result<Bytes, SealError> {
-        let answer_key = self.answer_bytes(&asked.actor, asked.ask.instance);
+    fn seal(&self, request: &Verified<Asked>, keys: &RouteKeys) -> Result<Bytes, SealError> {
+        let answer_key = self.response_key_bytes(&request.actor, request.ask.instance);
         let keys = OpenedKeys { request_key: keys.request_bytes, answer_key };
-        let current = self.newest();
-        let sealed = seal_keys(asked, current.key_list(), &keys)?;
+        let current = self.current_keys();
+        let sealed = seal_keys(request, current.key_list(), &keys)?;
         // [NAT-21] Signed with a currently valid layer key.
-        Ok(sealed.sign(asked, current.layer_key()).to_bytes())
+        Ok(sealed.sign(request, current.layer_key()).to_bytes())
     }
 }
 
@@ -174,12 +174,12 @@ impl std::fmt::Debug for RouteKeys {
 
 /// The reason that a key request was rejected.
 #[derive(Debug)]
-struct Denied {
+struct KeyRequestError {
     status: Status,
     text: String,
 }
 
-impl Denied {
+impl KeyRequestError {
     fn new(status: Status, text: impl ToString) -> Self {
         Self { status, text: text.to_string() }
     }
@@ -187,15 +187,20 @@ impl Denied {
 
 /// Serves key requests until the subscription closes. They are handled one at a time, so a flood
 /// uses at most one core.
-pub(super) async fn give(keys: Arc<Keys>, client: Client, mut asks: Subscriber, refused: Counter) {
-    while let Some(Message { payload, reply, .. }) = asks.next().await {
+pub(super) async fn serve(
+    keys: Arc<KeyIssuer>,
+    client: Client,
+    mut requests: Subscriber,
+    rejected: Counter,
+) {
+    while let Some(Message { payload, reply, .. }) = requests.next().await {
         let Some(reply) = reply else { continue };
-        let published = match keys.answer(payload) {
-            Ok(answer) => client.publish(reply, answer).await,
-            Err(Denied { status, text }) => {
+        let published = match keys.handle_request(payload) {
+            Ok(response) => client.publish(reply, response).await,
+            Err(KeyRequestError { status, text }) => {
                 // Any NATS client can cause this, so it is counted, and logged only at debug level.
                 tracing::debug!(status = status.0, text, "an ask for bus keys was refused");
-                refused.inc();
+                rejected.inc();
                 let mut headers = HeaderMap::new();
                 headers.insert(ERROR_CODE, status.0.to_string());
                 headers.insert(ERROR_TEXT, text);

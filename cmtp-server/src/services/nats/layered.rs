@@ -19,7 +19,7 @@ use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::nats::keys::RouteKeys;
-use crate::services::nats::{Bus, ERROR_CODE, Unanswered};
+use crate::services::nats::{Bus, ERROR_CODE, RequestFailure};
 use crate::services::service::{Call, Dispatched, Reply, Service};
 
 /// The handler of a route to a layered service.
@@ -30,7 +30,7 @@ pub(crate) struct Layered {
     cancel_subject: Subject,
     body_max: u64,
     /// Response MAC keys by actor and instance. Deriving one costs as much as verifying a response.
-    answer_keys: Cache<(PublicKey, KeyId), Arc<MacKey>>,
+    response_keys: Cache<(PublicKey, KeyId), Arc<MacKey>>,
 }
 
 impl Layered {
@@ -43,7 +43,7 @@ impl Layered {
             scheme: route.bus_auth,
             cancel_subject,
             body_max,
-            answer_keys: Cache::new(INSTANCES),
+            response_keys: Cache::new(CACHED_INSTANCES),
         }
     }
 
@@ -54,25 +54,28 @@ impl Layered {
         };
         let is_write = call.target.is_write();
         let envelope = self.envelope(BusKind::REQUEST, chain.head(), frames.clone());
-        let waiting = Waiting { layered: self, head: chain.head(), over: false };
-        let answer = self.bus.request(call.subject, HeaderMap::new(), envelope.to_bytes()).await;
-        waiting.over();
-        let message = answer.map_err(|unanswered| self.unanswered(unanswered, is_write))?;
+        let guard = CancelGuard { layered: self, head: chain.head(), is_disarmed: false };
+        let response = self.bus.request(call.subject, HeaderMap::new(), envelope.to_bytes()).await;
+        guard.disarm();
+        let message = response.map_err(|failure| self.failure_refusal(failure, is_write))?;
         if let Some(code) = message.headers.as_ref().and_then(|headers| headers.get(ERROR_CODE)) {
-            return Err(self.bad(&Bad::Error(code.as_str().parse().unwrap_or_default())));
+            return Err(
+                self.reject(&InvalidResponse::Error(code.as_str().parse().unwrap_or_default()))
+            );
         }
-        self.judge(message.payload, *chain, is_write).map_err(|bad| self.bad(&bad))
+        self.verify_response(message.payload, *chain, is_write)
+            .map_err(|invalid| self.reject(&invalid))
     }
 
     /// Returns the error for a request that got no reply.
     ///
     /// [NAT-18] "No responders" does not prove that a write had no effect. Anyone who can read the
     /// NATS traffic can forge it while a service performs the write.
-    fn unanswered(&self, unanswered: Unanswered, is_write: bool) -> Refusal {
+    fn failure_refusal(&self, failure: RequestFailure, is_write: bool) -> Refusal {
         // Without authentication, NATS is trusted as much as the service.
-        let is_proof = self.scheme == BusAuth::NONE;
-        match unanswered {
-            Unanswered::NoResponders if is_write && !is_proof => {
+        let is_trusted = self.scheme == BusAuth::NONE;
+        match failure {
+            RequestFailure::NoResponders if is_write && !is_trusted => {
                 let detail =
                     "the bus says that no service answers this target, which it can't prove";
                 Refusal::new(Status::UNAVAILABLE, detail)
@@ -93,44 +96,49 @@ impl Layered {
     }
 
     /// [NAT-8] Verifies that a response is from an actor that the route pins, and decodes it.
-    fn judge(&self, payload: Bytes, chain: Chain, is_write: bool) -> Result<Reply, Bad> {
+    fn verify_response(
+        &self,
+        payload: Bytes,
+        chain: Chain,
+        is_write: bool,
+    ) -> Result<Reply, InvalidResponse> {
         let envelope = Envelope::decode(payload, self.body_max)?;
         let (sender, instance) = (envelope.untrusted().sender, envelope.untrusted().key_id);
         if !self.keys.pins(&sender) {
-            return Err(Bad::Sender);
+            return Err(InvalidResponse::Sender);
         }
-        let answer = BusAnswer::decode(envelope, self.body_max)?;
+        let response = BusAnswer::decode(envelope, self.body_max)?;
         let key;
         let proof = match self.scheme {
             BusAuth::MAC => {
-                key = self.answer_key(sender, instance);
+                key = self.response_key(sender, instance);
                 Proof::Mac(&key)
             }
             BusAuth::SIGNATURE => Proof::Signature,
             _ => Proof::NoneWanted,
         };
-        let (answer, chain) = answer.verify(chain, proof)?;
-        let layer = answer.layer();
+        let (response, chain) = response.verify(chain, proof)?;
+        let layer = response.layer();
         if layer.time.abs_diff(clock::now()) > limits::CLOCK_SKEW_MAX * 1_000_000 {
-            return Err(Bad::Time);
+            return Err(InvalidResponse::Time);
         }
         check_outcome(layer, is_write)?;
-        Ok(Reply::served(answer, chain))
+        Ok(Reply::served(response, chain))
     }
 
-    fn answer_key(&self, actor: PublicKey, instance: KeyId) -> Arc<MacKey> {
-        self.answer_keys.get(&(actor, instance)).unwrap_or_else(|| {
-            let key = Arc::new(self.bus.keys.answer_key(&actor, instance));
-            self.answer_keys.insert((actor, instance), Arc::clone(&key));
+    fn response_key(&self, actor: PublicKey, instance: KeyId) -> Arc<MacKey> {
+        self.response_keys.get(&(actor, instance)).unwrap_or_else(|| {
+            let key = Arc::new(self.bus.keys.response_key(&actor, instance));
+            self.response_keys.insert((actor, instance), Arc::clone(&key));
             key
         })
     }
 
-    fn bad(&self, bad: &Bad) -> Refusal {
-        self.bus.metrics.refused.inc();
+    fn reject(&self, invalid: &InvalidResponse) -> Refusal {
+        self.bus.metrics.rejected.inc();
         // Any NATS client can cause this, so it is counted, and logged only at debug level.
-        tracing::debug!(%bad, key_id = %self.keys.id, "an answer on the bus was refused");
-        Refusal::new(Status::BAD_SERVICE_ANSWER, bad.to_string())
+        tracing::debug!(bad = %invalid, key_id = %self.keys.id, "an answer on the bus was refused");
+        Refusal::new(Status::BAD_SERVICE_ANSWER, invalid.to_string())
     }
 }
 
@@ -145,18 +153,18 @@ impl Service for Layered {
 }
 
 /// [NAT-16] Checks that a rejected write states its outcome, and that no other response does.
-fn check_outcome(layer: &Layer, is_write: bool) -> Result<(), Bad> {
+fn check_outcome(layer: &Layer, is_write: bool) -> Result<(), InvalidResponse> {
     let has = |field| layer.value(field).is_some();
-    let said = (has(FieldIndex::NO_EFFECT), has(FieldIndex::OUTCOME_UNKNOWN));
-    match (is_write && layer.refuses(), said) {
+    let outcome = (has(FieldIndex::NO_EFFECT), has(FieldIndex::OUTCOME_UNKNOWN));
+    match (is_write && layer.refuses(), outcome) {
         (true, (true, false) | (false, true)) | (false, (false, false)) => Ok(()),
-        _ => Err(Bad::Outcome),
+        _ => Err(InvalidResponse::Outcome),
     }
 }
 
 /// The reason that a service's response is invalid. The message is also sent to the caller.
 #[derive(Debug, thiserror::Error)]
-enum Bad {
+enum InvalidResponse {
     #[error("the service's answer is no envelope, but a bare NATS micro error: {0}")]
     Error(u16),
     #[error("the service's answer is larger than this node takes")]
@@ -173,7 +181,7 @@ enum Bad {
     Outcome,
 }
 
-impl From<DecodeError> for Bad {
+impl From<DecodeError> for InvalidResponse {
     fn from(error: DecodeError) -> Self {
         match error.kind {
             DecodeErrorKind::LimitExceeded => Self::TooLarge,
@@ -184,21 +192,21 @@ impl From<DecodeError> for Bad {
 
 /// A guard that sends the service a cancellation if it is dropped before the request completes,
 /// because the caller disconnected or the deadline passed.
-struct Waiting<'a> {
+struct CancelGuard<'a> {
     layered: &'a Layered,
     head: Digest,
-    over: bool,
+    is_disarmed: bool,
 }
 
-impl Waiting<'_> {
-    fn over(mut self) {
-        self.over = true;
+impl CancelGuard<'_> {
+    fn disarm(mut self) {
+        self.is_disarmed = true;
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        if self.over {
+        if self.is_disarmed {
             return;
         }
         let Layered { bus, cancel_subject, .. } = self.layered;
@@ -211,4 +219,4 @@ impl Drop for Waiting<'_> {
 }
 
 /// Number of service instances whose response keys are cached.
-const INSTANCES: usize = 64;
+const CACHED_INSTANCES: usize = 64;

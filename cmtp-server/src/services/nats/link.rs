@@ -25,95 +25,95 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::services::nats::endpoint::Place;
-use crate::services::nats::keys::{self, Keys};
-use crate::services::nats::replies::{Forbidden, Replies, acknowledged};
-use crate::services::nats::troubles::Kind;
-use crate::services::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, Unanswered};
+use crate::services::nats::endpoint::NatsEndpoint;
+use crate::services::nats::keys::{self, KeyIssuer};
+use crate::services::nats::replies::{Forbidden, Replies, acknowledging_stream};
+use crate::services::nats::troubles::TroubleKind;
+use crate::services::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, RequestFailure};
 
 /// A connection to NATS. Dropping it closes the connection.
 pub(crate) struct Link {
-    line: Arc<Line>,
+    state: Arc<LinkState>,
     _running: AbortOnDropHandle<()>,
 }
 
 /// State shared by a link, its background task and the client's event callback.
-struct Line {
-    place: Place,
+struct LinkState {
+    endpoint: NatsEndpoint,
     /// The subject that this link carries, or empty for the main connection.
     subject: String,
     /// Whether the subject varies with the target, so that streams can't be looked up in advance.
     is_pattern: bool,
     /// The keys to serve to services. Set only on the main connection.
-    keys: Option<Arc<Keys>>,
+    keys: Option<Arc<KeyIssuer>>,
     prefix: String,
     replies: Arc<Replies>,
     client: watch::Sender<Attempt>,
     /// Notified when the connection is lost or established.
     changed: watch::Sender<()>,
     /// The server denied the inbox subscription, so no replies can arrive. Survives a reconnect.
-    is_deaf: AtomicBool,
+    is_inbox_denied: AtomicBool,
     /// The server denied the inbox subscription, or reported its subscription limit, on the current
     /// connection.
-    is_unheard: AtomicBool,
+    is_subscription_denied: AtomicBool,
     /// The server denied the subscription for key requests.
-    is_keyless: AtomicBool,
+    is_key_subject_denied: AtomicBool,
     /// The node forced a reconnect to find out whether its permissions have changed.
-    is_looking: AtomicBool,
+    is_probing: AtomicBool,
     /// The server has reached its connection limit.
-    is_crowded: AtomicBool,
+    is_at_connection_limit: AtomicBool,
     /// A connection loss is not logged yet. The message depends on whether all of NATS is down.
-    is_unsaid: AtomicBool,
+    is_loss_unlogged: AtomicBool,
     /// Warnings already logged for the current connection.
-    said: Mutex<HashSet<String>>,
+    logged: Mutex<HashSet<String>>,
     metrics: BusMetrics,
 }
 
 /// The state of the latest connection attempt.
 enum Attempt {
-    Begun,
+    Pending,
     Failed,
     /// A client exists, although it may currently be reconnecting.
-    Made(Arc<Client>),
+    Ready(Arc<Client>),
 }
 
 impl Link {
     /// Starts connecting in the background. `subject` is empty for the main connection.
     pub(super) fn open(
-        place: Place,
+        endpoint: NatsEndpoint,
         subject: &str,
         is_pattern: bool,
-        keys: Option<Arc<Keys>>,
+        keys: Option<Arc<KeyIssuer>>,
         metrics: BusMetrics,
     ) -> Self {
         metrics.links.inc();
-        let line = Arc::new(Line::new(place, subject, is_pattern, keys, metrics));
-        let running = tokio::spawn(run(Arc::clone(&line)));
-        Self { line, _running: AbortOnDropHandle::new(running) }
+        let state = Arc::new(LinkState::new(endpoint, subject, is_pattern, keys, metrics));
+        let running = tokio::spawn(run(Arc::clone(&state)));
+        Self { state, _running: AbortOnDropHandle::new(running) }
     }
 
     /// Returns the client, waiting for a connection attempt in progress. Returns `None` if it
     /// fails.
     pub(crate) async fn client(&self) -> Option<Arc<Client>> {
-        if let Attempt::Made(client) = &*self.line.client.borrow() {
+        if let Attempt::Ready(client) = &*self.state.client.borrow() {
             return Some(Arc::clone(client));
         }
-        let mut attempts = self.line.client.subscribe();
-        match &*attempts.wait_for(|attempt| !matches!(attempt, Attempt::Begun)).await.ok()? {
-            Attempt::Made(client) => Some(Arc::clone(client)),
+        let mut attempts = self.state.client.subscribe();
+        match &*attempts.wait_for(|attempt| !matches!(attempt, Attempt::Pending)).await.ok()? {
+            Attempt::Ready(client) => Some(Arc::clone(client)),
             _ => None,
         }
     }
 
     /// Returns a receiver that is notified when the connection is lost or established.
     pub(crate) fn changed(&self) -> watch::Receiver<()> {
-        self.line.changed.subscribe()
+        self.state.changed.subscribe()
     }
 
     /// Returns whether the server's connection limit rejected this link, so that another must be
     /// used.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.line.is_crowded.load(Ordering::Relaxed)
+    pub(super) fn is_at_connection_limit(&self) -> bool {
+        self.state.is_at_connection_limit.load(Ordering::Relaxed)
     }
 
     /// Publishes a message that expects no reply.
@@ -132,19 +132,19 @@ impl Link {
         subject: &str,
         headers: HeaderMap,
         payload: Bytes,
-    ) -> Result<Message, Unanswered> {
-        let client = self.client().await.ok_or(Unanswered::Down)?;
+    ) -> Result<Message, RequestFailure> {
+        let client = self.client().await.ok_or(RequestFailure::Down)?;
         if client.connection_state() != State::Connected {
-            return Err(Unanswered::Down);
+            return Err(RequestFailure::Down);
         }
-        let line = &self.line;
-        if line.is_deaf.load(Ordering::Relaxed) {
-            return Err(Unanswered::Deaf);
+        let state = &self.state;
+        if state.is_inbox_denied.load(Ordering::Relaxed) {
+            return Err(RequestFailure::InboxDenied);
         }
-        let mut waiting = line.replies.begin(subject).ok_or(Unanswered::Full)?;
+        let mut pending = state.replies.register(subject).ok_or(RequestFailure::Full)?;
         {
             // The client batches concurrent publishes into one write.
-            let (subject, reply) = (subject.to_owned(), waiting.subject());
+            let (subject, reply) = (subject.to_owned(), pending.subject());
             let mut publishing = pin!(async {
                 if headers.is_empty() {
                     client.publish_with_reply(subject, reply, payload).await
@@ -155,22 +155,22 @@ impl Link {
             // If the connection is lost while the client's queue is full, the request was not sent.
             tokio::select! {
                 biased;
-                published = &mut publishing => published.map_err(Unanswered::from)?,
-                _lost = &mut waiting.reply => return Err(Unanswered::Down),
+                published = &mut publishing => published.map_err(RequestFailure::from)?,
+                _lost = &mut pending.reply => return Err(RequestFailure::Down),
             }
         }
-        let message = match (&mut waiting.reply).await {
+        let message = match (&mut pending.reply).await {
             Ok(Ok(message)) => message,
-            Ok(Err(Forbidden)) => return Err(Unanswered::Forbidden),
-            Err(_lost) => return Err(Unanswered::Lost),
+            Ok(Err(Forbidden)) => return Err(RequestFailure::Forbidden),
+            Err(_lost) => return Err(RequestFailure::Lost),
         };
         // [NAT-5] A subject without responders fails immediately with 503.
         if message.status == Some(StatusCode::NO_RESPONDERS) {
-            return Err(Unanswered::NoResponders);
+            return Err(RequestFailure::NoResponders);
         }
-        match acknowledged(&message) {
-            Some(stream) if line.is_recording(&client, &stream, subject).await => {
-                Err(Unanswered::Recorded(stream))
+        match acknowledging_stream(&message) {
+            Some(stream) if state.is_acknowledging(&client, &stream, subject).await => {
+                Err(RequestFailure::StreamAck(stream))
             }
             _ => Ok(message),
         }
@@ -179,40 +179,49 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.line.metrics.links.dec();
-        for kind in [Kind::Connection, Kind::Leaving, Kind::Listening, Kind::Stream] {
-            self.line.metrics.troubles.end(kind, &self.line.subject);
+        self.state.metrics.links.dec();
+        for kind in [
+            TroubleKind::Connection,
+            TroubleKind::Shutdown,
+            TroubleKind::Subscription,
+            TroubleKind::Stream,
+        ] {
+            self.state.metrics.troubles.clear(kind, &self.state.subject);
         }
     }
 }
 
 /// Connects, and replaces the client whenever it closes. Runs until the link is dropped.
-async fn run(line: Arc<Line>) {
-    let (mut pause, mut url) = (PAUSE_MIN, line.place.url.subscribe());
+async fn run(state: Arc<LinkState>) {
+    let (mut delay, mut url) = (RETRY_DELAY_MIN, state.endpoint.url.subscribe());
     loop {
-        let reached = url.borrow_and_update().clone();
-        match line.connect(&reached).await {
-            Ok((client, received, _giving)) => {
-                pause = PAUSE_MIN;
-                line.client.send_replace(Attempt::Made(Arc::new(client.clone())));
-                line.changed.send_replace(());
+        let current_url = url.borrow_and_update().clone();
+        match state.connect(&current_url).await {
+            Ok((client, received, _key_server)) => {
+                delay = RETRY_DELAY_MIN;
+                state.client.send_replace(Attempt::Ready(Arc::new(client.clone())));
+                state.changed.send_replace(());
                 tokio::select! {
-                    () = receive(received, &line.replies) => line.ended(&client),
-                    () = line.tend(&client) => {}
-                    _other_url = url.changed() => line.replies.lose(),
+                    () = receive(received, &state.replies) => state.on_closed(&client),
+                    () = state.monitor(&client) => {}
+                    _other_url = url.changed() => state.replies.fail_all(),
                 }
                 // New requests wait for the next attempt.
-                line.client.send_replace(Attempt::Begun);
+                state.client.send_replace(Attempt::Pending);
             }
             Err(error) => {
-                line.failed(&error);
-                line.client.send_replace(Attempt::Failed);
-                let is_crowded = line.is_crowded.load(Ordering::Relaxed);
-                pause = if is_crowded { PAUSE_CROWDED } else { (pause * 2).min(PAUSE_MAX) };
+                state.on_connect_error(&error);
+                state.client.send_replace(Attempt::Failed);
+                let is_at_connection_limit = state.is_at_connection_limit.load(Ordering::Relaxed);
+                delay = if is_at_connection_limit {
+                    RETRY_DELAY_AT_LIMIT
+                } else {
+                    (delay * 2).min(RETRY_DELAY_MAX)
+                };
             }
         }
-        line.changed.send_replace(());
-        let _either = timeout(pause, url.changed()).await;
+        state.changed.send_replace(());
+        let _either = timeout(delay, url.changed()).await;
     }
 }
 
@@ -223,31 +232,31 @@ async fn receive(mut received: Subscriber, replies: &Replies) {
     }
 }
 
-impl Line {
+impl LinkState {
     fn new(
-        place: Place,
+        endpoint: NatsEndpoint,
         subject: &str,
         is_pattern: bool,
-        keys: Option<Arc<Keys>>,
+        keys: Option<Arc<KeyIssuer>>,
         metrics: BusMetrics,
     ) -> Self {
-        let prefix = bus::inbox_prefix(place.url.borrow().reveal());
+        let prefix = bus::inbox_prefix(endpoint.url.borrow().reveal());
         Self {
-            place,
+            endpoint,
             subject: subject.to_owned(),
             is_pattern,
             keys,
             replies: Arc::new(Replies::new(&prefix, metrics.clone())),
             prefix,
-            client: watch::Sender::new(Attempt::Begun),
+            client: watch::Sender::new(Attempt::Pending),
             changed: watch::Sender::new(()),
-            is_deaf: AtomicBool::new(false),
-            is_unheard: AtomicBool::new(false),
-            is_keyless: AtomicBool::new(false),
-            is_looking: AtomicBool::new(false),
-            is_crowded: AtomicBool::new(false),
-            is_unsaid: AtomicBool::new(false),
-            said: Mutex::default(),
+            is_inbox_denied: AtomicBool::new(false),
+            is_subscription_denied: AtomicBool::new(false),
+            is_key_subject_denied: AtomicBool::new(false),
+            is_probing: AtomicBool::new(false),
+            is_at_connection_limit: AtomicBool::new(false),
+            is_loss_unlogged: AtomicBool::new(false),
+            logged: Mutex::default(),
             metrics,
         }
     }
@@ -259,8 +268,8 @@ impl Line {
     ) -> Result<(Client, Subscriber, Option<AbortOnDropHandle<()>>), ConnectError> {
         let name = format!("cmtpd {}", self.subject);
         let client = bus::connect_with(url.reveal(), |options| {
-            let line = Arc::downgrade(self);
-            let is_tls = self.place.is_tls.load(Ordering::Relaxed);
+            let state = Arc::downgrade(self);
+            let is_tls = self.endpoint.is_tls.load(Ordering::Relaxed);
             let options = if is_tls { options.require_tls(true) } else { options };
             options
                 .name(name.trim_end())
@@ -271,30 +280,31 @@ impl Line {
                 // dropped.
                 .max_reconnects(RECONNECTS)
                 .event_callback(move |event| {
-                    if let Some(line) = line.upgrade() {
-                        line.hear(event);
+                    if let Some(state) = state.upgrade() {
+                        state.on_event(event);
                     }
                     ready(())
                 })
         });
         let client = client.await?;
         if client.server_info().tls_required {
-            self.place.is_tls.store(true, Ordering::Relaxed);
+            self.endpoint.is_tls.store(true, Ordering::Relaxed);
         }
         let unsubscribed = |error| ConnectError::with_source(ConnectErrorKind::Io, error);
         let received = client.subscribe(self.replies.subject()).await.map_err(unsubscribed)?;
         let Some(keys) = &self.keys else { return Ok((client, received, None)) };
-        let asks = client.subscribe(keys.subject()).await.map_err(unsubscribed)?;
-        let refused = self.metrics.refused_asks.clone();
-        let giving = tokio::spawn(keys::give(Arc::clone(keys), client.clone(), asks, refused));
-        Ok((client, received, Some(AbortOnDropHandle::new(giving))))
+        let key_requests = client.subscribe(keys.subject()).await.map_err(unsubscribed)?;
+        let rejected = self.metrics.rejected_key_requests.clone();
+        let key_server =
+            tokio::spawn(keys::serve(Arc::clone(keys), client.clone(), key_requests, rejected));
+        Ok((client, received, Some(AbortOnDropHandle::new(key_server))))
     }
 }
 
 /// Number of immediate reconnect attempts that the client makes by itself.
 const RECONNECTS: usize = 2;
 /// Delay before a closed client is replaced. Doubles after each failed attempt.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Delay after the server has reported its connection limit.
-const PAUSE_CROWDED: Duration = Duration::from_secs(60);
+const RETRY_DELAY_AT_LIMIT: Duration = Duration::from_secs(60);

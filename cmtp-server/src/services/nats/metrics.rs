@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::services::nats::troubles::{Kind, Troubles};
+use crate::services::nats::troubles::{TroubleKind, Troubles};
 
 /// Metrics for NATS connections and undelivered replies. Clones share the counters.
 #[derive(Clone, Debug, Default)]
@@ -15,11 +15,11 @@ pub(crate) struct BusMetrics {
     /// Replies that match no pending request.
     pub(crate) late: Counter,
     /// Duplicate replies to a request.
-    pub(crate) double: Counter,
+    pub(crate) duplicate: Counter,
     /// Replies that are not a valid response from a pinned service.
-    pub(crate) refused: Counter,
+    pub(crate) rejected: Counter,
     /// Key requests that are invalid or from an actor that is not pinned.
-    pub(crate) refused_asks: Counter,
+    pub(crate) rejected_key_requests: Counter,
     /// Replies that are JetStream acknowledgements.
     pub(crate) acknowledgements: Counter,
     /// Replies dropped because they arrived faster than the node could read them.
@@ -37,11 +37,11 @@ impl BusMetrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let counters = [
             ("late_replies", "that came when nobody waited for them any more", &self.late),
-            ("double_replies", "to requests that had one already", &self.double),
+            ("double_replies", "to requests that had one already", &self.duplicate),
             (
                 "refused_replies",
                 "that were not the answer of a service that the route pins",
-                &self.refused,
+                &self.rejected,
             ),
             (
                 "acknowledged_requests",
@@ -55,7 +55,7 @@ impl BusMetrics {
             registry.register(format!("bus_{name}"), help, counter.clone());
         }
         let help = "Asks for the keys of a layered route that were refused";
-        registry.register("bus_refused_asks", help, self.refused_asks.clone());
+        registry.register("bus_refused_asks", help, self.rejected_key_requests.clone());
         let help = "Messages that the bus does not let the node publish";
         registry.register("bus_forbidden_messages", help, self.forbidden.clone());
         let help = "Connections to the bus that were lost";
@@ -72,8 +72,8 @@ impl BusMetrics {
         let help = "Connections that the node keeps to the bus";
         registry.register("bus_connections", help, self.links.clone());
         let help = "Whether each connection to the bus is there";
-        let is_whole = !self.troubles.are_of(Kind::Connection);
-        registry.register("bus_connected", help, gauge(is_whole.into()));
+        let is_connected = !self.troubles.has(TroubleKind::Connection);
+        registry.register("bus_connected", help, gauge(is_connected.into()));
         let help = "What is wrong with the bus: /healthz names it";
         registry.register("bus_troubles", help, gauge(self.troubles.lines().len()));
     }
@@ -102,8 +102,8 @@ impl AuditMetrics {
         let help = "Entries that were published to the audit stream";
         registry.register("audit_stream_entries", help, self.published.clone());
         let lag: Gauge = Gauge::default();
-        let behind = durable.saturating_sub(self.next.load(Ordering::Relaxed));
-        lag.set(i64::try_from(behind).unwrap_or(i64::MAX));
+        let pending = durable.saturating_sub(self.next.load(Ordering::Relaxed));
+        lag.set(i64::try_from(pending).unwrap_or(i64::MAX));
         let help = "Durable entries that the audit stream was not seen to hold";
         registry.register("audit_stream_lag", help, lag);
     }

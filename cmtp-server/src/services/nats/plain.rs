@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use crate::config::{RouteConfig, is_passable};
 use crate::refusal::Refusal;
 use crate::services::caller::CallerHeaders;
-use crate::services::nats::{Bus, ERROR_CODE, ERROR_TEXT, Unanswered};
+use crate::services::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
 use crate::services::service::{Call, Reply, Service, is_for_service};
 
 /// The handler of a route to a plain service.
@@ -40,14 +40,14 @@ impl Plain {
             (None, Some(args)) => Bytes::copy_from_slice(args.as_bytes()),
             (None, None) => Bytes::new(),
         };
-        let mut headers = self.passed(call)?;
-        self.tell(call, &payload, &mut headers);
+        let mut headers = self.forwarded_headers(call)?;
+        self.add_caller_headers(call, &payload, &mut headers);
         match self.bus.request(call.subject, headers, payload).await {
-            Ok(message) => self.incoming(message),
-            Err(unanswered) => {
-                let is_nobody = matches!(unanswered, Unanswered::NoResponders);
-                let mut refusal = unanswered.refusal(call.target.is_write());
-                if is_nobody {
+            Ok(message) => self.convert_reply(message),
+            Err(failure) => {
+                let has_no_responders = matches!(failure, RequestFailure::NoResponders);
+                let mut refusal = failure.refusal(call.target.is_write());
+                if has_no_responders {
                     // Name the subject, since a wrong one looks like a service that is down. The
                     // dispatch layer reveals it anyway.
                     refusal.detail += &format!("; its subject is {}", call.subject);
@@ -58,7 +58,7 @@ impl Plain {
     }
 
     /// [NAT-3] Converts the fields on the route's allowlist to headers.
-    fn passed(&self, call: &Call<'_>) -> Result<HeaderMap, Refusal> {
+    fn forwarded_headers(&self, call: &Call<'_>) -> Result<HeaderMap, Refusal> {
         let mut headers = HeaderMap::new();
         for field in call.origin.fields() {
             let name = field.name.as_str();
@@ -77,13 +77,18 @@ impl Plain {
     }
 
     /// [NAT-23] Adds the headers that identify the caller and the target.
-    fn tell(&self, call: &Call<'_>, payload: &[u8], headers: &mut HeaderMap) {
-        let keys = self.bus.keys.newest();
-        let told = CallerHeaders::new(keys.public(), call);
-        told.put(headers, call.subject, payload, self.signs.then_some(keys.as_ref()));
+    fn add_caller_headers(&self, call: &Call<'_>, payload: &[u8], headers: &mut HeaderMap) {
+        let keys = self.bus.keys.current_keys();
+        let caller_headers = CallerHeaders::new(keys.public(), call);
+        caller_headers.insert_into(
+            headers,
+            call.subject,
+            payload,
+            self.signs.then_some(keys.as_ref()),
+        );
     }
 
-    fn incoming(&self, message: Message) -> Result<Reply, Refusal> {
+    fn convert_reply(&self, message: Message) -> Result<Reply, Refusal> {
         let headers = message.headers.unwrap_or_default();
         // [NAT-4] A reply with the header `Nats-Service-Error-Code` is an error.
         if let Some(code) = headers.get(ERROR_CODE) {

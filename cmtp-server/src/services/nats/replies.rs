@@ -28,7 +28,7 @@ struct Slots {
     /// Free slots, least recently used first.
     free: VecDeque<u32>,
     /// Number of requests started so far.
-    begun: u64,
+    started: u64,
     /// JetStream streams that capture requests and send acknowledgements to the reply subject.
     streams: BTreeSet<String>,
 }
@@ -36,20 +36,20 @@ struct Slots {
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    state: Progress,
+    state: SlotState,
 }
 
 #[derive(Debug)]
-enum Progress {
-    Waiting(AwaitedReply),
-    Answered,
+enum SlotState {
+    Pending(Waiter),
+    Replied,
     /// The request was dropped before a reply arrived.
     Abandoned,
 }
 
 /// A request that is waiting for its reply.
 #[derive(Debug)]
-struct AwaitedReply {
+struct Waiter {
     subject: Subject,
     /// Sequence number; later requests have higher ones.
     number: u64,
@@ -62,7 +62,7 @@ pub(super) struct Forbidden;
 
 /// A slot and its generation, encoded as the last token of the reply subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Token {
+struct ReplyToken {
     slot: u32,
     generation: u32,
 }
@@ -70,13 +70,13 @@ struct Token {
 impl Replies {
     /// Creates an empty table. `prefix` names the inbox, which no other client may use.
     pub(super) fn new(prefix: &str, metrics: BusMetrics) -> Self {
-        let slot = |_| Slot { generation: 0, state: Progress::Abandoned };
+        let slot = |_| Slot { generation: 0, state: SlotState::Abandoned };
         Self {
             prefix: format!("{prefix}."),
             slots: Mutex::new(Slots {
                 all: (0..SLOTS).map(slot).collect(),
                 free: (0..SLOTS).collect(),
-                begun: 0,
+                started: 0,
                 streams: BTreeSet::new(),
             }),
             metrics,
@@ -89,33 +89,33 @@ impl Replies {
     }
 
     /// Returns whether `subject` belongs to this inbox.
-    pub(super) fn are_on(&self, subject: &str) -> bool {
+    pub(super) fn is_inbox(&self, subject: &str) -> bool {
         subject.starts_with(&self.prefix)
     }
 
     /// Reserves a slot for a request on `subject`. Returns `None` if `in-flight-max` replies are
     /// pending.
-    pub(super) fn begin(self: &Arc<Self>, subject: &str) -> Option<Waiting> {
+    pub(super) fn register(self: &Arc<Self>, subject: &str) -> Option<PendingReply> {
         let (sender, reply) = oneshot::channel();
         let mut slots = self.slots();
         let slot = slots.free.pop_front()?;
-        slots.begun += 1;
-        let asked = AwaitedReply { subject: subject.into(), number: slots.begun, sender };
+        slots.started += 1;
+        let waiter = Waiter { subject: subject.into(), number: slots.started, sender };
         let free = slots.all.get_mut(slot as usize)?;
         free.generation = free.generation.wrapping_add(1);
-        free.state = Progress::Waiting(asked);
-        let token = Token { slot, generation: free.generation };
+        free.state = SlotState::Pending(waiter);
+        let token = ReplyToken { slot, generation: free.generation };
         drop(slots);
-        Some(Waiting { replies: Arc::clone(self), token, reply })
+        Some(PendingReply { replies: Arc::clone(self), token, reply })
     }
 
     /// [NAT-17] Delivers a reply to its request. Late and duplicate replies are counted and
     /// dropped.
     pub(super) fn deliver(&self, message: Message) {
-        let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(Token::parse);
+        let token = message.subject.strip_prefix(self.prefix.as_str()).and_then(ReplyToken::parse);
         let mut slots = self.slots();
         if !slots.streams.is_empty()
-            && acknowledged(&message).is_some_and(|stream| slots.streams.contains(&stream))
+            && acknowledging_stream(&message).is_some_and(|stream| slots.streams.contains(&stream))
         {
             self.metrics.acknowledgements.inc();
             return;
@@ -128,18 +128,18 @@ impl Replies {
             self.metrics.late.inc();
             return;
         };
-        match std::mem::replace(&mut slot.state, Progress::Answered) {
-            Progress::Waiting(asked) => {
+        match std::mem::replace(&mut slot.state, SlotState::Replied) {
+            SlotState::Pending(waiter) => {
                 drop(slots);
-                if asked.sender.send(Ok(message)).is_err() {
+                if waiter.sender.send(Ok(message)).is_err() {
                     self.metrics.late.inc();
                 }
             }
-            Progress::Answered => {
-                self.metrics.double.inc();
+            SlotState::Replied => {
+                self.metrics.duplicate.inc();
             }
-            Progress::Abandoned => {
-                slot.state = Progress::Abandoned;
+            SlotState::Abandoned => {
+                slot.state = SlotState::Abandoned;
                 self.metrics.late.inc();
             }
         }
@@ -149,46 +149,47 @@ impl Replies {
     ///
     /// The server's error names only the subject. It arrives promptly, so it is attributed to the
     /// newest request on that subject.
-    pub(super) fn forbid(&self, subject: &str) {
+    pub(super) fn deny(&self, subject: &str) {
         let mut slots = self.slots();
-        let waits = slots.all.iter_mut().filter_map(|slot| match &slot.state {
-            Progress::Waiting(asked) if asked.subject.as_str() == subject => {
-                Some((asked.number, slot))
+        let waiters = slots.all.iter_mut().filter_map(|slot| match &slot.state {
+            SlotState::Pending(waiter) if waiter.subject.as_str() == subject => {
+                Some((waiter.number, slot))
             }
             _ => None,
         });
-        let Some((_, slot)) = waits.max_by_key(|(number, _)| *number) else { return };
-        if let Progress::Waiting(asked) = std::mem::replace(&mut slot.state, Progress::Abandoned) {
+        let Some((_, slot)) = waiters.max_by_key(|(number, _)| *number) else { return };
+        if let SlotState::Pending(waiter) = std::mem::replace(&mut slot.state, SlotState::Abandoned)
+        {
             // The request may already have been dropped.
-            let _gone = asked.sender.send(Err(Forbidden));
+            let _gone = waiter.sender.send(Err(Forbidden));
         }
     }
 
     /// Sets the streams whose acknowledgements are ignored.
-    pub(super) fn ignore(&self, streams: BTreeSet<String>) {
+    pub(super) fn set_ignored_streams(&self, streams: BTreeSet<String>) {
         self.slots().streams = streams;
     }
 
     /// Adds a stream whose acknowledgements are ignored.
-    pub(super) fn ignore_also(&self, stream: String) {
+    pub(super) fn ignore_stream(&self, stream: String) {
         self.slots().streams.insert(stream);
     }
 
     /// Fails all pending requests, because the connection was lost.
-    pub(super) fn lose(&self) {
+    pub(super) fn fail_all(&self) {
         let mut slots = self.slots();
         for slot in &mut slots.all {
-            if matches!(slot.state, Progress::Waiting(_)) {
-                slot.state = Progress::Abandoned;
+            if matches!(slot.state, SlotState::Pending(_)) {
+                slot.state = SlotState::Abandoned;
             }
         }
     }
 
-    fn end(&self, token: Token) {
+    fn release(&self, token: ReplyToken) {
         let mut slots = self.slots();
         if let Some(slot) = slots.all.get_mut(token.slot as usize) {
-            if matches!(slot.state, Progress::Waiting(_)) {
-                slot.state = Progress::Abandoned;
+            if matches!(slot.state, SlotState::Pending(_)) {
+                slot.state = SlotState::Abandoned;
             }
             slots.free.push_back(token.slot);
         }
@@ -201,31 +202,31 @@ impl Replies {
 
 /// A handle to a pending reply. Dropping it frees the slot.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingReply {
     replies: Arc<Replies>,
-    token: Token,
+    token: ReplyToken,
     /// Closes without a value if the connection is lost.
     pub(super) reply: oneshot::Receiver<Result<Message, Forbidden>>,
 }
 
-impl Waiting {
+impl PendingReply {
     /// Returns the reply subject.
     pub(super) fn subject(&self) -> Subject {
         let prefix = &self.replies.prefix;
-        let mut subject = String::with_capacity(prefix.len() + Token::LENGTH);
+        let mut subject = String::with_capacity(prefix.len() + ReplyToken::LENGTH);
         subject.push_str(prefix);
         self.token.push_to(&mut subject);
         subject.into()
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingReply {
     fn drop(&mut self) {
-        self.replies.end(self.token);
+        self.replies.release(self.token);
     }
 }
 
-impl Token {
+impl ReplyToken {
     /// Number of hexadecimal digits for both fields.
     const LENGTH: usize = 16;
 
@@ -246,7 +247,7 @@ impl Token {
 
 /// Returns the stream name if `message` looks like a JetStream acknowledgement. A service's
 /// response may look the same.
-pub(super) fn acknowledged(message: &Message) -> Option<String> {
+pub(super) fn acknowledging_stream(message: &Message) -> Option<String> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     #[expect(dead_code, reason = "lists the other fields that an acknowledgement may have")]
@@ -293,14 +294,14 @@ mod tests {
     }
 
     fn counts(replies: &Replies) -> (u64, u64) {
-        (replies.metrics.late.get(), replies.metrics.double.get())
+        (replies.metrics.late.get(), replies.metrics.duplicate.get())
     }
 
     #[test]
-    fn a_reply_reaches_who_waits_and_nobody_else() {
+    fn delivers_a_reply_only_to_its_request() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut first = replies.begin("svc").unwrap();
-        let mut second = replies.begin("svc").unwrap();
+        let mut first = replies.register("svc").unwrap();
+        let mut second = replies.register("svc").unwrap();
         assert!(first.subject().starts_with("_INBOX.x."));
         assert_ne!(first.subject(), second.subject());
         replies.deliver(reply_to(&second.subject()));
@@ -322,49 +323,49 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_used_again_under_another_name() {
+    fn reused_slot_has_a_new_subject() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let old = replies.begin("svc").unwrap().subject();
-        let mut all: Vec<_> = (0..SLOTS).map(|_| replies.begin("svc").unwrap()).collect();
-        assert!(replies.begin("svc").is_none(), "there is no room for another");
+        let old = replies.register("svc").unwrap().subject();
+        let mut all: Vec<_> = (0..SLOTS).map(|_| replies.register("svc").unwrap()).collect();
+        assert!(replies.register("svc").is_none(), "there is no room for another");
         replies.deliver(reply_to(&old));
         assert_eq!(counts(&replies), (1, 0));
-        assert!(all.iter_mut().all(|waiting| waiting.reply.try_recv().is_err()));
+        assert!(all.iter_mut().all(|pending| pending.reply.try_recv().is_err()));
         all.pop();
-        assert!(replies.begin("svc").is_some());
+        assert!(replies.register("svc").is_some());
     }
 
     #[test]
-    fn a_lost_bus_ends_every_wait() {
+    fn connection_loss_fails_pending_requests() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut waiting = replies.begin("svc").unwrap();
-        replies.lose();
-        let ended = waiting.reply.try_recv();
+        let mut pending = replies.register("svc").unwrap();
+        replies.fail_all();
+        let ended = pending.reply.try_recv();
         assert_eq!(ended.unwrap_err(), oneshot::error::TryRecvError::Closed);
-        replies.deliver(reply_to(&waiting.subject()));
+        replies.deliver(reply_to(&pending.subject()));
         assert_eq!(counts(&replies), (1, 0));
     }
 
     #[test]
-    fn a_request_that_the_server_refused_ends_alone() {
+    fn permission_error_fails_only_the_newest_request() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let [mut before, mut refused] = [(); 2].map(|()| replies.begin("svc").unwrap());
-        let mut other = replies.begin("other").unwrap();
-        replies.forbid("svc");
-        assert_eq!(refused.reply.try_recv().unwrap().unwrap_err(), Forbidden);
-        for waiting in [&mut before, &mut other] {
-            assert_eq!(waiting.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
+        let [mut before, mut denied] = [(); 2].map(|()| replies.register("svc").unwrap());
+        let mut other = replies.register("other").unwrap();
+        replies.deny("svc");
+        assert_eq!(denied.reply.try_recv().unwrap().unwrap_err(), Forbidden);
+        for pending in [&mut before, &mut other] {
+            assert_eq!(pending.reply.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
         }
-        replies.forbid("svc");
-        replies.forbid("svc");
+        replies.deny("svc");
+        replies.deny("svc");
         assert!(before.reply.try_recv().unwrap().is_err());
     }
 
     #[test]
-    fn an_acknowledgement_is_no_answer() {
+    fn ignores_stream_acknowledgements() {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
-        let mut waiting = replies.begin("svc").unwrap();
-        let subject = waiting.subject();
+        let mut pending = replies.register("svc").unwrap();
+        let subject = pending.subject();
         let with =
             |payload: &'static str| Message { payload: payload.into(), ..reply_to(&subject) };
         let acknowledgements = [
@@ -373,18 +374,18 @@ mod tests {
             r#"{"error":{"code":400,"err_code":10077,"description":"full"},"stream":"REC","seq":0}"#,
         ];
         for payload in acknowledgements {
-            assert_eq!(acknowledged(&with(payload)).unwrap(), "REC");
+            assert_eq!(acknowledging_stream(&with(payload)).unwrap(), "REC");
         }
         for payload in ["", "{}", r#"{"stream":"REC"}"#, r#"{"stream":"REC","seq":2,"paid":1}"#] {
-            assert_eq!(acknowledged(&with(payload)), None, "{payload}");
+            assert_eq!(acknowledging_stream(&with(payload)), None, "{payload}");
         }
-        replies.ignore_also("REC".to_owned());
+        replies.ignore_stream("REC".to_owned());
         replies.deliver(with(acknowledgements[0]));
-        assert!(waiting.reply.try_recv().is_err());
+        assert!(pending.reply.try_recv().is_err());
         // Another stream's acknowledgement is the service's response.
         let relayed = with(r#"{"stream":"ORDERS","seq":2}"#);
         replies.deliver(relayed.clone());
-        assert_eq!(waiting.reply.try_recv().unwrap().unwrap().payload, relayed.payload);
+        assert_eq!(pending.reply.try_recv().unwrap().unwrap().payload, relayed.payload);
         assert_eq!((replies.metrics.acknowledgements.get(), counts(&replies)), (1, (0, 0)));
     }
 }

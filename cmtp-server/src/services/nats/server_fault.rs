@@ -2,23 +2,23 @@
 
 /// An error reported by the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Complaint {
+pub(super) enum ServerFault {
     /// The node's user may not publish to this subject. The message was dropped.
     Publish(String),
     /// The node's user may not subscribe to this subject.
     Subscription(String),
     /// The server or the node's account has reached its connection limit.
-    Crowded,
+    ConnectionLimit,
     /// The subscription limit has been reached.
-    Full,
+    SubscriptionLimit,
     /// The user's authentication has expired or was revoked.
     Expired,
     /// Any other error. The server may close the connection afterwards.
     Other,
 }
 
-impl Complaint {
-    pub(super) fn read(text: &str) -> Self {
+impl ServerFault {
+    pub(super) fn parse(text: &str) -> Self {
         if let Some(rest) = text.strip_prefix("Permissions Violation for ") {
             let subject = quoted(rest);
             match subject {
@@ -32,9 +32,9 @@ impl Complaint {
         }
         let text = text.to_ascii_lowercase();
         if text.contains("connections exceeded") {
-            Self::Crowded
+            Self::ConnectionLimit
         } else if text.contains("subscriptions exceeded") {
-            Self::Full
+            Self::SubscriptionLimit
         } else if text.contains("authentication expired") || text.contains("authentication revoked")
         {
             Self::Expired
@@ -63,13 +63,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_of_a_server_is_understood() {
-        let publish = |subject: &str| Complaint::Publish(subject.to_owned());
-        let subscription = |subject: &str| Complaint::Subscription(subject.to_owned());
+    fn parses_server_errors() {
+        let publish = |subject: &str| ServerFault::Publish(subject.to_owned());
+        let subscription = |subject: &str| ServerFault::Subscription(subject.to_owned());
         let table = [
             (r#"Permissions Violation for Publish to "svc""#, publish("svc")),
             (r#"Permissions Violation for Publish to "a\"b\\c""#, publish("a\"b\\c")),
-            (r#"Permissions Violation for Publish with Reply of "_INBOX.x""#, Complaint::Other),
+            (r#"Permissions Violation for Publish with Reply of "_INBOX.x""#, ServerFault::Other),
             (
                 r#"Permissions Violation for Subscription to "_INBOX.x.*""#,
                 subscription("_INBOX.x.*"),
@@ -80,22 +80,22 @@ mod tests {
                 r#"Permissions Violation for Subscription to "a", too many tokens"#,
                 subscription("a"),
             ),
-            ("Permissions Violation for Publish to \"cut", Complaint::Other),
-            ("maximum connections exceeded", Complaint::Crowded),
-            ("maximum account active connections exceeded", Complaint::Crowded),
-            ("User Authentication Expired", Complaint::Expired),
-            ("Account Authentication Expired", Complaint::Expired),
-            ("User Authentication Revoked", Complaint::Expired),
-            ("maximum subscriptions exceeded", Complaint::Full),
-            ("Maximum Payload Violation", Complaint::Other),
-            ("Stale Connection", Complaint::Other),
-            ("Invalid Subject", Complaint::Other),
-            ("Authorization Violation", Complaint::Other),
-            ("Connection throttling is active. Please try again later.", Complaint::Other),
-            ("", Complaint::Other),
+            ("Permissions Violation for Publish to \"cut", ServerFault::Other),
+            ("maximum connections exceeded", ServerFault::ConnectionLimit),
+            ("maximum account active connections exceeded", ServerFault::ConnectionLimit),
+            ("User Authentication Expired", ServerFault::Expired),
+            ("Account Authentication Expired", ServerFault::Expired),
+            ("User Authentication Revoked", ServerFault::Expired),
+            ("maximum subscriptions exceeded", ServerFault::SubscriptionLimit),
+            ("Maximum Payload Violation", ServerFault::Other),
+            ("Stale Connection", ServerFault::Other),
+            ("Invalid Subject", ServerFault::Other),
+            ("Authorization Violation", ServerFault::Other),
+            ("Connection throttling is active. Please try again later.", ServerFault::Other),
+            ("", ServerFault::Other),
         ];
-        for (text, complaint) in table {
-            assert_eq!(Complaint::read(text), complaint, "{text}");
+        for (text, fault) in table {
+            assert_eq!(ServerFault::parse(text), fault, "{text}");
         }
     }
 }

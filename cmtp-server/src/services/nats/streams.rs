@@ -14,10 +14,10 @@ use tokio::time::timeout;
 
 /// Returns the streams that acknowledge requests on `subject`, or `None` if the query fails.
 pub(super) async fn acknowledging(client: &Client, subject: &str) -> Option<BTreeSet<String>> {
-    let names = ask(client, "NAMES", json!({ "subject": subject })).await?;
+    let names = query(client, "NAMES", json!({ "subject": subject })).await?;
     let mut acknowledging = BTreeSet::new();
     for name in names["streams"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        let info = ask(client, &format!("INFO.{name}"), json!({})).await;
+        let info = query(client, &format!("INFO.{name}"), json!({})).await;
         // If a stream can't be inspected, assume the default: it acknowledges.
         if info.is_none_or(|info| info["config"]["no_ack"] != true) {
             acknowledging.insert(name.to_owned());
@@ -27,15 +27,15 @@ pub(super) async fn acknowledging(client: &Client, subject: &str) -> Option<BTre
 }
 
 /// Calls the JetStream stream API. Returns `Null` if JetStream is not enabled.
-async fn ask(client: &Client, what: &str, question: Value) -> Option<Value> {
-    let question = Bytes::from(question.to_string());
-    let asking = client.request(format!("$JS.API.STREAM.{what}"), question);
-    match timeout(PATIENCE, asking).await.ok()? {
+async fn query(client: &Client, operation: &str, payload: Value) -> Option<Value> {
+    let payload = Bytes::from(payload.to_string());
+    let request = client.request(format!("$JS.API.STREAM.{operation}"), payload);
+    match timeout(QUERY_TIMEOUT, request).await.ok()? {
         Ok(message) => serde_json::from_slice(&message.payload).ok(),
         Err(error) if error.kind() == RequestErrorKind::NoResponders => Some(Value::Null),
-        Err(_unanswered) => None,
+        Err(_failed) => None,
     }
 }
 
 /// Timeout of a JetStream query. Short, because a caller may be waiting for it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

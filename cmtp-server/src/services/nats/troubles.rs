@@ -5,20 +5,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The current problems of each connection. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Troubles(Arc<Mutex<BTreeMap<Place, String>>>);
+pub(crate) struct Troubles(Arc<Mutex<BTreeMap<TroubleKey, String>>>);
 
 /// The kind of a problem, and the connection's subject (empty for the main connection).
-type Place = (Kind, String);
+type TroubleKey = (TroubleKind, String);
 
 /// A kind of connection problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum TroubleKind {
     /// The connection is down.
     Connection,
     /// The server is about to shut down.
-    Leaving,
+    Shutdown,
     /// The server denied a subscription.
-    Listening,
+    Subscription,
     /// A JetStream stream is acknowledging requests in place of the service.
     Stream,
 }
@@ -26,22 +26,22 @@ pub(crate) enum Kind {
 impl Troubles {
     /// Records a problem and returns whether to log it. A problem that several connections share is
     /// logged once.
-    pub(super) fn begin(&self, kind: Kind, of: &str, text: &str) -> bool {
+    pub(super) fn insert(&self, kind: TroubleKind, subject: &str, text: &str) -> bool {
         let mut all = self.all();
-        let is_known = all.iter().any(|((other, _), there)| *other == kind && there == text);
-        all.insert((kind, of.to_owned()), text.to_owned());
+        let is_known = all.iter().any(|((other, _), existing)| *other == kind && existing == text);
+        all.insert((kind, subject.to_owned()), text.to_owned());
         !is_known
     }
 
     /// Clears a problem, and returns whether it was the last one of its kind.
-    pub(super) fn end(&self, kind: Kind, of: &str) -> bool {
+    pub(super) fn clear(&self, kind: TroubleKind, subject: &str) -> bool {
         let mut all = self.all();
-        let was = all.remove(&(kind, of.to_owned())).is_some();
-        was && !all.keys().any(|(other, _)| *other == kind)
+        let existed = all.remove(&(kind, subject.to_owned())).is_some();
+        existed && !all.keys().any(|(other, _)| *other == kind)
     }
 
     /// Returns whether any connection has a problem of this kind.
-    pub(crate) fn are_of(&self, kind: Kind) -> bool {
+    pub(crate) fn has(&self, kind: TroubleKind) -> bool {
         self.all().keys().any(|(other, _)| *other == kind)
     }
 
@@ -52,7 +52,7 @@ impl Troubles {
         lines
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Place, String>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<TroubleKey, String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,12 +10,12 @@ use serde_json::{Map, Value};
 
 use super::error::{IssuerError, IssuerRefusal};
 use super::keys::KeySet;
-use super::token::{OutsideToken, shown};
+use super::token::{OutsideToken, display_claim};
 use crate::config::{Binding, IssuerSettings};
 
 /// Verifies a token from this issuer at `now`, in seconds since 1970. The nonce is checked only if
 /// `persona` is given.
-pub(super) fn judge(
+pub(super) fn verify(
     token: &OutsideToken<'_>,
     settings: &IssuerSettings,
     keys: &KeySet,
@@ -24,7 +24,7 @@ pub(super) fn judge(
 ) -> Result<Subject, IssuerRefusal> {
     // [ISS-5] `alg` MUST be one of the issuer's algorithms.
     let allowed = settings.algorithms.iter().find(|it| it.to_string() == token.algorithm);
-    let algorithm = allowed.ok_or_else(|| IssuerError::Algorithm.on(&token.algorithm))?;
+    let algorithm = allowed.ok_or_else(|| IssuerError::Algorithm.with_detail(&token.algorithm))?;
     keys.verify(token, algorithm.jws())?;
     let claims = &token.claims;
     check_audience(claims, &settings.audience)?;
@@ -33,8 +33,8 @@ pub(super) fn judge(
         // [ISS-12] The claim `nonce` MUST be base64url of H(tag ‖ persona's key 32).
         let wanted = outside_nonce(persona);
         if claims.get("nonce").and_then(Value::as_str) != Some(&wanted) {
-            let nonce = shown(claims.get("nonce"));
-            return Err(IssuerError::Nonce.on(format_args!("{nonce}, not {wanted:?}")));
+            let nonce = display_claim(claims.get("nonce"));
+            return Err(IssuerError::Nonce.with_detail(format_args!("{nonce}, not {wanted:?}")));
         }
     }
     subject(claims, settings)
@@ -52,8 +52,8 @@ fn check_audience(claims: &Map<String, Value>, audience: &str) -> Result<(), Iss
     if is_ours {
         return Ok(());
     }
-    let aud = shown(claims.get("aud"));
-    Err(IssuerError::Audience.on(format_args!("aud is {aud}, not {audience:?}")))
+    let aud = display_claim(claims.get("aud"));
+    Err(IssuerError::Audience.with_detail(format_args!("aud is {aud}, not {audience:?}")))
 }
 
 fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<(), IssuerRefusal> {
@@ -62,11 +62,12 @@ fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<()
         None => Ok(None),
         Some(time) => match seconds(time, round) {
             Some(time) => Ok(Some(time)),
-            None => Err(IssuerError::Times.on(format_args!("{name} is {time}"))),
+            None => Err(IssuerError::Times.with_detail(format_args!("{name} is {time}"))),
         },
     };
-    let missing =
-        |name: &'static str| move || IssuerError::Times.on(format_args!("{name} is missing"));
+    let missing = |name: &'static str| {
+        move || IssuerError::Times.with_detail(format_args!("{name} is missing"))
+    };
     // [ISS-11] `iat` and `exp` MUST be present.
     let iat = time("iat", f64::ceil)?.ok_or_else(missing("iat"))?;
     let exp = time("exp", f64::floor)?.ok_or_else(missing("exp"))?;
@@ -78,17 +79,19 @@ fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<()
         if let Some(ahead) = time.and_then(|time| time.checked_sub(now)).filter(|it| *it > leeway) {
             // Times are in seconds (RFC 7519), but some issuers send milliseconds.
             let hint = if ahead / 500 > now { ", as if it were in milliseconds" } else { "" };
-            return Err(IssuerError::NotYet.on(format_args!("{name} lies {ahead} s ahead{hint}")));
+            return Err(
+                IssuerError::NotYet.with_detail(format_args!("{name} lies {ahead} s ahead{hint}"))
+            );
         }
     }
     if now >= exp.saturating_add(leeway) {
         let since = now.saturating_sub(exp);
-        return Err(IssuerError::Expired.on(format_args!("{since} s ago")));
+        return Err(IssuerError::Expired.with_detail(format_args!("{since} s ago")));
     }
     let age = now.saturating_sub(iat);
     if age > max_age.saturating_add(leeway) {
         let detail = format_args!("{age} s ago, {max_age} s are allowed");
-        return Err(IssuerError::TooOld.on(detail));
+        return Err(IssuerError::TooOld.with_detail(detail));
     }
     Ok(())
 }
@@ -102,7 +105,7 @@ fn subject(
         check_complete(claims, path)?;
         for text in groups(claims, path)? {
             // [ISS-13] Each becomes the group NAME/TEXT.
-            subject.groups.insert(within(format!("{}/{text}", settings.name))?);
+            subject.groups.insert(check_length(format!("{}/{text}", settings.name))?);
         }
     }
     for (attribute, path) in &settings.attributes {
@@ -112,9 +115,9 @@ fn subject(
             Value::String(text) if is_plain(text) => text.clone(),
             Value::Bool(_) => claim.to_string(),
             Value::Number(number) if !number.is_f64() => number.to_string(),
-            _ => return Err(IssuerError::Attribute.on(format_args!("{path} is {claim}"))),
+            _ => return Err(IssuerError::Attribute.with_detail(format_args!("{path} is {claim}"))),
         };
-        subject.attributes.insert(attribute.clone(), within(value)?);
+        subject.attributes.insert(attribute.clone(), check_length(value)?);
     }
     check_size(&subject)?;
     Ok(subject)
@@ -125,7 +128,7 @@ fn subject(
 pub(super) fn check_size(subject: &Subject) -> Result<(), IssuerRefusal> {
     let (count, max) = (subject.groups.len(), limits::GROUPS_MAX);
     if count as u64 > max {
-        return Err(IssuerError::Excess.on(format_args!("{count} groups, {max} at most")));
+        return Err(IssuerError::Excess.with_detail(format_args!("{count} groups, {max} at most")));
     }
     let attributes = subject.attributes.iter().flat_map(|(name, value)| [name, value]);
     let size: usize = subject.groups.iter().chain(attributes).map(String::len).sum();
@@ -133,7 +136,7 @@ pub(super) fn check_size(subject: &Subject) -> Result<(), IssuerRefusal> {
         let detail = format_args!(
             "{size} bytes in all, {SUBJECT_MAX} at most; have the issuer send shorter names or fewer"
         );
-        return Err(IssuerError::Excess.on(detail));
+        return Err(IssuerError::Excess.with_detail(detail));
     }
     Ok(())
 }
@@ -151,13 +154,13 @@ fn check_complete(claims: &Map<String, Value>, path: &str) -> Result<(), IssuerR
     });
     let is_left_out =
         path == "groups" && claims.get("hasgroups").is_some_and(|has| *has != Value::Bool(false));
-    let sign = match (is_elsewhere, is_left_out) {
+    let marker = match (is_elsewhere, is_left_out) {
         (true, _) => "_claim_names",
         (_, true) => "hasgroups",
         _ => return Ok(()),
     };
-    Err(IssuerError::Excess.on(format_args!(
-        "the issuer left {path} out ({sign}), as it does where there are too many; have it send those alone that this node needs"
+    Err(IssuerError::Excess.with_detail(format_args!(
+        "the issuer left {path} out ({marker}), as it does where there are too many; have it send those alone that this node needs"
     )))
 }
 
@@ -171,7 +174,9 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
         }
         Some(Value::String(text)) if is_list(text) => {
             let detail = "looks like several groups in one text; have the issuer send a list";
-            return Err(IssuerError::Groups.on(format_args!("{path} is {text:?}, which {detail}")));
+            return Err(
+                IssuerError::Groups.with_detail(format_args!("{path} is {text:?}, which {detail}"))
+            );
         }
         // Many issuers send a single group as a string.
         Some(Value::String(one)) => Some(vec![one.as_str()]),
@@ -179,7 +184,8 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
     };
     let texts = texts.filter(|texts: &Vec<&str>| texts.iter().all(|text| is_plain(text)));
     texts.ok_or_else(|| {
-        IssuerError::Groups.on(format_args!("{path} is {}", shown(find(claims, path))))
+        IssuerError::Groups
+            .with_detail(format_args!("{path} is {}", display_claim(find(claims, path))))
     })
 }
 
@@ -199,11 +205,11 @@ fn seconds(time: &Value, round: fn(f64) -> f64) -> Option<u64> {
 ///
 /// Member names may themselves contain dots; the longest match is tried first.
 fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
-    let within = |(at, _): (usize, &str)| {
+    let nested = |(at, _): (usize, &str)| {
         let (first, rest) = path.split_at(at);
         find(claims.get(first)?.as_object()?, rest.strip_prefix('.')?)
     };
-    claims.get(path).or_else(|| path.rmatch_indices('.').find_map(within))
+    claims.get(path).or_else(|| path.rmatch_indices('.').find_map(nested))
 }
 
 /// Returns whether `text` is non-empty and has no control characters, which could affect a terminal
@@ -212,13 +218,13 @@ fn is_plain(text: &str) -> bool {
     !text.is_empty() && !text.chars().any(char::is_control)
 }
 
-fn within(text: String) -> Result<String, IssuerRefusal> {
+fn check_length(text: String) -> Result<String, IssuerRefusal> {
     // [ISS-13] A group or attribute value is limited to `attribute-max` bytes.
     if text.len() as u64 <= limits::ATTRIBUTE_MAX {
         return Ok(text);
     }
     let (length, max) = (text.len(), limits::ATTRIBUTE_MAX);
-    Err(IssuerError::Excess.on(format_args!("{text:?} has {length} bytes, {max} at most")))
+    Err(IssuerError::Excess.with_detail(format_args!("{text:?} has {length} bytes, {max} at most")))
 }
 
 /// Maximum total bytes of groups and attributes. The rest of the handshake cookie is left for the

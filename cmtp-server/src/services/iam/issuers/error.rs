@@ -112,7 +112,7 @@ impl IssuerError {
     }
 
     /// Returns whether a newer key set could make the token valid.
-    pub(super) const fn is_of_keys(self) -> bool {
+    pub(super) const fn depends_on_keys(self) -> bool {
         matches!(
             self,
             Self::NoKeys
@@ -125,7 +125,7 @@ impl IssuerError {
     }
 
     /// Attaches the offending values.
-    pub(super) fn on(self, detail: impl fmt::Display) -> IssuerRefusal {
+    pub(super) fn with_detail(self, detail: impl fmt::Display) -> IssuerRefusal {
         let detail = detail.to_string();
         // The detail quotes the token, so its length is limited.
         let end = detail.char_indices().nth(DETAIL_MAX).map_or(detail.len(), |(at, _)| at);

@@ -9,23 +9,23 @@ use serde_json::{Map, Number, Value};
 /// Parses an object. A duplicate member at any depth is an error.
 pub(super) fn object(bytes: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(bytes)? {
-        Once(Value::Object(members)) => Ok(members),
-        Once(_) => Err(serde_json::Error::custom("expected an object")),
+        UniqueValue(Value::Object(members)) => Ok(members),
+        UniqueValue(_) => Err(serde_json::Error::custom("expected an object")),
     }
 }
 
 /// A JSON value without duplicate members.
-struct Once(Value);
+struct UniqueValue(Value);
 
-impl<'de> Deserialize<'de> for Once {
+impl<'de> Deserialize<'de> for UniqueValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(OnceVisitor).map(Self)
+        deserializer.deserialize_any(UniqueValueVisitor).map(Self)
     }
 }
 
-struct OnceVisitor;
+struct UniqueValueVisitor;
 
-impl<'de> Visitor<'de> for OnceVisitor {
+impl<'de> Visitor<'de> for UniqueValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,7 +63,7 @@ impl<'de> Visitor<'de> for OnceVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(Once(item)) = items.next_element()? {
+        while let Some(UniqueValue(item)) = items.next_element()? {
             list.push(item);
         }
         Ok(Value::Array(list))
@@ -71,7 +71,7 @@ impl<'de> Visitor<'de> for OnceVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
-        while let Some((name, Once(value))) = members.next_entry::<String, Once>()? {
+        while let Some((name, UniqueValue(value))) = members.next_entry::<String, UniqueValue>()? {
             // [ISS-2] [ISS-8] A node MUST reject a duplicate member at any depth.
             if object.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("member {name:?} stands twice")));

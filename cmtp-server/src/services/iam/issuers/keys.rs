@@ -19,12 +19,12 @@ use crate::config::IssuerAlgorithm;
 /// Keys that tokens may be signed with.
 #[derive(Debug, Default)]
 pub(super) struct KeySet {
-    usable: Vec<Key>,
+    usable: Vec<VerificationKey>,
     listed: Vec<ListedJwk>,
 }
 
 /// A usable verification key.
-struct Key {
+struct VerificationKey {
     kid: Option<String>,
     family: Family,
     /// The key's `alg`, if it is restricted to one algorithm.
@@ -80,7 +80,7 @@ impl KeySet {
         if bytes.len() as u64 > limits::JWKS_MAX {
             return Err(KeySetError::TooLong);
         }
-        let keys = listed(json::object(plain(bytes)?).map_err(KeySetError::Json)?)?;
+        let keys = key_list(json::object(json_text(bytes)?).map_err(KeySetError::Json)?)?;
         if keys.len() as u64 > limits::JWKS_KEYS_MAX {
             return Err(KeySetError::TooMany { count: keys.len() });
         }
@@ -89,9 +89,9 @@ impl KeySet {
             let text = |name| key.get(name).and_then(Value::as_str).map(str::to_owned);
             let kind = [text("kty"), text("crv")].into_iter().flatten().collect::<Vec<_>>();
             let (kid, algorithm, mut kind) = (text("kid"), text("alg"), kind.join(" "));
-            let trouble = match Key::read(key) {
+            let trouble = match VerificationKey::read(key) {
                 Ok(key) => {
-                    kind = key.shown_kind(kind);
+                    kind = key.kind_with_size(kind);
                     read.usable.push(key);
                     None
                 }
@@ -129,47 +129,51 @@ impl KeySet {
         token: &OutsideToken<'_>,
         algorithm: Algorithm,
     ) -> Result<(), IssuerRefusal> {
-        let keys = self.named(token.kid.as_deref(), algorithm)?;
+        let keys = self.candidates(token.kid.as_deref(), algorithm)?;
         let message = token.signed.as_bytes();
         // The library returns an error only if key and algorithm don't fit, which was ruled out
         // above.
-        let is_by = |key: &&Key| {
+        let verifies = |key: &&VerificationKey| {
             jsonwebtoken::crypto::verify(token.signature, message, &key.key, algorithm)
-                .is_ok_and(|is_by| is_by)
+                .is_ok_and(|verifies| verifies)
         };
-        if keys.iter().any(is_by) {
+        if keys.iter().any(verifies) {
             return Ok(());
         }
-        Err(IssuerError::Signature.on(format_args!("{keys:?}, {algorithm:?}")))
+        Err(IssuerError::Signature.with_detail(format_args!("{keys:?}, {algorithm:?}")))
     }
 
     /// [ISS-6] Returns the keys that fit `algorithm` and, if the token has one, match its `kid`.
-    fn named(&self, kid: Option<&str>, algorithm: Algorithm) -> Result<Vec<&Key>, IssuerRefusal> {
-        let is_named = |key: &&Key| kid.is_none() || key.kid.as_deref() == kid;
-        let named: Vec<&Key> = self.usable.iter().filter(is_named).collect();
-        let fitting: Vec<&Key> = named.iter().copied().filter(|it| it.fits(algorithm)).collect();
+    fn candidates(
+        &self,
+        kid: Option<&str>,
+        algorithm: Algorithm,
+    ) -> Result<Vec<&VerificationKey>, IssuerRefusal> {
+        let is_named = |key: &&VerificationKey| kid.is_none() || key.kid.as_deref() == kid;
+        let named: Vec<&VerificationKey> = self.usable.iter().filter(is_named).collect();
+        let fitting: Vec<&VerificationKey> =
+            named.iter().copied().filter(|it| it.fits(algorithm)).collect();
         match (named.as_slice(), fitting.len(), kid) {
             ([], _, None) => Err(IssuerError::KeyNotNamed.into()),
             ([], _, Some(kid)) => {
                 let listed = self.listed.iter().find(|it| it.kid.as_deref() == Some(kid));
                 Err(match listed.and_then(|listed| listed.trouble) {
                     Some(trouble) => IssuerError::UnknownKey
-                        .on(format_args!("kid {kid:?} is passed over: {trouble}")),
-                    None => IssuerError::UnknownKey.on(format_args!("kid {kid:?}")),
+                        .with_detail(format_args!("kid {kid:?} is passed over: {trouble}")),
+                    None => IssuerError::UnknownKey.with_detail(format_args!("kid {kid:?}")),
                 })
             }
             ([key, ..], 0, _) => {
-                Err(IssuerError::KeyMismatch.on(format_args!("{key:?}, {algorithm:?}")))
+                Err(IssuerError::KeyMismatch.with_detail(format_args!("{key:?}, {algorithm:?}")))
             }
-            (_, count, _) if count > TRIED_MAX => {
-                Err(IssuerError::KeyAmbiguous.on(format_args!("{count}, {TRIED_MAX} at most")))
-            }
+            (_, count, _) if count > CANDIDATES_MAX => Err(IssuerError::KeyAmbiguous
+                .with_detail(format_args!("{count}, {CANDIDATES_MAX} at most"))),
             _ => Ok(fitting),
         }
     }
 }
 
-impl Key {
+impl VerificationKey {
     fn read(key: Value) -> Result<Self, KeyTrouble> {
         // [ISS-7] A node MUST NOT use a key that includes its secret part.
         if ["d", "k"].iter().any(|secret| key.get(secret).is_some()) {
@@ -200,7 +204,7 @@ impl Key {
             && self.algorithm.is_none_or(|own| own == algorithm)
     }
 
-    fn shown_kind(&self, kind: String) -> String {
+    fn kind_with_size(&self, kind: String) -> String {
         match self.key.kind() {
             jsonwebtoken::DecodingKeyKind::RsaModulusExponent { n, .. } => {
                 format!("{kind} {}", bits(n))
@@ -210,7 +214,7 @@ impl Key {
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for VerificationKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kid, family) = (self.kid.as_deref().unwrap_or_default(), self.family);
         match self.algorithm {
@@ -221,7 +225,7 @@ impl fmt::Debug for Key {
 }
 
 /// Strips a byte order mark and leading whitespace, and detects common formats that are not JSON.
-fn plain(bytes: &[u8]) -> Result<&[u8], KeySetError> {
+fn json_text(bytes: &[u8]) -> Result<&[u8], KeySetError> {
     let other = |what: &str| Err(KeySetError::Other { what: what.to_owned() });
     // A byte order mark is not part of the text (RFC 8259 section 8.1).
     let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
@@ -247,7 +251,7 @@ fn plain(bytes: &[u8]) -> Result<&[u8], KeySetError> {
 }
 
 /// Returns the keys of a set. A bare JWK is accepted as a set of one.
-fn listed(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
+fn key_list(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
     match set.remove("keys") {
         Some(Value::Array(keys)) => Ok(keys),
         None if set.contains_key("kty") => Ok(vec![Value::Object(set)]),
@@ -421,7 +425,7 @@ fn bits(number: &[u8]) -> usize {
 
 /// [ISS-6] Maximum number of keys to try for one signature. Several can match if an issuer omits or
 /// reuses `kid`.
-const TRIED_MAX: usize = 8;
+const CANDIDATES_MAX: usize = 8;
 const RSA_BITS_MIN: usize = 2_048;
 const RSA_BITS_MAX: usize = 8_192;
 /// Prefix of an uncompressed point: SEC 1, section 2.3.3.

@@ -22,9 +22,9 @@ use crate::config::KeySource;
 #[derive(Debug)]
 pub(super) enum Source {
     /// A file, checked for changes whenever a token arrives.
-    File { issuer: String, path: PathBuf, read: Mutex<FileKeys> },
+    File { issuer: String, path: PathBuf, cache: Mutex<FileKeys> },
     /// A URL, polled by a thread that exits when this is dropped.
-    Url { known: Arc<Known>, wake: SyncSender<()> },
+    Url { state: Arc<FetchState>, wake: SyncSender<()> },
 }
 
 impl Source {
@@ -32,27 +32,27 @@ impl Source {
     pub(super) fn open(
         issuer: &str,
         source: &KeySource,
-        pace: AskingPace,
+        schedule: FetchSchedule,
     ) -> Result<Self, KeySetError> {
         match source {
             KeySource::File(path) => {
                 let (stamp, keys) = (stamp(path), Arc::new(read(path)?));
-                let read = Mutex::new(FileKeys { stamp, keys, trouble: None });
-                Ok(Self::File { issuer: issuer.to_owned(), path: path.clone(), read })
+                let cache = Mutex::new(FileKeys { stamp, keys, trouble: None });
+                Ok(Self::File { issuer: issuer.to_owned(), path: path.clone(), cache })
             }
             KeySource::Url(url) => {
-                let known = Arc::new(Known::new(pace.least));
+                let state = Arc::new(FetchState::new(schedule.min_interval));
                 let (wake, woken) = mpsc::sync_channel(1);
-                let asking = Asking {
+                let fetcher = Fetcher {
                     issuer: issuer.to_owned(),
                     url: url.clone(),
-                    agent: agent(url, pace.timeout),
-                    known: Arc::clone(&known),
-                    pace,
+                    agent: agent(url, schedule.timeout),
+                    state: Arc::clone(&state),
+                    schedule,
                 };
                 let thread = thread::Builder::new().name("cmtpd-issuer".to_owned());
-                thread.spawn(move || asking.run(&woken)).map_err(KeySetError::Thread)?;
-                Ok(Self::Url { known, wake })
+                thread.spawn(move || fetcher.run(&woken)).map_err(KeySetError::Thread)?;
+                Ok(Self::Url { state, wake })
             }
         }
     }
@@ -61,31 +61,31 @@ impl Source {
     /// network.
     pub(super) fn keys(&self) -> Option<Arc<KeySet>> {
         match self {
-            Self::File { issuer, path, read } => {
-                let mut read = read.lock().unwrap_or_else(PoisonError::into_inner);
-                read.look(issuer, path);
-                Some(Arc::clone(&read.keys))
+            Self::File { issuer, path, cache } => {
+                let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+                cache.refresh(issuer, path);
+                Some(Arc::clone(&cache.keys))
             }
-            Self::Url { known, .. } => known.keys(),
+            Self::Url { state, .. } => state.keys(),
         }
     }
 
     /// Returns the error of the last attempt to load the keys, if it failed.
     pub(super) fn trouble(&self) -> Option<String> {
         match self {
-            Self::File { issuer, path, read } => {
-                let mut read = read.lock().unwrap_or_else(PoisonError::into_inner);
-                read.look(issuer, path);
-                read.trouble.clone()
+            Self::File { issuer, path, cache } => {
+                let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+                cache.refresh(issuer, path);
+                cache.trouble.clone()
             }
-            Self::Url { known, .. } => known.trouble(),
+            Self::Url { state, .. } => state.trouble(),
         }
     }
 
     /// Triggers a fetch because a token matched no known key, subject to a rate limit.
-    pub(super) fn look_again(&self) {
-        if let Self::Url { known, wake } = self
-            && known.looks.send_if_modified(|looks| looks.want(Instant::now()))
+    pub(super) fn request_fetch(&self) {
+        if let Self::Url { state, wake } = self
+            && state.progress.send_if_modified(|progress| progress.request(Instant::now()))
         {
             // Fails only if a wakeup is already pending or the thread has exited.
             let _woken = wake.try_send(());
@@ -93,21 +93,21 @@ impl Source {
     }
 
     /// Returns the number of completed fetches.
-    pub(super) fn looks(&self) -> u64 {
+    pub(super) fn fetch_count(&self) -> u64 {
         match self {
             Self::File { .. } => 0,
-            Self::Url { known, .. } => known.looks.borrow().ended,
+            Self::Url { state, .. } => state.progress.borrow().completed,
         }
     }
 
     /// Waits for the fetch that a token triggered, if any.
-    pub(super) async fn looked(&self) {
-        let Self::Url { known, .. } = self else { return };
-        let mut looks = known.looks.subscribe();
-        let wanted = looks.borrow().wanted;
-        let looked = looks.wait_for(|looks| looks.ended >= wanted);
+    pub(super) async fn wait_for_fetch(&self) {
+        let Self::Url { state, .. } = self else { return };
+        let mut progress = state.progress.subscribe();
+        let wanted = progress.borrow().wanted;
+        let completed = progress.wait_for(|progress| progress.completed >= wanted);
         // A slower fetch still benefits the next token.
-        let _in_time = tokio::time::timeout(PATIENCE, looked).await;
+        let _in_time = tokio::time::timeout(LOGIN_TIMEOUT, completed).await;
     }
 }
 
@@ -121,7 +121,7 @@ pub(super) struct FileKeys {
 
 impl FileKeys {
     /// Rereads the file if its stamp has changed.
-    fn look(&mut self, issuer: &str, path: &Path) {
+    fn refresh(&mut self, issuer: &str, path: &Path) {
         let now = stamp(path);
         if now == self.stamp {
             return;
@@ -135,7 +135,7 @@ impl FileKeys {
             }
             Err(error) => {
                 self.trouble = Some(error.to_string());
-                tracing::warn!(issuer, path = %path.display(), %error, "{STAY}");
+                tracing::warn!(issuer, path = %path.display(), %error, "{LOAD_FAILED}");
             }
         }
     }
@@ -151,23 +151,33 @@ fn stamp(path: &Path) -> Option<Stamp> {
 
 /// The latest results of the fetch thread.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct FetchState {
     keys: Mutex<Option<Arc<KeySet>>>,
     trouble: Mutex<Option<String>>,
-    looks: watch::Sender<Looks>,
+    progress: watch::Sender<FetchProgress>,
 }
 
-impl Known {
-    fn new(least: Duration) -> Self {
-        let looks = Looks { begun: 0, ended: 0, wanted: 1, next: Instant::now(), least };
-        Self { keys: Mutex::default(), trouble: Mutex::default(), looks: watch::Sender::new(looks) }
+impl FetchState {
+    fn new(min_interval: Duration) -> Self {
+        let progress = FetchProgress {
+            started: 0,
+            completed: 0,
+            wanted: 1,
+            next: Instant::now(),
+            min_interval,
+        };
+        Self {
+            keys: Mutex::default(),
+            trouble: Mutex::default(),
+            progress: watch::Sender::new(progress),
+        }
     }
 
     fn keys(&self) -> Option<Arc<KeySet>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn take(&self, keys: KeySet) {
+    fn set_keys(&self, keys: KeySet) {
         *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
     }
 
@@ -176,79 +186,80 @@ impl Known {
     }
 
     /// Replaces the current error and returns the previous one.
-    fn note(&self, trouble: Option<String>) -> Option<String> {
-        let mut noted = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut noted, trouble)
+    fn replace_trouble(&self, trouble: Option<String>) -> Option<String> {
+        let mut current = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut current, trouble)
     }
 }
 
 /// Fetch counters, and the rate limit for fetches that tokens trigger.
 #[derive(Clone, Copy, Debug)]
-struct Looks {
-    begun: u64,
-    ended: u64,
+struct FetchProgress {
+    started: u64,
+    completed: u64,
     /// Number of the fetch that logins wait for. It starts after the trigger, so it sees the new
     /// key.
     wanted: u64,
     /// The time at which the full burst is available again.
     next: Instant,
-    least: Duration,
+    min_interval: Duration,
 }
 
-impl Looks {
+impl FetchProgress {
     /// Requests a fetch, and returns whether a new one was scheduled.
-    fn want(&mut self, now: Instant) -> bool {
+    fn request(&mut self, now: Instant) -> bool {
         // A fetch is already scheduled.
-        if self.wanted > self.begun {
+        if self.wanted > self.started {
             return false;
         }
         // [ISS-16] Fetches are `jwks-interval-min` apart, except for a small burst.
-        let next = self.next.max(now) + self.least;
-        if next > now + self.least * AT_ONCE {
+        let next = self.next.max(now) + self.min_interval;
+        if next > now + self.min_interval * FETCH_BURST {
             return false;
         }
-        (self.next, self.wanted) = (next, self.begun + 1);
+        (self.next, self.wanted) = (next, self.started + 1);
         true
     }
 }
 
 /// Timing of key set fetches.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AskingPace {
+pub(super) struct FetchSchedule {
     /// Interval between regular fetches.
-    pub(super) every: Duration,
+    pub(super) interval: Duration,
     /// Interval after a failed fetch, and between fetches that tokens trigger.
-    pub(super) least: Duration,
+    pub(super) min_interval: Duration,
     /// Timeout of one fetch.
     pub(super) timeout: Duration,
 }
 
-impl Default for AskingPace {
+impl Default for FetchSchedule {
     fn default() -> Self {
         Self {
-            every: Duration::from_secs(limits::JWKS_INTERVAL),
-            least: Duration::from_secs(limits::JWKS_INTERVAL_MIN),
+            interval: Duration::from_secs(limits::JWKS_INTERVAL),
+            min_interval: Duration::from_secs(limits::JWKS_INTERVAL_MIN),
             timeout: Duration::from_secs(limits::JWKS_TIMEOUT),
         }
     }
 }
 
 /// The thread that polls a URL.
-struct Asking {
+struct Fetcher {
     issuer: String,
     url: String,
     agent: Agent,
-    known: Arc<Known>,
-    pace: AskingPace,
+    state: Arc<FetchState>,
+    schedule: FetchSchedule,
 }
 
-impl Asking {
+impl Fetcher {
     /// Fetches at startup, periodically and when woken. Returns when the sender is dropped.
     fn run(self, woken: &Receiver<()>) {
         loop {
-            self.known.looks.send_modify(|looks| looks.begun += 1);
-            let wait = if self.ask() { self.pace.every } else { self.pace.least };
-            self.known.looks.send_modify(|looks| looks.ended = looks.begun);
+            self.state.progress.send_modify(|progress| progress.started += 1);
+            let wait =
+                if self.fetch_once() { self.schedule.interval } else { self.schedule.min_interval };
+            self.state.progress.send_modify(|progress| progress.completed = progress.started);
             match woken.recv_timeout(wait) {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -256,23 +267,23 @@ impl Asking {
         }
     }
 
-    fn ask(&self) -> bool {
-        let got = fetch(&self.agent, &self.url);
+    fn fetch_once(&self) -> bool {
+        let fetched = fetch(&self.agent, &self.url);
         let (issuer, url) = (&self.issuer, &self.url);
-        match got {
+        match fetched {
             Ok(keys) => {
-                let was_wrong = self.known.note(None).is_some();
-                if self.known.keys().is_none() || was_wrong {
+                let had_failed = self.state.replace_trouble(None).is_some();
+                if self.state.keys().is_none() || had_failed {
                     tracing::info!(issuer, keys = keys.len(), "the keys of an issuer were got");
                 }
-                self.known.take(keys);
+                self.state.set_keys(keys);
                 true
             }
             Err(error) => {
                 let trouble = Some(error.to_string());
                 // Log a repeated error only once.
-                if self.known.note(trouble.clone()) != trouble {
-                    tracing::warn!(issuer, url, %error, "{STAY}");
+                if self.state.replace_trouble(trouble.clone()) != trouble {
+                    tracing::warn!(issuer, url, %error, "{LOAD_FAILED}");
                 }
                 false
             }
@@ -281,10 +292,10 @@ impl Asking {
 }
 
 /// Loads the current keys, blocking until done.
-pub(super) fn look(source: &KeySource) -> Result<KeySet, KeySetError> {
+pub(super) fn load(source: &KeySource) -> Result<KeySet, KeySetError> {
     match source {
         KeySource::File(path) => read(path),
-        KeySource::Url(url) => fetch(&agent(url, AskingPace::default().timeout), url),
+        KeySource::Url(url) => fetch(&agent(url, FetchSchedule::default().timeout), url),
     }
 }
 
@@ -332,7 +343,7 @@ fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
 
 /// Burst size of fetches that tokens trigger. A key rotation is picked up immediately, but a flood
 /// of tokens with unknown keys soon causes only one fetch per `jwks-interval-min`.
-const AT_ONCE: u32 = 5;
+const FETCH_BURST: u32 = 5;
 /// Maximum time that a login waits for an issuer's new keys.
-const PATIENCE: Duration = Duration::from_secs(5);
-const STAY: &str = "the keys of an issuer can't be had; those of before stay in force";
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+const LOAD_FAILED: &str = "the keys of an issuer can't be had; those of before stay in force";

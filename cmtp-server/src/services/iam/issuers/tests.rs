@@ -15,7 +15,7 @@ use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use self::forge::{Forge, Secret, b64, jwk_of, rsa, rsa_also};
+use self::forge::{Forge, Secret, b64, jwk_of, other_rsa, rsa};
 use super::keys::{KeySet, KeySetError, KeyTrouble};
 use super::{IssuerCheck, IssuerError, Issuers};
 use crate::config::Config;
@@ -31,10 +31,10 @@ fn persona() -> PublicKey {
 }
 
 /// Returns a configuration with one issuer, whose keys are in a file in the data directory.
-fn config(folder: &Path, more: &str) -> Config {
-    let jwks = folder.join("corp.jwks.json");
+fn config(dir: &Path, more: &str) -> Config {
+    let jwks = dir.join("corp.jwks.json");
     let config = format!(
-        "data = {folder:?}\n[[issuer]]\nname = \"corp\"\niss = \"https://login.example\"\naudience = \"cmtp-node-1\"\n\
+        "data = {dir:?}\n[[issuer]]\nname = \"corp\"\niss = \"https://login.example\"\naudience = \"cmtp-node-1\"\n\
          algorithms = [\"RS256\", \"RS384\", \"PS256\", \"ES256\", \"EdDSA\"]\njwks = {jwks:?}\ngroups = \"groups\"\n\
          attributes = {{ department = \"dept\", level = \"level\" }}\nmax-age = 600\n{more}"
     );
@@ -42,10 +42,10 @@ fn config(folder: &Path, more: &str) -> Config {
 }
 
 fn open(keys: &Value) -> (TempDir, Issuers) {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("corp.jwks.json"), keys.to_string()).unwrap();
-    let issuers = Issuers::open(&config(folder.path(), "")).unwrap();
-    (folder, issuers)
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("corp.jwks.json"), keys.to_string()).unwrap();
+    let issuers = Issuers::open(&config(dir.path(), "")).unwrap();
+    (dir, issuers)
 }
 
 fn verify(issuers: &Issuers, token: &str) -> Result<Subject, IssuerError> {
@@ -94,8 +94,8 @@ fn keys() -> Value {
 }
 
 #[test]
-fn what_an_issuer_signs_is_taken() {
-    let (_folder, issuers) = open(&keys());
+fn accepts_valid_tokens() {
+    let (_dir, issuers) = open(&keys());
     assert_eq!(issuers.names().collect::<Vec<_>>(), ["corp"]);
     let nested = json!({ "realm_access": { "roles": ["a"] }, "x.y": ["b"], "x": { "y": ["c"] }, "scope": "read write",
         "resource_access": { "app": { "roles": ["other"] }, "app.example": { "roles": ["e"] } } });
@@ -145,9 +145,9 @@ fn what_an_issuer_signs_is_taken() {
         ("no groups were left out", plain().claim("hasgroups", false)),
         ("another claim is elsewhere", plain().claim("_claim_names", json!({ "address": "src1" }))),
     ];
-    for (what, forge) in table {
+    for (case, forge) in table {
         let found = verify(&issuers, &forge.token());
-        assert_eq!(found, Ok(groups(&["staff"])), "{what}");
+        assert_eq!(found, Ok(groups(&["staff"])), "{case}");
     }
     // [ISS-13]
     for none in [plain().without("groups"), plain().claim("groups", Value::Null)] {
@@ -162,8 +162,8 @@ fn what_an_issuer_signs_is_taken() {
     let found = verify(&issuers, &plain().claim("groups", json!(ids)).token()).unwrap();
     assert_eq!(found.groups.len(), 200);
     assert!(verify(&issuers, &plain().claim("groups", json!(["x".repeat(251)])).token()).is_ok());
-    let told = plain().claim("dept", "Räder & Söhne").claim("level", 7);
-    let found = verify(&issuers, &told.token()).unwrap().attributes;
+    let with_attributes = plain().claim("dept", "Räder & Söhne").claim("level", 7);
+    let found = verify(&issuers, &with_attributes.token()).unwrap().attributes;
     assert_eq!(
         found.into_iter().collect::<Vec<_>>(),
         [
@@ -176,8 +176,8 @@ fn what_an_issuer_signs_is_taken() {
     let none = plain().claim("level", Value::Null).token();
     assert!(verify(&issuers, &none).unwrap().attributes.is_empty());
 
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("corp.jwks.json"), keys().to_string()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("corp.jwks.json"), keys().to_string()).unwrap();
     for (path, expected) in [
         ("realm_access.roles", &["a"][..]),
         ("x.y", &["b"]),
@@ -187,7 +187,7 @@ fn what_an_issuer_signs_is_taken() {
         ("resource_access.app.example.roles", &["e"]),
         ("resource_access.app.roles", &["other"]),
     ] {
-        let mut config = config(folder.path(), "");
+        let mut config = config(dir.path(), "");
         config.issuers[0].groups = Some(path.to_owned());
         let issuers = Issuers::open(&config).unwrap();
         let mut forge = plain();
@@ -197,15 +197,15 @@ fn what_an_issuer_signs_is_taken() {
 }
 
 #[test]
-fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
+fn rejects_invalid_tokens_with_the_right_error() {
     use IssuerError as E;
-    let (_folder, issuers) = open(&keys());
+    let (_dir, issuers) = open(&keys());
     let plain = || Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").header("kid", "ed");
     let by = |kid: &'static str, alg: &'static str, key: Secret| {
         Forge::new(key).header("alg", alg).header("kid", kid)
     };
-    let head = |header: &str| plain().token_of(header, &plain().claims_text());
-    let says = |claims: &str| plain().token_of(&plain().header_text(), claims);
+    let with_header = |header: &str| plain().token_of(header, &plain().claims_text());
+    let with_claims = |claims: &str| plain().token_of(&plain().header_text(), claims);
     let good = plain().token();
     let (signed, signature) = good.rsplit_once('.').unwrap();
     let parts: Vec<&str> = good.split('.').collect();
@@ -240,29 +240,29 @@ fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
             E::Encoding,
         ),
         ("white space", format!("{good}\n"), E::Encoding),
-        ("no JSON", head("hello"), E::Json),
-        ("a list as header", head("[]"), E::Json),
-        ("a list as claims", says("[]"), E::Json),
-        ("alg twice", head(r#"{"alg":"EdDSA","kid":"ed","alg":"none"}"#), E::Json),
+        ("no JSON", with_header("hello"), E::Json),
+        ("a list as header", with_header("[]"), E::Json),
+        ("a list as claims", with_claims("[]"), E::Json),
+        ("alg twice", with_header(r#"{"alg":"EdDSA","kid":"ed","alg":"none"}"#), E::Json),
         (
             "a claim twice",
-            says(&plain().claims_text().replacen('{', r#"{"groups":["root"],"#, 1)),
+            with_claims(&plain().claims_text().replacen('{', r#"{"groups":["root"],"#, 1)),
             E::Json,
         ),
         (
             "a claim twice, escaped",
-            says(&plain().claims_text().replacen('{', r#"{"gr\u006fups":["root"],"#, 1)),
+            with_claims(&plain().claims_text().replacen('{', r#"{"gr\u006fups":["root"],"#, 1)),
             E::Json,
         ),
         (
             "a member twice, deep in a list",
-            says(&plain().claims_text().replacen('{', r#"{"a":[{"b":1,"b":2}],"#, 1)),
+            with_claims(&plain().claims_text().replacen('{', r#"{"a":[{"b":1,"b":2}],"#, 1)),
             E::Json,
         ),
-        ("something behind", says(&format!("{} x", plain().claims_text())), E::Json),
+        ("something behind", with_claims(&format!("{} x", plain().claims_text())), E::Json),
         (
             "nested too deep",
-            says(&format!("{{\"a\":{}{}}}", "[".repeat(200), "]".repeat(200))),
+            with_claims(&format!("{{\"a\":{}{}}}", "[".repeat(200), "]".repeat(200))),
             E::Json,
         ),
         ("no UTF-8", format!("{}.{}.{}", parts[0], b64(b"{\"a\":\"\xff\"}"), parts[2]), E::Json),
@@ -347,7 +347,7 @@ fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
             E::Signature,
         ),
         ("another EC key", by("es", "ES256", Secret::es256(2)).token(), E::Signature),
-        ("another RSA key", by("rsa", "RS256", rsa_also()).token(), E::Signature),
+        ("another RSA key", by("rsa", "RS256", other_rsa()).token(), E::Signature),
         (
             "PS256, said to be RS256",
             by("rsa", "RS256", rsa()).signed_as("PS256").token(),
@@ -394,7 +394,7 @@ fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
         ("nbf is null", times("nbf", Value::Null), E::Times),
         (
             "beyond 64 bits",
-            says(&plain().claims_text().replace("1800000300", "18446744073709551616")),
+            with_claims(&plain().claims_text().replace("1800000300", "18446744073709551616")),
             E::Times,
         ),
         ("made in the future", times("iat", json!(NOW + 61)), E::NotYet),
@@ -473,8 +473,8 @@ fn what_no_issuer_should_sign_is_refused_each_by_its_reason() {
         ("an escape in an attribute", plain().claim("dept", "\u{1b}[2J").token(), E::Attribute),
     ];
     println!("{} bad tokens", table.len());
-    for (what, token, error) in &table {
-        assert_eq!(verify(&issuers, token), Err(*error), "{what}");
+    for (case, token, error) in &table {
+        assert_eq!(verify(&issuers, token), Err(*error), "{case}");
     }
     assert_eq!(verify(&Issuers::default(), &good), Err(E::Issuer));
     assert!(verify(&issuers, &good).is_ok());
@@ -493,7 +493,7 @@ fn stray(text: &str) -> String {
 }
 
 #[test]
-fn a_key_that_can_not_be_used_is_passed_over_and_says_why() {
+fn ignores_unusable_keys_with_a_reason() {
     // [ISS-7]
     let set = KeySet::parse(keys().to_string().as_bytes()).unwrap();
     let named =
@@ -532,7 +532,7 @@ fn a_key_that_can_not_be_used_is_passed_over_and_says_why() {
 }
 
 #[test]
-fn a_key_set_is_bounded_and_taken_as_a_whole() {
+fn rejects_oversized_or_malformed_key_sets() {
     // [ISS-8]
     let keys =
         |count| json!({ "keys": vec![jwk_of(&Secret::ed25519(1), "ed"); count] }).to_string();
@@ -553,14 +553,14 @@ fn a_key_set_is_bounded_and_taken_as_a_whole() {
 }
 
 #[test]
-fn a_key_set_is_read_as_people_save_it() {
+fn accepts_or_explains_common_file_formats() {
     // [ISS-8]
     let key = jwk_of(&Secret::ed25519(1), "ed");
     let set = serde_json::to_string_pretty(&json!({ "keys": [key] })).unwrap();
     let utf_16 = |text: &str, of: fn(u16) -> [u8; 2]| -> Vec<u8> {
         text.encode_utf16().flat_map(of).collect()
     };
-    for (what, text) in [
+    for (case, text) in [
         ("as it is", set.clone()),
         ("by Notepad", format!("\u{feff}{set}")),
         ("on Windows", set.replace('\n', "\r\n") + "\r\n"),
@@ -568,12 +568,12 @@ fn a_key_set_is_read_as_people_save_it() {
         ("the key alone", key.to_string()),
         ("the key alone, by Notepad", format!("\u{feff}{key}\r\n")),
     ] {
-        let read = KeySet::parse(text.as_bytes()).unwrap_or_else(|error| panic!("{what}: {error}"));
-        assert_eq!((read.len(), read.listed()[0].kid.as_deref()), (1, Some("ed")), "{what}");
+        let read = KeySet::parse(text.as_bytes()).unwrap_or_else(|error| panic!("{case}: {error}"));
+        assert_eq!((read.len(), read.listed()[0].kid.as_deref()), (1, Some("ed")), "{case}");
     }
     let pem = "-----BEGIN PUBLIC KEY-----\nMCow\n-----END PUBLIC KEY-----\n";
     let found = r#"{"issuer":"https://login.example","jwks_uri":"https://login.example/keys"}"#;
-    for (bytes, says) in [
+    for (bytes, fragment) in [
         (utf_16(&format!("\u{feff}{set}"), u16::to_le_bytes), "it is UTF-16"),
         (utf_16(&format!("\u{feff}{set}"), u16::to_be_bytes), "it is UTF-16"),
         (utf_16(&set, u16::to_le_bytes), "save it as UTF-8"),
@@ -584,21 +584,21 @@ fn a_key_set_is_read_as_people_save_it() {
         (found.into(), "its keys are at https://login.example/keys"),
         (json!([key]).to_string().into(), "expected a JWK Set"),
     ] {
-        let said = KeySet::parse(&bytes).unwrap_err().to_string();
-        assert!(said.contains(says), "{says}: {said}");
+        let message = KeySet::parse(&bytes).unwrap_err().to_string();
+        assert!(message.contains(fragment), "{fragment}: {message}");
     }
 }
 
 #[test]
-fn a_token_without_kid_is_by_any_key_that_fits() {
+fn token_without_kid_matches_any_fitting_key() {
     // [ISS-6] Unusable keys do not count.
     let only = json!({ "keys": [keys()["keys"][9], jwk_of(&Secret::ed25519(1), "ed")] });
-    let (_folder, issuers) = open(&only);
+    let (_dir, issuers) = open(&only);
     let forge = || Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").without_header("kid");
     assert!(verify(&issuers, &forge().token()).is_ok());
     let other = Forge::new(Secret::es256(1)).header("alg", "ES256").without_header("kid");
     assert_eq!(verify(&issuers, &other.token()), Err(IssuerError::KeyMismatch));
-    let (_folder, issuers) = open(&json!({ "keys": [] }));
+    let (_dir, issuers) = open(&json!({ "keys": [] }));
     assert_eq!(verify(&issuers, &forge().token()), Err(IssuerError::KeyNotNamed));
     // An issuer without `kid`s: first during a rotation, then with too many keys.
     let unnamed = |seed| {
@@ -606,23 +606,23 @@ fn a_token_without_kid_is_by_any_key_that_fits() {
         key.as_object_mut().unwrap().remove("kid");
         key
     };
-    let (_folder, issuers) = open(&json!({ "keys": [unnamed(2), unnamed(1)] }));
+    let (_dir, issuers) = open(&json!({ "keys": [unnamed(2), unnamed(1)] }));
     assert!(verify(&issuers, &forge().token()).is_ok());
-    let (_folder, issuers) = open(&json!({ "keys": (1..=9).map(unnamed).collect::<Vec<_>>() }));
+    let (_dir, issuers) = open(&json!({ "keys": (1..=9).map(unnamed).collect::<Vec<_>>() }));
     assert_eq!(verify(&issuers, &forge().token()), Err(IssuerError::KeyAmbiguous));
 }
 
 #[test]
-fn several_issuers_are_joined_and_do_not_contradict_each_other() {
+fn merges_issuers_and_rejects_conflicts() {
     // [ISS-14]
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("corp.jwks.json"), keys().to_string()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("corp.jwks.json"), keys().to_string()).unwrap();
     let other = format!(
         "[[issuer]]\nname = \"school\"\niss = \"school\"\naudience = \"cmtp-node-1\"\nalgorithms = [\"EdDSA\"]\njwks = {:?}\n\
          groups = \"groups\"\nattributes = {{ department = \"faculty\" }}\nbind = \"none\"\n",
-        folder.path().join("corp.jwks.json")
+        dir.path().join("corp.jwks.json")
     );
-    let issuers = Issuers::open(&config(folder.path(), &other)).unwrap();
+    let issuers = Issuers::open(&config(dir.path(), &other)).unwrap();
     assert_eq!(issuers.names().collect::<Vec<_>>(), ["corp", "school"]);
     let plain = || Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").header("kid", "ed");
     let school = || plain().claim("iss", "school").without("nonce");
@@ -653,11 +653,11 @@ fn several_issuers_are_joined_and_do_not_contradict_each_other() {
 }
 
 #[test]
-fn an_operator_sees_values_and_a_peer_none() {
+fn only_the_operator_sees_error_details() {
     // [ISS-15] The node's error has no values; the operator's check includes them.
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("corp.jwks.json"), keys().to_string()).unwrap();
-    let check = IssuerCheck::new(&config(folder.path(), "").issuers[0]).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("corp.jwks.json"), keys().to_string()).unwrap();
+    let check = IssuerCheck::new(&config(dir.path(), "").issuers[0]).unwrap();
     // A key that fits none of the issuer's algorithms is ignored.
     let trouble = |kid: &str| {
         check.keys().iter().find(|key| key.kid.as_deref() == Some(kid)).unwrap().trouble
@@ -668,7 +668,7 @@ fn an_operator_sees_values_and_a_peer_none() {
     let now = NOW * 1_000_000;
     // Without a persona, the nonce is not checked.
     assert!(check.judge(&plain().without("nonce").token(), None, now).is_ok());
-    for (forge, says) in [
+    for (forge, fragment) in [
         (plain().claim("iss", "x"), "from another issuer: iss is \"x\", not https://login.example"),
         (plain().claim("aud", "x"), "made for another audience: aud is \"x\", not \"cmtp-node-1\""),
         (plain().claim("exp", NOW - 90), "expired: 90 s ago"),
@@ -687,19 +687,19 @@ fn an_operator_sees_values_and_a_peer_none() {
         (plain().claim("nonce", "x"), "not that of the persona: \"x\", not \""),
         (plain().claim("dept", json!("x".repeat(9_000))), "xxx…"),
     ] {
-        let said = check.judge(&forge.token(), Some(&persona()), now).unwrap_err().to_string();
-        assert!(said.contains(says), "{says}: {said}");
-        assert!(said.len() < 600, "{said}");
+        let message = check.judge(&forge.token(), Some(&persona()), now).unwrap_err().to_string();
+        assert!(message.contains(fragment), "{fragment}: {message}");
+        assert!(message.len() < 600, "{message}");
     }
 }
 
 #[test]
-fn a_file_is_read_again_when_it_changed_and_the_old_keys_stay_where_that_fails() {
+fn reloads_a_changed_file_and_retains_old_keys_on_error() {
     let of = |seed, kid| json!({ "keys": [jwk_of(&Secret::ed25519(seed), kid)] });
-    let (folder, issuers) = open(&of(1, "a"));
-    let path = folder.path().join("corp.jwks.json");
+    let (dir, issuers) = open(&of(1, "a"));
+    let path = dir.path().join("corp.jwks.json");
     let put = |text: &str| {
-        let new = folder.path().join("new");
+        let new = dir.path().join("new");
         fs::write(&new, text).unwrap();
         fs::rename(&new, &path).unwrap();
     };
@@ -727,11 +727,11 @@ fn a_file_is_read_again_when_it_changed_and_the_old_keys_stay_where_that_fails()
 }
 
 #[test]
-fn a_file_that_can_not_be_used_at_the_start_is_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("corp.jwks.json");
-    let open = || Issuers::open(&config(folder.path(), "")).unwrap_err().to_string();
-    for (text, says) in [
+fn reports_an_unusable_key_file_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("corp.jwks.json");
+    let open = || Issuers::open(&config(dir.path(), "")).unwrap_err().to_string();
+    for (text, fragment) in [
         (None, "No such file"),
         (Some("<html>"), "expected a JWK Set"),
         (Some("{}"), "no list `keys`"),
@@ -740,7 +740,7 @@ fn a_file_that_can_not_be_used_at_the_start_is_named() {
             fs::write(&path, text).unwrap();
         }
         let error = open();
-        assert!(error.contains("issuer \"corp\": key set") && error.contains(says), "{error}");
+        assert!(error.contains("issuer \"corp\": key set") && error.contains(fragment), "{error}");
     }
     fs::remove_file(&path).unwrap();
     fs::create_dir(&path).unwrap();
@@ -748,13 +748,13 @@ fn a_file_that_can_not_be_used_at_the_start_is_named() {
 }
 
 #[tokio::test]
-async fn a_reload_takes_new_issuers_over() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("corp.jwks.json"), keys().to_string()).unwrap();
+async fn reload_adds_new_issuers() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("corp.jwks.json"), keys().to_string()).unwrap();
     let (before, more) = (
-        config(folder.path(), ""),
+        config(dir.path(), ""),
         config(
-            folder.path(),
+            dir.path(),
             "[[issuer]]\nname = \"x\"\niss = \"x\"\naudience = \"x\"\nalgorithms = [\"ES256\"]\njwks = \"http://127.0.0.1:1/\"",
         ),
     );

@@ -24,13 +24,16 @@ impl<'a> OutsideToken<'a> {
         // [ISS-2] A node MUST reject a token longer than `outside-token-max`.
         if token.len() as u64 > limits::OUTSIDE_TOKEN_MAX {
             let (length, max) = (token.len(), limits::OUTSIDE_TOKEN_MAX);
-            return Err(IssuerError::TooLong.on(format_args!("{length} bytes, {max} at most")));
+            return Err(
+                IssuerError::TooLong.with_detail(format_args!("{length} bytes, {max} at most"))
+            );
         }
         let parts: Vec<&str> = token.split('.').collect();
         let ([header, claims, signature], Some((signed, _))) =
             (parts.as_slice(), token.rsplit_once('.'))
         else {
-            return Err(IssuerError::Encoding.on(format_args!("parts: {}, and not 3", parts.len())));
+            return Err(IssuerError::Encoding
+                .with_detail(format_args!("parts: {}, and not 3", parts.len())));
         };
         let header = decode("header", header)?;
         let claims = decode("claims", claims)?;
@@ -40,43 +43,47 @@ impl<'a> OutsideToken<'a> {
         let text = |name: &'static str| match header.get(name) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.clone())),
-            Some(other) => Err(IssuerError::Header.on(format_args!("{name} is {other}"))),
+            Some(other) => Err(IssuerError::Header.with_detail(format_args!("{name} is {other}"))),
         };
-        let algorithm = text("alg")?.ok_or_else(|| IssuerError::Header.on("alg is missing"))?;
+        let algorithm =
+            text("alg")?.ok_or_else(|| IssuerError::Header.with_detail("alg is missing"))?;
         let kid = text("kid")?;
         Ok(Self { algorithm, kid, claims: object("claims", &claims)?, signed, signature })
     }
 
     /// [ISS-4] Returns whether the `iss` claim equals `iss` byte for byte.
-    pub(super) fn is_of(&self, iss: &str) -> bool {
+    pub(super) fn is_issued_by(&self, iss: &str) -> bool {
         self.claims.get("iss").and_then(Value::as_str) == Some(iss)
     }
 
-    pub(super) fn refuse_issuer(&self, wanted: &str) -> IssuerRefusal {
-        IssuerError::Issuer
-            .on(format_args!("iss is {}, not {wanted}", shown(self.claims.get("iss"))))
+    pub(super) fn wrong_issuer(&self, wanted: &str) -> IssuerRefusal {
+        IssuerError::Issuer.with_detail(format_args!(
+            "iss is {}, not {wanted}",
+            display_claim(self.claims.get("iss"))
+        ))
     }
 }
 
 /// Formats a claim for an error message.
-pub(super) fn shown(claim: Option<&Value>) -> String {
+pub(super) fn display_claim(claim: Option<&Value>) -> String {
     claim.map_or_else(|| "missing".to_owned(), Value::to_string)
 }
 
 fn decode(name: &str, part: &str) -> Result<Vec<u8>, IssuerRefusal> {
     // [ISS-2] Canonical base64url without padding. This decoder rejects stray bits.
     let decoded = BASE64URL_NOPAD.decode(part.as_bytes());
-    decoded.map_err(|error| IssuerError::Encoding.on(format_args!("{name}: {error}")))
+    decoded.map_err(|error| IssuerError::Encoding.with_detail(format_args!("{name}: {error}")))
 }
 
 fn object(name: &str, bytes: &[u8]) -> Result<Map<String, Value>, IssuerRefusal> {
-    json::object(bytes).map_err(|error| IssuerError::Json.on(format_args!("{name}: {error}")))
+    json::object(bytes)
+        .map_err(|error| IssuerError::Json.with_detail(format_args!("{name}: {error}")))
 }
 
 fn check_header(header: &Map<String, Value>) -> Result<(), IssuerRefusal> {
     // [ISS-3] A node MUST reject a header with any of these members.
-    if let Some(member) = NEVER.iter().find(|member| header.contains_key(**member)) {
-        return Err(IssuerError::Header.on(member));
+    if let Some(member) = FORBIDDEN_MEMBERS.iter().find(|member| header.contains_key(**member)) {
+        return Err(IssuerError::Header.with_detail(member));
     }
     let is_known = match header.get("typ") {
         None => true,
@@ -87,10 +94,14 @@ fn check_header(header: &Map<String, Value>) -> Result<(), IssuerRefusal> {
         Some(_) => false,
     };
     // [ISS-3] `typ`, if present, must be `JWT` or `at+jwt`.
-    if is_known { Ok(()) } else { Err(IssuerError::Type.on(shown(header.get("typ")))) }
+    if is_known {
+        Ok(())
+    } else {
+        Err(IssuerError::Type.with_detail(display_claim(header.get("typ"))))
+    }
 }
 
 /// Forbidden header members. Unknown members are ignored, as are `jku`, `x5u` and `x5c`, which some
 /// issuers add.
-const NEVER: [&str; 3] = ["jwk", "crit", "b64"];
+const FORBIDDEN_MEMBERS: [&str; 3] = ["jwk", "crit", "b64"];
 const TYPES: [&str; 2] = ["jwt", "at+jwt"];

@@ -22,9 +22,9 @@ pub(crate) struct Cookie {
     pub(crate) transcript: Digest,
     pub(crate) persona: PublicKey,
     /// Creation time in microseconds since 1970.
-    pub(crate) made: u64,
+    pub(crate) created: u64,
     /// Additional state for the next message.
-    pub(crate) rest: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
 }
 
 impl Cookies {
@@ -47,12 +47,12 @@ impl Cookies {
     pub(crate) fn seal(&self, cookie: &Cookie, exporter: &[u8; 32]) -> Option<Vec<u8>> {
         let mut nonce = [0; NONCE_LEN];
         aws_lc_rs::rand::fill(&mut nonce).ok()?;
-        let mut text = Vec::with_capacity(HEAD + cookie.rest.len() + TAG);
+        let mut text = Vec::with_capacity(HEADER_LEN + cookie.payload.len() + TAG_LEN);
         text.push(cookie.step);
-        text.extend_from_slice(&cookie.made.to_be_bytes());
+        text.extend_from_slice(&cookie.created.to_be_bytes());
         text.extend_from_slice(&cookie.persona.0);
         text.extend_from_slice(&cookie.transcript.0);
-        text.extend_from_slice(&cookie.rest);
+        text.extend_from_slice(&cookie.payload);
         let aad = Aad::from(exporter);
         let unique = Nonce::assume_unique_for_key(nonce);
         self.0.as_ref()?.seal_in_place_append_tag(unique, aad, &mut text).ok()?;
@@ -68,27 +68,27 @@ impl Cookies {
         step: u8,
         now: u64,
     ) -> Result<Cookie, SessionFault> {
-        let foreign = SessionFault::Cookie;
-        let (nonce, text) = sealed.ok_or(foreign)?.split_first_chunk().ok_or(foreign)?;
+        let invalid = SessionFault::Cookie;
+        let (nonce, text) = sealed.ok_or(invalid)?.split_first_chunk().ok_or(invalid)?;
         let mut text = text.to_vec();
-        let key = self.0.as_ref().ok_or(foreign)?;
+        let key = self.0.as_ref().ok_or(invalid)?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let text = key.open_in_place(nonce, Aad::from(exporter), &mut text);
-        let text: &[u8] = text.map_err(|_not_ours| foreign)?;
-        let (&[made_for], text) = text.split_first_chunk().ok_or(foreign)?;
-        let (made, text) = text.split_first_chunk().ok_or(foreign)?;
-        let (of, text) = text.split_first_chunk().ok_or(foreign)?;
-        let (transcript, rest) = text.split_first_chunk().ok_or(foreign)?;
-        if made_for != step || of != &persona.0 {
-            return Err(foreign);
+        let text: &[u8] = text.map_err(|_not_ours| invalid)?;
+        let (&[cookie_step], text) = text.split_first_chunk().ok_or(invalid)?;
+        let (created, text) = text.split_first_chunk().ok_or(invalid)?;
+        let (cookie_persona, text) = text.split_first_chunk().ok_or(invalid)?;
+        let (transcript, payload) = text.split_first_chunk().ok_or(invalid)?;
+        if cookie_step != step || cookie_persona != &persona.0 {
+            return Err(invalid);
         }
         // [SES-10] A cookie expires after `session-cookie-lifetime`.
-        let made = u64::from_be_bytes(*made);
-        if now.saturating_sub(made) >= limits::SESSION_COOKIE_LIFETIME * 1_000_000 {
+        let created = u64::from_be_bytes(*created);
+        if now.saturating_sub(created) >= limits::SESSION_COOKIE_LIFETIME * 1_000_000 {
             return Err(SessionFault::CookieOld);
         }
         let transcript = Digest(*transcript);
-        Ok(Cookie { step, transcript, persona: *persona, made, rest: rest.to_vec() })
+        Ok(Cookie { step, transcript, persona: *persona, created, payload: payload.to_vec() })
     }
 }
 
@@ -99,8 +99,8 @@ impl Cookie {
 }
 
 /// Length of the fixed fields: step, time, persona and transcript.
-const HEAD: usize = 1 + 8 + 32 + 32;
-const TAG: usize = 16;
+const HEADER_LEN: usize = 1 + 8 + 32 + 32;
+const TAG_LEN: usize = 16;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -108,24 +108,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cookie_is_for_one_connection_persona_step_and_time() {
+    fn cookie_is_bound_to_connection_persona_step_and_time() {
         // [SES-10]
         let cookies = Cookies::new(&[1; 32]);
         let persona = PublicKey([2; 32]);
         let transcript = Digest([3; 32]);
-        let cookie = Cookie { step: 2, transcript, persona, made: 0, rest: vec![4] };
+        let cookie = Cookie { step: 2, transcript, persona, created: 0, payload: vec![4] };
         let sealed = cookies.seal(&cookie, &[5; 32]).unwrap();
         let open = |cookies: &Cookies, sealed: &[u8], exporter, persona, step, now| {
             cookies.open(Some(sealed), &exporter, &persona, step, now)
         };
         assert_eq!(open(&cookies, &sealed, [5; 32], persona, 2, 0), Ok(cookie));
-        let foreign = Err(SessionFault::Cookie);
-        assert_eq!(open(&cookies, &sealed, [6; 32], persona, 2, 0), foreign);
-        assert_eq!(open(&cookies, &sealed, [5; 32], PublicKey([9; 32]), 2, 0), foreign);
-        assert_eq!(open(&cookies, &sealed, [5; 32], persona, 4, 0), foreign);
-        assert_eq!(open(&Cookies::new(&[9; 32]), &sealed, [5; 32], persona, 2, 0), foreign);
-        assert_eq!(open(&cookies, &sealed[1..], [5; 32], persona, 2, 0), foreign);
-        assert_eq!(open(&cookies, b"x", [5; 32], persona, 2, 0), foreign);
+        let invalid = Err(SessionFault::Cookie);
+        assert_eq!(open(&cookies, &sealed, [6; 32], persona, 2, 0), invalid);
+        assert_eq!(open(&cookies, &sealed, [5; 32], PublicKey([9; 32]), 2, 0), invalid);
+        assert_eq!(open(&cookies, &sealed, [5; 32], persona, 4, 0), invalid);
+        assert_eq!(open(&Cookies::new(&[9; 32]), &sealed, [5; 32], persona, 2, 0), invalid);
+        assert_eq!(open(&cookies, &sealed[1..], [5; 32], persona, 2, 0), invalid);
+        assert_eq!(open(&cookies, b"x", [5; 32], persona, 2, 0), invalid);
         let end = limits::SESSION_COOKIE_LIFETIME * 1_000_000;
         assert!(open(&cookies, &sealed, [5; 32], persona, 2, end - 1).is_ok());
         assert_eq!(open(&cookies, &sealed, [5; 32], persona, 2, end), Err(SessionFault::CookieOld));

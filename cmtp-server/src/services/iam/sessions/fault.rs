@@ -101,7 +101,7 @@ impl SessionFault {
         match self {
             Self::Rate => {
                 Refusal::new(Status::TOO_MANY_REQUESTS, "too many handshakes from this address")
-                    .after(RATE_AFTER)
+                    .after(RATE_RETRY_AFTER)
             }
             Self::Full => Refusal::new(Status::UNAVAILABLE, "this node keeps no more grants")
                 .after(limits::GRANT_INTERVAL),
@@ -123,4 +123,4 @@ impl SessionFault {
 }
 
 /// Seconds to wait for the `session-rate` allowance to refill.
-const RATE_AFTER: u64 = 1;
+const RATE_RETRY_AFTER: u64 = 1;

@@ -13,14 +13,14 @@ use cmtp_spec::limits;
 
 use crate::clock::steady::{Reading, SteadyClock};
 use crate::services::iam::sessions::commitments::Commitments;
-use crate::services::iam::sessions::{Kept, SessionFault};
+use crate::services::iam::sessions::{SessionFault, StoredGrant};
 use crate::share::holders::Holders;
 
 /// Active grants and revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
-    most: Most,
-    grants: HashMap<GrantName, Begun>,
+    limits: Most,
+    grants: HashMap<GrantName, ActiveGrant>,
     holders: Holders,
     /// Grants ordered by end time, for expiry.
     ends: BTreeSet<(u64, GrantName)>,
@@ -29,10 +29,10 @@ pub(crate) struct Grants {
     /// Revoked operator tokens, each with the time by which it must have expired.
     tokens: HashMap<String, u64>,
     /// Personas that have a grant or were revoked recently.
-    personas: HashMap<PublicKey, Persona>,
+    personas: HashMap<PublicKey, PersonaState>,
     /// Persona revocations, ordered by the time at which everything they cover has expired, in
     /// microseconds since 1970.
-    hangups: BTreeSet<(u64, PublicKey)>,
+    persona_revocations: BTreeSet<(u64, PublicKey)>,
     pub(crate) commitments: Commitments,
     /// The clock for dropping entries. One wrong reading must not undo a revocation or end every
     /// session.
@@ -55,22 +55,22 @@ impl Default for Most {
 
 /// An active grant.
 #[derive(Debug)]
-struct Begun {
-    kept: Arc<Kept>,
+struct ActiveGrant {
+    grant: Arc<StoredGrant>,
     index: Index,
     /// Source address of the consent, or `None` if the grant was restored from the journal.
     address: Option<IpAddr>,
 }
 
 /// A grant as listed for the operator, with the source address of its consent.
-pub(crate) type Listed = (GrantName, Arc<Kept>, Option<IpAddr>);
+pub(crate) type Listed = (GrantName, Arc<StoredGrant>, Option<IpAddr>);
 
 /// The index of a journal entry. Journal order takes precedence over the order of application.
 type Index = u64;
 
 /// A persona's grants and revocation state.
 #[derive(Clone, Debug, Default)]
-struct Persona {
+struct PersonaState {
     grants: BTreeSet<GrantName>,
     /// Tokens issued up to this time are rejected, in microseconds since 1970.
     revoked_to: u64,
@@ -95,14 +95,14 @@ pub(crate) enum Revoked {
 
 impl Grants {
     /// Sets the capacity limits.
-    pub(crate) fn with_room(self, most: Most) -> Self {
-        Self { most, ..self }
+    pub(crate) fn with_room(self, limits: Most) -> Self {
+        Self { limits, ..self }
     }
 
     /// Returns the grant if it is active.
-    pub(crate) fn find(&self, name: GrantName, now: u64) -> Option<Arc<Kept>> {
-        let kept = &self.grants.get(&name)?.kept;
-        (!kept.is_over(now)).then(|| Arc::clone(kept))
+    pub(crate) fn find(&self, name: GrantName, now: u64) -> Option<Arc<StoredGrant>> {
+        let grant = &self.grants.get(&name)?.grant;
+        (!grant.is_expired(now)).then(|| Arc::clone(grant))
     }
 
     /// Returns whether the grant is known, even if it has ended.
@@ -125,11 +125,11 @@ impl Grants {
     }
 
     /// Returns a persona's active grants, oldest first.
-    pub(crate) fn of(&self, persona: &PublicKey, now: u64) -> Vec<(GrantName, Arc<Kept>)> {
+    pub(crate) fn of(&self, persona: &PublicKey, now: u64) -> Vec<(GrantName, Arc<StoredGrant>)> {
         let names = self.personas.get(persona).into_iter().flat_map(|persona| &persona.grants);
         let own = names.filter_map(|name| Some((*name, self.find(*name, now)?)));
         let mut own: Vec<_> = own.collect();
-        own.sort_unstable_by_key(|(name, kept)| (kept.begun, *name));
+        own.sort_unstable_by_key(|(name, grant)| (grant.begun, *name));
         own
     }
 
@@ -140,10 +140,10 @@ impl Grants {
         now: u64,
         max: usize,
     ) -> Vec<Listed> {
-        let behind = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let listed = self.ends.range(behind).filter_map(|(_, name)| {
-            let Begun { kept, address, .. } = self.grants.get(name)?;
-            (!kept.is_over(now)).then(|| (*name, Arc::clone(kept), *address))
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let listed = self.ends.range(range).filter_map(|(_, name)| {
+            let ActiveGrant { grant, address, .. } = self.grants.get(name)?;
+            (!grant.is_expired(now)).then(|| (*name, Arc::clone(grant), *address))
         });
         listed.take(max).collect()
     }
@@ -151,14 +151,14 @@ impl Grants {
     /// Checks whether a consent to an offer made at `offered` may create this grant.
     ///
     /// Returns the existing grant if the consent is a retry, or `None` if the grant is new.
-    pub(crate) fn admits(
+    pub(crate) fn check_consent(
         &mut self,
         name: GrantName,
         persona: &PublicKey,
         address: IpAddr,
         offered: u64,
         now: u64,
-    ) -> Result<Option<Arc<Kept>>, SessionFault> {
+    ) -> Result<Option<Arc<StoredGrant>>, SessionFault> {
         let reading = Reading { wall: now, monotonic: Instant::now() };
         let clock = self.clock.get_or_insert(SteadyClock::new(0, reading));
         let passed = clock.advance(reading, CLOCK_WAIT);
@@ -170,28 +170,28 @@ impl Grants {
         if self.is_withdrawn(persona, offered) || self.ended.contains_key(&name) {
             return Err(SessionFault::Grant);
         }
-        if !self.has_room(persona, address) {
+        if !self.has_capacity(persona, address) {
             self.drop_grants(now);
         }
-        if self.has_room(persona, address) { Ok(None) } else { Err(SessionFault::Full) }
+        if self.has_capacity(persona, address) { Ok(None) } else { Err(SessionFault::Full) }
     }
 
     /// [SES-14] Limits each holder to as many grants as remain free.
-    fn has_room(&self, persona: &PublicKey, address: IpAddr) -> bool {
-        let free = self.most.grants.saturating_sub(self.grants.len() as u64);
+    fn has_capacity(&self, persona: &PublicKey, address: IpAddr) -> bool {
+        let free = self.limits.grants.saturating_sub(self.grants.len() as u64);
         self.holders.allow((*persona, Some(address)), free)
     }
 
     /// Returns whether there is capacity to track this persona's recovery commitment.
     pub(crate) fn may_commit(&self, persona: &PublicKey) -> bool {
-        self.commitments.len() < self.most.personas || self.commitments.has(persona)
+        self.commitments.len() < self.limits.personas || self.commitments.has(persona)
     }
 
     /// Invalidates the offers made to a persona up to the time `to`.
     pub(crate) fn withdraw(&mut self, persona: &PublicKey, to: u64) {
         // No token or cookie created by `to` lives longer than this.
-        let over = to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
-        self.hangups.insert((over, *persona));
+        let expiry = to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
+        self.persona_revocations.insert((expiry, *persona));
         let persona = self.personas.entry(*persona).or_default();
         persona.withdrawn_to = persona.withdrawn_to.max(to);
     }
@@ -203,31 +203,31 @@ impl Grants {
     }
 
     /// Applies the grant in the journal entry at `index`.
-    pub(crate) fn begin(
+    pub(crate) fn activate(
         &mut self,
         name: GrantName,
-        kept: Kept,
+        grant: StoredGrant,
         address: Option<IpAddr>,
         index: Index,
     ) {
-        if kept.recovery.is_some() {
-            self.commitments.take(&kept.persona, index);
+        if grant.recovery.is_some() {
+            self.commitments.insert(&grant.persona, index);
         }
         // [SES-11] A retried consent MUST NOT create a second grant.
-        if let Some(begun) = self.grants.get_mut(&name) {
-            begun.index = index.min(begun.index);
+        if let Some(active) = self.grants.get_mut(&name) {
+            active.index = index.min(active.index);
             return;
         }
         if let Some(until) = self.ended.get_mut(&name) {
-            *until = kept.sent_again_until();
+            *until = grant.retryable_until();
             return;
         }
-        let ended_by = self.personas.get(&kept.persona).and_then(|persona| persona.ended_by);
-        if ended_by <= Some(index) && !self.is_stolen(&kept.persona) {
-            self.personas.entry(kept.persona).or_default().grants.insert(name);
-            self.ends.insert((kept.ends, name));
-            self.holders.add((kept.persona, address));
-            self.grants.insert(name, Begun { kept: Arc::new(kept), index, address });
+        let ended_by = self.personas.get(&grant.persona).and_then(|persona| persona.ended_by);
+        if ended_by <= Some(index) && !self.is_stolen(&grant.persona) {
+            self.personas.entry(grant.persona).or_default().grants.insert(name);
+            self.ends.insert((grant.ends, name));
+            self.holders.add((grant.persona, address));
+            self.grants.insert(name, ActiveGrant { grant: Arc::new(grant), index, address });
         }
     }
 
@@ -251,34 +251,34 @@ impl Grants {
     }
 
     fn end_all(&mut self, persona: &PublicKey, index: Index) {
-        let Some(known) = self.personas.get_mut(persona) else { return };
-        known.ended_by = known.ended_by.max(Some(index));
+        let Some(state) = self.personas.get_mut(persona) else { return };
+        state.ended_by = state.ended_by.max(Some(index));
         let before =
-            |name: &&GrantName| self.grants.get(name).is_some_and(|begun| begun.index < index);
-        let own: Vec<_> = known.grants.iter().filter(before).copied().collect();
+            |name: &&GrantName| self.grants.get(name).is_some_and(|active| active.index < index);
+        let own: Vec<_> = state.grants.iter().filter(before).copied().collect();
         own.into_iter().for_each(|name| self.end(name));
     }
 
     fn end(&mut self, name: GrantName) {
-        let kept = self.remove(name);
-        let until = kept.map_or(u64::MAX, |kept| {
-            self.ends.remove(&(kept.ends, name));
-            kept.sent_again_until()
+        let grant = self.remove(name);
+        let until = grant.map_or(u64::MAX, |grant| {
+            self.ends.remove(&(grant.ends, name));
+            grant.retryable_until()
         });
         self.ended.entry(name).or_insert(until);
     }
 
-    fn remove(&mut self, name: GrantName) -> Option<Arc<Kept>> {
-        let Begun { kept, address, .. } = self.grants.remove(&name)?;
-        self.holders.remove((kept.persona, address));
-        if let Some(persona) = self.personas.get_mut(&kept.persona) {
+    fn remove(&mut self, name: GrantName) -> Option<Arc<StoredGrant>> {
+        let ActiveGrant { grant, address, .. } = self.grants.remove(&name)?;
+        self.holders.remove((grant.persona, address));
+        if let Some(persona) = self.personas.get_mut(&grant.persona) {
             persona.grants.remove(&name);
             // [SES-14] A persona without grants needs no entry, unless it was revoked recently.
             if persona.grants.is_empty() && persona.withdrawn_to == 0 {
-                self.personas.remove(&kept.persona);
+                self.personas.remove(&grant.persona);
             }
         }
-        Some(kept)
+        Some(grant)
     }
 
     /// Forgets the grants that have expired.
@@ -288,31 +288,31 @@ impl Grants {
             && ends <= seconds
         {
             self.ends.pop_first();
-            let kept = self.remove(name);
-            self.ended.extend(kept.map(|kept| (name, kept.sent_again_until())));
+            let grant = self.remove(name);
+            self.ended.extend(grant.map(|grant| (name, grant.retryable_until())));
         }
     }
 
     /// Drops expired grants, and revocations that cover only expired tokens and offers.
     fn drop_ended(&mut self, now: u64) {
         self.drop_grants(now);
-        while let Some(&(over, persona)) = self.hangups.first()
-            && over < now
+        while let Some(&(expiry, persona)) = self.persona_revocations.first()
+            && expiry < now
         {
-            self.hangups.pop_first();
-            self.forget_hangup(&persona, now);
+            self.persona_revocations.pop_first();
+            self.forget_revocation(&persona, now);
         }
         self.ended.retain(|_, ends| *ends > now / 1_000_000);
         self.tokens.retain(|_, until| *until > now);
     }
 
-    fn forget_hangup(&mut self, persona: &PublicKey, now: u64) {
-        let Some(known) = self.personas.get_mut(persona) else { return };
-        let over = known.withdrawn_to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
+    fn forget_revocation(&mut self, persona: &PublicKey, now: u64) {
+        let Some(state) = self.personas.get_mut(persona) else { return };
+        let expiry = state.withdrawn_to.saturating_add(limits::TOKEN_LIFETIME_MAX * 1_000_000);
         // A later revocation of the same persona extends the period.
-        if over < now {
-            (known.withdrawn_to, known.revoked_to, known.ended_by) = (0, 0, None);
-            if known.grants.is_empty() {
+        if expiry < now {
+            (state.withdrawn_to, state.revoked_to, state.ended_by) = (0, 0, None);
+            if state.grants.is_empty() {
                 self.personas.remove(persona);
             }
         }
@@ -338,25 +338,27 @@ impl Revoked {
         let revoked = Self::read(line)?;
         // [CNV-5] Only the canonical form is valid, but `parse` also accepts a sign or leading
         // zeros.
-        (revoked.is_sound() && revoked.to_line() == line).then_some(revoked)
+        (revoked.is_well_formed() && revoked.to_line() == line).then_some(revoked)
     }
 
     fn read(line: &str) -> Option<Self> {
         let mut words = line.strip_suffix('\n')?.split(' ');
-        let (kind, what, time) = (words.next()?, words.next()?, words.next());
+        let (kind, subject, time) = (words.next()?, words.next()?, words.next());
         if words.next().is_some() {
             return None;
         }
         match (kind, time) {
-            ("grant", None) => what.parse().ok().map(Self::Grant),
-            ("token", Some(time)) => Some(Self::Token(what.to_owned(), time.parse().ok()?)),
-            ("persona", Some(time)) => Some(Self::Persona(what.parse().ok()?, time.parse().ok()?)),
-            ("stolen", None) => what.parse().ok().map(Self::Stolen),
+            ("grant", None) => subject.parse().ok().map(Self::Grant),
+            ("token", Some(time)) => Some(Self::Token(subject.to_owned(), time.parse().ok()?)),
+            ("persona", Some(time)) => {
+                Some(Self::Persona(subject.parse().ok()?, time.parse().ok()?))
+            }
+            ("stolen", None) => subject.parse().ok().map(Self::Stolen),
             _ => None,
         }
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_well_formed(&self) -> bool {
         match self {
             // [CNV-2] A time MUST be below 2^62.
             Self::Token(id, time) => GrantName::of_jti(id).is_none() && *time < TIME_END,
@@ -386,8 +388,8 @@ mod tests {
         SigningKey::from_seed(&[seed; 32]).unwrap().public()
     }
 
-    fn kept(seed: u8, begun: u64, ends: u64) -> Kept {
-        Kept {
+    fn grant(seed: u8, begun: u64, ends: u64) -> StoredGrant {
+        StoredGrant {
             persona: persona(seed),
             scope: Scope::default(),
             subject: Arc::default(),
@@ -401,26 +403,31 @@ mod tests {
     const A: GrantName = GrantName([1; 16]);
     const B: GrantName = GrantName([2; 16]);
     const SECOND: u64 = 1_000_000;
-    const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     #[test]
-    fn a_grant_lasts_until_its_end_or_its_revocation() {
+    fn grant_is_active_until_expiry_or_revocation() {
         // [SES-12] [SES-11]
         let mut grants = Grants::default();
-        grants.begin(A, kept(1, 10, 20), None, 0);
-        grants.begin(B, kept(1, 10, 30), None, 0);
+        grants.activate(A, grant(1, 10, 20), None, 0);
+        grants.activate(B, grant(1, 10, 30), None, 0);
         assert!(grants.find(A, 20 * SECOND - 1).is_some() && grants.find(A, 20 * SECOND).is_none());
         assert_eq!(grants.of(&persona(1), 15 * SECOND).len(), 2);
         grants.revoke(&Revoked::Grant(B), 2);
         assert!(grants.find(B, 15 * SECOND).is_none());
         assert_eq!(
-            grants.admits(B, &persona(1), HOME, 16 * SECOND, 16 * SECOND),
+            grants.check_consent(B, &persona(1), LOCAL, 16 * SECOND, 16 * SECOND),
             Err(SessionFault::Grant)
         );
-        assert!(grants.admits(A, &persona(1), HOME, 16 * SECOND, 16 * SECOND).unwrap().is_some());
+        assert!(
+            grants
+                .check_consent(A, &persona(1), LOCAL, 16 * SECOND, 16 * SECOND)
+                .unwrap()
+                .is_some()
+        );
         // The cookie may outlive the grant.
         let retry = |grants: &mut Grants, at: u64| {
-            grants.admits(A, &persona(1), HOME, 10 * SECOND, at * SECOND)
+            grants.check_consent(A, &persona(1), LOCAL, 10 * SECOND, at * SECOND)
         };
         assert_eq!(retry(&mut grants, 20), Err(SessionFault::Grant));
         let old = 10 + limits::SESSION_COOKIE_LIFETIME;
@@ -431,63 +438,63 @@ mod tests {
         assert_eq!(retry(&mut grants, old), Ok(None));
         assert!(grants.ended.is_empty());
         grants.revoke(&Revoked::Grant(B), 2);
-        grants.begin(B, kept(1, 10, 30), None, 1);
+        grants.activate(B, grant(1, 10, 30), None, 1);
         assert!(grants.find(B, 15 * SECOND).is_none());
     }
 
     #[test]
-    fn a_login_while_the_clock_is_ahead_forgets_nothing() {
+    fn login_with_clock_ahead_drops_no_entries() {
         let mut grants = Grants::default();
-        grants.begin(A, kept(1, 10, 20), None, 0);
+        grants.activate(A, grant(1, 10, 20), None, 0);
         grants.revoke(&Revoked::Token("id".to_owned(), 900 * SECOND), 1);
         grants.revoke(&Revoked::Persona(persona(2), 12 * SECOND), 2);
         let ahead = 1_000_000 * SECOND;
-        assert_eq!(grants.admits(B, &persona(3), HOME, ahead, ahead), Ok(None));
+        assert_eq!(grants.check_consent(B, &persona(3), LOCAL, ahead, ahead), Ok(None));
         assert!(grants.find(A, 15 * SECOND).is_some());
         assert!(grants.is_revoked("id", &persona(1), 10));
         assert!(grants.is_revoked("other", &persona(2), 10));
     }
 
     #[test]
-    fn all_grants_can_be_had_a_page_at_a_time() {
+    fn lists_grants_in_pages() {
         let mut grants = Grants::default();
         // Two end in the same second, and one has expired.
         for (number, ends) in [(1, 20), (2, 30), (3, 30), (4, 40), (5, 9)] {
-            grants.begin(GrantName([number; 16]), kept(number, 1, ends), Some(HOME), 0);
+            grants.activate(GrantName([number; 16]), grant(number, 1, ends), Some(LOCAL), 0);
         }
         let page = |after| grants.page(after, 10 * SECOND, 2);
         let names = |page: &[Listed]| page.iter().map(|(name, ..)| name.0[0]).collect::<Vec<_>>();
         let first = page(None);
         assert_eq!(names(&first), [1, 2]);
-        assert_eq!((first[0].1.persona, first[0].2), (persona(1), Some(HOME)));
+        assert_eq!((first[0].1.persona, first[0].2), (persona(1), Some(LOCAL)));
         assert_eq!(names(&page(Some((30, GrantName([2; 16]))))), [3, 4]);
         assert!(page(Some((40, GrantName([4; 16])))).is_empty());
     }
 
     #[test]
-    fn a_persona_can_be_revoked_for_a_time_and_for_good() {
+    fn revokes_a_persona_temporarily_or_permanently() {
         // [SES-15] [SES-16]
         let mut grants = Grants::default();
-        grants.begin(A, kept(1, 10, 90), None, 0);
-        grants.begin(B, kept(2, 10, 90), None, 0);
+        grants.activate(A, grant(1, 10, 90), None, 0);
+        grants.activate(B, grant(2, 10, 90), None, 0);
         grants.revoke(&Revoked::Persona(persona(1), 20 * SECOND), 5);
         assert!(grants.find(A, 0).is_none() && grants.find(B, 0).is_some());
         assert!(grants.is_revoked("op.x", &persona(1), 20));
         assert!(!grants.is_revoked("op.x", &persona(1), 21));
         let later = GrantName([3; 16]);
         // A grant journalled before the revocation is revoked, whichever was applied first.
-        grants.begin(later, kept(1, 21, 90), None, 4);
+        grants.activate(later, grant(1, 21, 90), None, 4);
         assert!(grants.find(later, 0).is_none());
-        grants.begin(later, kept(1, 21, 90), None, 6);
+        grants.activate(later, grant(1, 21, 90), None, 6);
         assert!(grants.find(later, 0).is_some());
         // [SES-15] A consent to an earlier offer is rejected too.
         let other = GrantName([4; 16]);
         let now = 25 * SECOND;
         assert_eq!(
-            grants.admits(other, &persona(1), HOME, 20 * SECOND, now),
+            grants.check_consent(other, &persona(1), LOCAL, 20 * SECOND, now),
             Err(SessionFault::Grant)
         );
-        assert_eq!(grants.admits(other, &persona(1), HOME, 20 * SECOND + 1, now), Ok(None));
+        assert_eq!(grants.check_consent(other, &persona(1), LOCAL, 20 * SECOND + 1, now), Ok(None));
         grants.revoke(&Revoked::Stolen(persona(1)), 7);
         assert!(grants.is_stolen(&persona(1)) && grants.find(later, 0).is_none());
         assert!(grants.is_revoked("op.x", &persona(1), 99));
@@ -496,25 +503,26 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_kept_than_there_is_room_for() {
+    fn enforces_capacity_limits() {
         // [SES-14]
-        let most = Most { grants: 64, personas: 12 };
-        let mut grants = Grants::default().with_room(most);
+        let capacity = Most { grants: 64, personas: 12 };
+        let mut grants = Grants::default().with_room(capacity);
         let mut number = 0;
         // Sends consents from one address, cycling through the personas, until one is rejected.
         let mut fill = |grants: &mut Grants, address: &str, personas: Range<u8>| {
             let address = address.parse().unwrap();
-            let taken = personas.cycle().take_while(|&seed| {
+            let accepted = personas.cycle().take_while(|&seed| {
                 number += 1;
                 let name = GrantName([number; 16]);
-                let is_taken = grants.admits(name, &persona(seed), address, 1, 1) == Ok(None)
+                let is_accepted = grants.check_consent(name, &persona(seed), address, 1, 1)
+                    == Ok(None)
                     && grants.may_commit(&persona(seed));
-                if is_taken {
-                    grants.begin(name, kept(seed, 0, 90), Some(address), number.into());
+                if is_accepted {
+                    grants.activate(name, grant(seed, 0, 90), Some(address), number.into());
                 }
-                is_taken
+                is_accepted
             });
-            taken.count()
+            accepted.count()
         };
         assert_eq!(fill(&mut grants, "192.0.2.1", 1..9), 32, "as many as are left");
         assert_eq!(fill(&mut grants, "192.0.2.2", 1..9), 0, "of the same network");
@@ -524,59 +532,68 @@ mod tests {
         assert!(grants.may_commit(&persona(1)) && !grants.may_commit(&persona(40)));
         // No grant was evicted, and a retried consent needs no capacity.
         assert!(grants.find(GrantName([1; 16]), 0).is_some());
-        let again = grants.admits(GrantName([1; 16]), &persona(1), HOME, 1, 1);
+        let again = grants.check_consent(GrantName([1; 16]), &persona(1), LOCAL, 1, 1);
         assert!(again.unwrap().is_some());
         assert_eq!(SessionFault::Full.refusal().status, cmtp_spec::Status::UNAVAILABLE);
     }
 
     #[test]
-    fn a_persona_without_a_grant_and_a_commitment_needs_no_room() {
+    fn drops_a_persona_without_grant_or_commitment() {
         // [SES-14]
         let mut grants = Grants::default();
-        let uncommitted = Kept { recovery: None, ..kept(1, 10, 90) };
-        grants.begin(A, uncommitted, None, 0);
-        grants.begin(B, kept(2, 10, 90), None, 1);
+        let uncommitted = StoredGrant { recovery: None, ..grant(1, 10, 90) };
+        grants.activate(A, uncommitted, None, 0);
+        grants.activate(B, grant(2, 10, 90), None, 1);
         assert_eq!((grants.personas.len(), grants.commitments.len()), (2, 1));
-        let admits = |grants: &mut Grants, offered: u64, now: u64| {
-            grants.admits(GrantName([3; 16]), &persona(1), HOME, offered * SECOND, now * SECOND)
+        let check_consent = |grants: &mut Grants, offered: u64, now: u64| {
+            grants.check_consent(
+                GrantName([3; 16]),
+                &persona(1),
+                LOCAL,
+                offered * SECOND,
+                now * SECOND,
+            )
         };
-        assert_eq!(admits(&mut grants, 90, 90), Ok(None));
+        assert_eq!(check_consent(&mut grants, 90, 90), Ok(None));
         grants.drop_ended(90 * SECOND);
         assert_eq!((grants.personas.len(), grants.commitments.len()), (0, 1));
         // A revoked persona is remembered while an earlier token or offer could still be valid.
         grants.revoke(&Revoked::Persona(persona(1), 100 * SECOND), 3);
-        let over = 100 + limits::TOKEN_LIFETIME_MAX;
-        assert_eq!(admits(&mut grants, 100, over), Err(SessionFault::Grant));
+        let expiry = 100 + limits::TOKEN_LIFETIME_MAX;
+        assert_eq!(check_consent(&mut grants, 100, expiry), Err(SessionFault::Grant));
         assert!(grants.is_revoked("op.x", &persona(1), 100));
-        grants.drop_ended((over + 1) * SECOND);
-        assert_eq!(admits(&mut grants, over, over + 1), Ok(None));
+        grants.drop_ended((expiry + 1) * SECOND);
+        assert_eq!(check_consent(&mut grants, expiry, expiry + 1), Ok(None));
         assert_eq!((grants.personas.len(), grants.commitments.len()), (0, 1));
     }
 
     #[test]
-    fn nothing_slips_in_behind_a_revocation() {
+    fn consent_cannot_race_past_a_revocation() {
         // [SES-11] [SES-15]
         let mut grants = Grants::default();
-        grants.begin(A, kept(1, 10, 90), None, 1);
+        grants.activate(A, grant(1, 10, 90), None, 1);
         // A retried consent does not count as a later grant.
-        grants.begin(A, kept(1, 11, 91), None, 3);
+        grants.activate(A, grant(1, 11, 91), None, 3);
         grants.revoke(&Revoked::Persona(persona(1), 20 * SECOND), 2);
         assert!(grants.find(A, 0).is_none());
         // A revocation that is not yet journalled already invalidates earlier offers.
         grants.withdraw(&persona(2), 20 * SECOND);
         let now = 21 * SECOND;
-        assert_eq!(grants.admits(B, &persona(2), HOME, 20 * SECOND, now), Err(SessionFault::Grant));
-        assert_eq!(grants.admits(B, &persona(2), HOME, now, now), Ok(None));
+        assert_eq!(
+            grants.check_consent(B, &persona(2), LOCAL, 20 * SECOND, now),
+            Err(SessionFault::Grant)
+        );
+        assert_eq!(grants.check_consent(B, &persona(2), LOCAL, now, now), Ok(None));
         // Operator tokens are unaffected until it is journalled.
         assert!(!grants.is_revoked("op.x", &persona(2), 20));
         // A stolen persona loses all grants, whichever was applied first.
-        grants.begin(B, kept(2, 10, 90), None, 9);
+        grants.activate(B, grant(2, 10, 90), None, 9);
         grants.revoke(&Revoked::Stolen(persona(2)), 8);
         assert!(grants.find(B, 0).is_none());
     }
 
     #[test]
-    fn a_revocation_is_one_line() {
+    fn revocation_lines_round_trip() {
         let all = [
             Revoked::Grant(A),
             Revoked::Token("op.x".to_owned(), 7),
@@ -589,24 +606,24 @@ mod tests {
     }
 
     #[test]
-    fn the_vectors_of_revoked_lines() {
+    fn revocation_line_vectors() {
         // [SES-17] cmtp-spec/vectors/revoked.json
         let file = crate::services::iam::sessions::vectors("revoked");
         for test in file["testGroups"][0]["tests"].as_array().unwrap() {
             let hex = test["input"].as_str().unwrap();
             let line = HEXLOWER.decode(hex.as_bytes()).unwrap();
             let read = std::str::from_utf8(&line).ok().and_then(Revoked::from_line);
-            let shown = read.map(|revoked| shown(&revoked));
+            let described = read.map(|revoked| describe(&revoked));
             let expected = (test["result"] == "valid").then(|| test.clone());
             for key in ["kind", "grant", "jti", "persona", "time"] {
-                let [expected, shown] =
-                    [&expected, &shown].map(|values| values.as_ref().map(|values| &values[key]));
-                assert_eq!(shown, expected, "{}: {key}", test["comment"]);
+                let [expected, described] = [&expected, &described]
+                    .map(|values| values.as_ref().map(|values| &values[key]));
+                assert_eq!(described, expected, "{}: {key}", test["comment"]);
             }
         }
     }
 
-    fn shown(revoked: &Revoked) -> Value {
+    fn describe(revoked: &Revoked) -> Value {
         let hex = |key: &PublicKey| HEXLOWER.encode(&key.0);
         match revoked {
             Revoked::Grant(name) => json!({ "kind": "grant", "grant": name }),

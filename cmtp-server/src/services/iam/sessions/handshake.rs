@@ -15,7 +15,7 @@ use crate::config::SessionSettings;
 use crate::node_keys::NodeKeys;
 use crate::services::iam::issuers::Issuers;
 use crate::services::iam::sessions::cookie::Cookie;
-use crate::services::iam::sessions::{Kept, Revoked, SessionFault, Sessions};
+use crate::services::iam::sessions::{Revoked, SessionFault, Sessions, StoredGrant};
 use crate::services::iam::token::mint;
 use crate::services::service::Reply;
 
@@ -49,7 +49,7 @@ pub(crate) struct Made {
     pub(crate) reply: Reply,
     /// The grant to activate once the response is durable, and the time of its offer in
     /// microseconds since 1970.
-    pub(crate) grant: Option<((GrantName, Kept), u64)>,
+    pub(crate) grant: Option<((GrantName, StoredGrant), u64)>,
     /// A revocation that must be durable before the response is.
     pub(crate) revoked: Option<Revoked>,
 }
@@ -59,22 +59,22 @@ impl Handshake<'_> {
     pub(crate) fn take(
         &self,
         target: SessionTarget,
-        said: HandshakeMessage<'_>,
+        message: HandshakeMessage<'_>,
     ) -> Result<Made, SessionFault> {
         // [SES-10] A node stores nothing before consent, so these only need `&self`.
         match target {
-            SessionTarget::Hello => self.hello(said).map(Made::reply),
-            SessionTarget::Answer => self.answer(said).map(Made::reply),
-            SessionTarget::Consent => self.consent(said),
-            SessionTarget::Renew => self.renew(said).map(Made::reply),
-            SessionTarget::Revoke => self.revoke(said),
+            SessionTarget::Hello => self.hello(message).map(Made::reply),
+            SessionTarget::Answer => self.answer(message).map(Made::reply),
+            SessionTarget::Consent => self.consent(message),
+            SessionTarget::Renew => self.renew(message).map(Made::reply),
+            SessionTarget::Revoke => self.revoke(message),
         }
     }
 
-    fn hello(&self, said: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
-        let hello = read::<Hello>(said.body)?;
+    fn hello(&self, message: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
+        let hello = read::<Hello>(message.body)?;
         // [SES-2] The actor of the origin MUST be the persona.
-        if hello.persona != said.actor {
+        if hello.persona != message.actor {
             return Err(SessionFault::Persona);
         }
         // [SES-7] A node MUST reject a hello that offers no supported version.
@@ -88,38 +88,39 @@ impl Handshake<'_> {
         let mut nonce = [0; 32];
         aws_lc_rs::rand::fill(&mut nonce).map_err(|_no_entropy| SessionFault::Full)?;
         let node = self.keys.public();
-        let call = Call { version: VERSION, node, nonce: Random(nonce), asks: self.asks() };
-        let transcript = Transcript::START.then(said.body);
-        self.ask_on(said.actor, transcript, &call, Vec::new())
+        let call =
+            Call { version: VERSION, node, nonce: Random(nonce), asks: self.requested_items() };
+        let transcript = Transcript::START.then(message.body);
+        self.reply_with_cookie(message.actor, transcript, &call, Vec::new())
     }
 
     /// Lists the items that the node requests from the client.
-    fn asks(&self) -> Vec<Ask> {
+    fn requested_items(&self) -> Vec<Ask> {
         let required = self.settings.require_recovery;
         let recovery = Ask { what: RECOVERY.to_owned(), required };
         let issuer = |name: &str| Ask { what: format!("{ISSUER}{name}"), required: false };
         [recovery].into_iter().chain(self.issuers.names().map(issuer)).collect()
     }
 
-    fn answer(&self, said: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
-        let (_, transcript) = self.signed(said, 2)?;
-        let answer = read::<Answer>(said.body)?;
+    fn answer(&self, message: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
+        let (_, transcript) = self.resume(message, 2)?;
+        let answer = read::<Answer>(message.body)?;
         if self.settings.require_recovery && answer.recovery.is_none() {
             return Err(SessionFault::Missing);
         }
         let outside = answer.outside.iter().map(String::as_str);
-        let subject = self.issuers.verify_all(outside, &said.actor, self.now)?;
+        let subject = self.issuers.verify_all(outside, &message.actor, self.now)?;
         let scope = match &answer.scope {
             None => self.settings.scope(),
             Some(wanted) => {
                 let wanted = wanted.parse().map_err(|_not_a_scope| SessionFault::Scope)?;
                 // [SES-8] The offer MUST NOT be wider than the requested scope.
-                common(&self.settings.scope(), &wanted).ok_or(SessionFault::Scope)?
+                intersect(&self.settings.scope(), &wanted).ok_or(SessionFault::Scope)?
             }
         };
         let begun = self.now / 1_000_000;
-        let kept = Kept {
-            persona: said.actor,
+        let grant = StoredGrant {
+            persona: message.actor,
             scope,
             subject: Arc::new(subject),
             recovery: answer.recovery,
@@ -128,8 +129,8 @@ impl Handshake<'_> {
             token_seconds: self.settings.token_seconds,
         };
         // Mint a trial token, so that an oversized scope fails before the user consents.
-        self.mint(GrantName([0; 16]), &kept, begun, None)?;
-        let granted = kept.to_granted();
+        self.mint(GrantName([0; 16]), &grant, begun, None)?;
+        let granted = grant.to_granted();
         let confirm = Confirm {
             scope: granted.scope.clone(),
             groups: granted.groups.clone(),
@@ -137,21 +138,27 @@ impl Handshake<'_> {
             grant_seconds: self.settings.grant_seconds,
             token_seconds: self.settings.token_seconds,
         };
-        self.ask_on(said.actor, transcript, &confirm, granted.to_bytes())
+        self.reply_with_cookie(message.actor, transcript, &confirm, granted.to_bytes())
     }
 
-    fn consent(&self, said: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
-        let (cookie, transcript) = self.signed(said, 4)?;
-        read::<Consent>(said.body)?;
+    fn consent(&self, message: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
+        let (cookie, transcript) = self.resume(message, 4)?;
+        read::<Consent>(message.body)?;
         let name = GrantName::of(transcript);
-        let granted = read::<Granted>(&cookie.rest).and_then(Kept::from_granted);
+        let granted = read::<Granted>(&cookie.payload).and_then(StoredGrant::from_granted);
         let mut grants = self.sessions.grants();
-        if grants.is_stolen(&said.actor) {
+        if grants.is_stolen(&message.actor) {
             return Err(SessionFault::Stolen);
         }
         // [SES-11] A retried consent MUST NOT create a second grant; it gets the same token.
-        let kept = match grants.admits(name, &said.actor, self.address, cookie.made, self.now)? {
-            Some(kept) => (*kept).clone(),
+        let grant = match grants.check_consent(
+            name,
+            &message.actor,
+            self.address,
+            cookie.created,
+            self.now,
+        )? {
+            Some(grant) => (*grant).clone(),
             None => {
                 let offered = granted?;
                 // [SES-8] The offer must still be within the current settings, whatever the cookie
@@ -160,33 +167,35 @@ impl Handshake<'_> {
                     return Err(SessionFault::Offer);
                 }
                 // The grant starts now, since the user may have taken a while to decide.
-                offered.begun_at(self.now / 1_000_000)
+                offered.starting_at(self.now / 1_000_000)
             }
         };
         // [SES-14] Don't accept a recovery commitment that the node has no capacity to track.
-        if kept.recovery.is_some() && !grants.may_commit(&said.actor) {
+        if grant.recovery.is_some() && !grants.may_commit(&message.actor) {
             return Err(SessionFault::Full);
         }
         drop(grants);
-        let reply = self.issue(name, &kept, kept.begun, None)?;
-        let granted = granted_field(&kept.to_granted());
+        let reply = self.issue(name, &grant, grant.begun, None)?;
+        let granted = granted_field(&grant.to_granted());
         let reply = Reply { fields: [reply.fields, vec![granted]].concat(), ..reply };
-        Ok(Made { reply, grant: Some(((name, kept), cookie.made)), revoked: None })
+        Ok(Made { reply, grant: Some(((name, grant), cookie.created)), revoked: None })
     }
 
-    fn renew(&self, said: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
-        let transcript = Transcript::of_renewal(said.body);
-        self.verify(said, transcript)?;
-        let renew = read::<Renew>(said.body)?;
-        let kept = self.sessions.grants().find(renew.grant, self.now);
+    fn renew(&self, message: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
+        let transcript = Transcript::of_renewal(message.body);
+        self.verify(message, transcript)?;
+        let renew = read::<Renew>(message.body)?;
+        let grant = self.sessions.grants().find(renew.grant, self.now);
         // [SES-12] A node MUST reject the renewal of an unknown grant.
-        let kept = kept.filter(|kept| kept.persona == said.actor).ok_or(SessionFault::Grant)?;
+        let grant =
+            grant.filter(|grant| grant.persona == message.actor).ok_or(SessionFault::Grant)?;
         let now = self.now / 1_000_000;
-        self.issue(renew.grant, &kept, now, Some(now))
+        self.issue(renew.grant, &grant, now, Some(now))
     }
 
-    fn revoke(&self, said: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
-        let text = std::str::from_utf8(said.body).map_err(|_not_text| SessionFault::Malformed)?;
+    fn revoke(&self, message: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
+        let text =
+            std::str::from_utf8(message.body).map_err(|_not_text| SessionFault::Malformed)?;
         let statement = Revocation::from_json(text).map_err(|error| {
             tracing::debug!(%error, "a revocation statement");
             SessionFault::Malformed
@@ -195,26 +204,26 @@ impl Handshake<'_> {
         let is_revoked = self.sessions.grants().is_stolen(&persona);
         // [SES-16] The key must match the persona's first commitment at this node.
         let committed = self.sessions.recovery(&persona).ok_or(SessionFault::Recovery)?;
-        let believed = statement.verify(&RecoveryCommitment(committed.0));
-        believed.map_err(|_other_key| SessionFault::Recovery)?;
+        let verified = statement.verify(&RecoveryCommitment(committed.0));
+        verified.map_err(|_other_key| SessionFault::Recovery)?;
         let body = serde_json::json!({ "persona": persona.to_string() }).to_string();
         let revoked = (!is_revoked).then_some(Revoked::Stolen(persona));
         Ok(Made { reply: json(Vec::new(), body.into_bytes()), grant: None, revoked })
     }
 
     /// Builds a signed reply, with the cookie that the client's next message must carry.
-    fn ask_on<M: Message>(
+    fn reply_with_cookie<M: Message>(
         &self,
         persona: PublicKey,
         transcript: Transcript,
         message: &M,
-        rest: Vec<u8>,
+        payload: Vec<u8>,
     ) -> Result<Reply, SessionFault> {
         let body = message.to_bytes();
         let transcript = transcript.then(&body);
         let signature = self.parties(persona).sign(transcript, self.keys.token_key());
         let (step, hash) = (transcript.step(), transcript.hash());
-        let cookie = Cookie { step, transcript: hash, persona, made: self.now, rest };
+        let cookie = Cookie { step, transcript: hash, persona, created: self.now, payload };
         let cookie = self.sessions.cookies.seal(&cookie, &self.exporter);
         let cookie = cookie.ok_or(SessionFault::Full)?;
         // The largest token scope fits. If the groups overflow the cookie, fewer must be sent.
@@ -227,27 +236,32 @@ impl Handshake<'_> {
 
     /// Opens the previous step's cookie, extends its transcript with this message, and verifies the
     /// signature over it.
-    fn signed(
+    fn resume(
         &self,
-        said: HandshakeMessage<'_>,
+        message: HandshakeMessage<'_>,
         step: u8,
     ) -> Result<(Cookie, Transcript), SessionFault> {
-        let cookie =
-            self.sessions.cookies.open(said.cookie, &self.exporter, &said.actor, step, self.now)?;
-        let transcript = cookie.transcript().then(said.body);
-        self.verify(said, transcript)?;
+        let cookie = self.sessions.cookies.open(
+            message.cookie,
+            &self.exporter,
+            &message.actor,
+            step,
+            self.now,
+        )?;
+        let transcript = cookie.transcript().then(message.body);
+        self.verify(message, transcript)?;
         Ok((cookie, transcript))
     }
 
     /// [SES-9] Verifies the persona's signature.
     fn verify(
         &self,
-        said: HandshakeMessage<'_>,
+        message: HandshakeMessage<'_>,
         transcript: Transcript,
     ) -> Result<(), SessionFault> {
-        let signature = said.signature.ok_or(SessionFault::Signature)?;
-        self.parties(said.actor)
-            .verify(transcript, &said.actor, &signature)
+        let signature = message.signature.ok_or(SessionFault::Signature)?;
+        self.parties(message.actor)
+            .verify(transcript, &message.actor, &signature)
             // The metrics don't distinguish between kinds of bad signature.
             .map_err(|_wrong| SessionFault::Signature)
     }
@@ -259,19 +273,19 @@ impl Handshake<'_> {
     fn issue(
         &self,
         name: GrantName,
-        kept: &Kept,
+        grant: &StoredGrant,
         from: u64,
         number: Option<u64>,
     ) -> Result<Reply, SessionFault> {
-        let token = self.mint(name, kept, from, number)?;
-        let issued = Issued { token, grant: name, ends: kept.ends };
+        let token = self.mint(name, grant, from, number)?;
+        let issued = Issued { token, grant: name, ends: grant.ends };
         Ok(json(Vec::new(), issued.to_bytes()))
     }
 
     fn mint(
         &self,
         name: GrantName,
-        kept: &Kept,
+        grant: &StoredGrant,
         from: u64,
         number: Option<u64>,
     ) -> Result<String, SessionFault> {
@@ -280,7 +294,7 @@ impl Handshake<'_> {
             None => name.to_string(),
             Some(number) => format!("{name}.{number}"),
         };
-        let minted = mint(self.keys, &kept.persona, &kept.scope, from..kept.token_end(from), id);
+        let minted = mint(self.keys, &grant.persona, &grant.scope, from..grant.token_end(from), id);
         // With a valid key, minting can only fail on length.
         minted.map_err(|_too_long| SessionFault::Scope)
     }
@@ -295,7 +309,7 @@ impl Made {
 /// [SES-8] Intersects two scopes by keeping each side's patterns that the other side covers.
 ///
 /// Returns `None` if the result has too many patterns for a token.
-fn common(own: &Scope, wanted: &Scope) -> Option<Scope> {
+fn intersect(own: &Scope, wanted: &Scope) -> Option<Scope> {
     let read = covered(own.read(), wanted.read());
     let mut write = covered(own.write(), wanted.write());
     // [CON-1] Offering `0xA:**` does not include permission to deploy.
@@ -342,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_vectors_of_what_is_offered() {
+    fn scope_offer_vectors() {
         // [SES-8] cmtp-spec/vectors/scope.json
         let file = crate::services::iam::sessions::vectors("scope");
         let groups = file["testGroups"].as_array().unwrap().iter();
@@ -350,7 +364,7 @@ mod tests {
         for test in tests.flat_map(|group| group["tests"].as_array().unwrap()) {
             let (own, wanted) = (patterns(&test["own"]), patterns(&test["wanted"]));
             let sides = [own, wanted].map(|side| Scope::new(side.clone(), side).unwrap());
-            let offered = common(&sides[0], &sides[1]).unwrap();
+            let offered = intersect(&sides[0], &sides[1]).unwrap();
             for form in [offered.read(), offered.write()] {
                 let mut form: Vec<_> = form.iter().map(Pattern::to_string).collect();
                 form.sort();
@@ -360,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_both_have_may_be_too_much_for_a_token() {
+    fn intersection_can_exceed_the_pattern_limit() {
         let texts = |wide: &str, name: &str| -> Vec<_> {
             let narrow = (0..40).map(|number| format!("0xS:{name}:{number}"));
             narrow.chain([format!("0xS:{wide}:**")]).collect()
@@ -370,7 +384,7 @@ mod tests {
             Scope::new(patterns, Vec::new()).unwrap()
         };
         // Each side's last pattern covers 40 of the other's.
-        assert_eq!(common(&scope(texts("a", "b")), &scope(texts("b", "a"))), None);
+        assert_eq!(intersect(&scope(texts("a", "b")), &scope(texts("b", "a"))), None);
     }
 
     fn patterns(texts: &Value) -> Vec<Pattern> {

@@ -9,12 +9,12 @@ use cmtp_codec::journal::{Degree, Erasure, Record};
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
 
-use crate::services::iam::sessions::{Grants, Revoked, consented};
+use crate::services::iam::sessions::{Grants, Revoked, grant_of_consent};
 use crate::storage::index::{Index, Kept, Row};
 
 /// The index row of a journal entry that affects sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Said {
+enum SessionRow {
     /// A revocation, or `None` if it is unreadable.
     Revocation(Option<Revoked>),
     Consent {
@@ -31,25 +31,25 @@ enum Said {
 pub(crate) struct Unreadable(pub(crate) Digest);
 
 /// Returns the index changes for the journal entry at `at`.
-pub(crate) fn rows(at: u64, piece: &Record) -> Vec<Row> {
-    let said = match piece.entry.entry_type {
-        EntryType::REVOKED => Said::Revocation(revoked(piece)),
+pub(crate) fn rows(at: u64, record: &Record) -> Vec<Row> {
+    let row = match record.entry.entry_type {
+        EntryType::REVOKED => SessionRow::Revocation(revoked(record)),
         // An outcome that follows an intent came from another service, whatever its content.
-        EntryType::OUTCOME if piece.begin == at => match consented(piece) {
-            Some((_, kept)) => Said::Consent {
-                persona: kept.persona,
-                has_recovery: kept.recovery.is_some(),
-                forgotten_from: kept.forgotten_from(),
+        EntryType::OUTCOME if record.begin == at => match grant_of_consent(record) {
+            Some((_, grant)) => SessionRow::Consent {
+                persona: grant.persona,
+                has_recovery: grant.recovery.is_some(),
+                forgotten_from: grant.forgotten_from(),
             },
             None => return Vec::new(),
         },
         kind if Degree::of(kind).is_some() => {
-            let pieces = Erasure::read(piece).map(|erasure| erasure.pieces).unwrap_or_default();
+            let pieces = Erasure::read(record).map(|erasure| erasure.pieces).unwrap_or_default();
             return pieces.into_iter().map(|at| Row { key: key(at), value: None }).collect();
         }
         _ => return Vec::new(),
     };
-    vec![Row { key: key(at), value: Some(said.to_bytes()) }]
+    vec![Row { key: key(at), value: Some(row.to_bytes()) }]
 }
 
 impl Grants {
@@ -60,15 +60,15 @@ impl Grants {
         now: u64,
     ) -> io::Result<Result<Self, Unreadable>> {
         let mut grants = Self::default();
-        for row in index.all(SAID) {
+        for row in index.all(KEY_PREFIX) {
             let (key, Kept { value, .. }) = row?;
             let Some(at) = key.last_chunk().copied().map(u64::from_be_bytes) else { continue };
-            match Said::read(&value) {
-                Said::Revocation(revoked) => {
+            match SessionRow::from_bytes(&value) {
+                SessionRow::Revocation(revoked) => {
                     // The keys to decrypt it may have been restored since it was indexed.
-                    let piece = if revoked.is_none() { Some(read(at)?) } else { None };
-                    let seal = piece.as_ref().map_or(Digest::ZERO, |piece| piece.entry.seal);
-                    match revoked.or_else(|| self::revoked(piece.as_ref()?)) {
+                    let record = if revoked.is_none() { Some(read(at)?) } else { None };
+                    let seal = record.as_ref().map_or(Digest::ZERO, |record| record.entry.seal);
+                    match revoked.or_else(|| self::revoked(record.as_ref()?)) {
                         // The grant expired before the node started.
                         Some(Revoked::Grant(name)) if !grants.has(name) => {}
                         Some(revoked) => grants.revoke(&revoked, at),
@@ -76,16 +76,16 @@ impl Grants {
                     }
                 }
                 // [SES-18] The persona's first commitment outlives the grant.
-                Said::Consent { persona, has_recovery, forgotten_from }
+                SessionRow::Consent { persona, has_recovery, forgotten_from }
                     if now / 1_000_000 >= forgotten_from =>
                 {
                     if has_recovery {
-                        grants.commitments.take(&persona, at);
+                        grants.commitments.insert(&persona, at);
                     }
                 }
-                Said::Consent { .. } => {
-                    if let Some((name, kept)) = consented(&read(at)?) {
-                        grants.begin(name, kept, None, at);
+                SessionRow::Consent { .. } => {
+                    if let Some((name, grant)) = grant_of_consent(&read(at)?) {
+                        grants.activate(name, grant, None, at);
                     }
                 }
             }
@@ -94,12 +94,12 @@ impl Grants {
     }
 }
 
-fn revoked(piece: &Record) -> Option<Revoked> {
-    let content = piece.hidden.content(&piece.entry.seal)?;
+fn revoked(record: &Record) -> Option<Revoked> {
+    let content = record.hidden.content(&record.entry.seal)?;
     Revoked::from_line(std::str::from_utf8(&content).ok()?)
 }
 
-impl Said {
+impl SessionRow {
     fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Revocation(revoked) => {
@@ -113,7 +113,7 @@ impl Said {
     }
 
     /// Decodes a row. A malformed row counts as an unreadable revocation.
-    fn read(value: &[u8]) -> Self {
+    fn from_bytes(value: &[u8]) -> Self {
         let consent = || {
             let value = value.strip_prefix(&[0])?;
             let (has_recovery, value) = value.split_first()?;
@@ -130,8 +130,8 @@ impl Said {
 }
 
 fn key(at: u64) -> Vec<u8> {
-    [&[SAID][..], &at.to_be_bytes()].concat()
+    [&[KEY_PREFIX][..], &at.to_be_bytes()].concat()
 }
 
 /// Key prefix of these rows in the index.
-const SAID: u8 = b'g';
+const KEY_PREFIX: u8 = b'g';

@@ -27,7 +27,7 @@ impl Service for SessionService {
         async move {
             match call.target.target() {
                 binding::SESSION_LIST => Ok(self.list(call)),
-                binding::SESSION_HANGUP => self.hang_up(call).await,
+                binding::SESSION_HANGUP => self.revoke(call).await,
                 other => Err(Refusal::new(Status::NOT_FOUND, format!("IAM has no {other}"))),
             }
         }
@@ -42,10 +42,10 @@ impl Service for SessionService {
 impl SessionService {
     fn list(&self, call: &Call<'_>) -> Reply {
         let grants = self.sessions.list(&call.caller);
-        let grants = grants.into_iter().map(|(name, kept)| {
-            let granted = kept.to_granted();
+        let grants = grants.into_iter().map(|(name, grant)| {
+            let granted = grant.to_granted();
             json!({
-                "grant": name, "begun": kept.begun, "ends": kept.ends, "scope": granted.scope,
+                "grant": name, "begun": grant.begun, "ends": grant.ends, "scope": granted.scope,
                 "groups": granted.groups, "attributes": granted.attributes,
             })
         });
@@ -53,15 +53,16 @@ impl SessionService {
         Reply::ok("application/json", json!({ "grants": grants }).to_string())
     }
 
-    async fn hang_up(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
+    async fn revoke(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let args = arguments(call.args())?;
-        let named = match args.as_slice() {
+        let subject = match args.as_slice() {
             [] => call.token_id.to_owned(),
-            [serde_json::Value::String(named)] => named.clone(),
+            [serde_json::Value::String(subject)] => subject.clone(),
             _ => return Err(Refusal::new(Status::BAD_REQUEST, EXPECTED)),
         };
-        let revoked =
-            self.named(&named).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, EXPECTED))?;
+        let revoked = self
+            .parse_subject(&subject)
+            .ok_or_else(|| Refusal::new(Status::BAD_REQUEST, EXPECTED))?;
         // [SES-15] A caller may revoke its own sessions, and the node's root key may revoke any.
         // Others get 403.
         if call.caller != self.node && !self.owns(call, &revoked) {
@@ -72,14 +73,16 @@ impl SessionService {
         let sessions = Arc::clone(&self.sessions);
         let revoking = tokio::spawn(async move { sessions.revoke(revoked).await });
         match revoking.await {
-            Ok(Ok(())) => Ok(Reply::ok("application/json", json!({ "ended": named }).to_string())),
+            Ok(Ok(())) => {
+                Ok(Reply::ok("application/json", json!({ "ended": subject }).to_string()))
+            }
             _ => Err(Refusal::new(Status::STORAGE_FULL, "the journal can't take it")),
         }
     }
 
     /// Parses the subject of a revocation: a DID, the `jti` of any token of a grant, or the `jti`
     /// of an operator token.
-    fn named(&self, text: &str) -> Option<Revoked> {
+    fn parse_subject(&self, text: &str) -> Option<Revoked> {
         let now = clock::now();
         if let Ok(persona) = text.parse() {
             return Some(Revoked::Persona(persona, now));

@@ -13,7 +13,7 @@ use crate::services::iam::sessions::SessionFault;
 
 /// A session grant: its persona, permissions and lifetime.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct StoredGrant {
     pub(crate) persona: PublicKey,
     pub(crate) scope: Scope,
     pub(crate) subject: Arc<Subject>,
@@ -24,7 +24,7 @@ pub(crate) struct Kept {
     pub(crate) token_seconds: u64,
 }
 
-impl Kept {
+impl StoredGrant {
     /// Converts to the form used in the journal and in the response to a consent.
     pub(crate) fn to_granted(&self) -> Granted {
         Granted {
@@ -68,26 +68,26 @@ impl Kept {
     }
 
     /// Moves the start to `begun` (seconds since 1970), preserving the duration.
-    pub(crate) fn begun_at(self, begun: u64) -> Self {
+    pub(crate) fn starting_at(self, begun: u64) -> Self {
         let ends = begun.saturating_add(self.ends.saturating_sub(self.begun));
         Self { begun, ends, ..self }
     }
 
     /// Returns whether the grant has expired at `now`, in microseconds since 1970.
-    pub(crate) const fn is_over(&self, now: u64) -> bool {
+    pub(crate) const fn is_expired(&self, now: u64) -> bool {
         now / 1_000_000 >= self.ends
     }
 
     /// [SES-11] Returns the second from which its consent can't be retried and the grant can be
     /// dropped.
-    pub(crate) fn sent_again_until(&self) -> u64 {
+    pub(crate) fn retryable_until(&self) -> u64 {
         self.begun.saturating_add(limits::SESSION_COOKIE_LIFETIME).max(self.ends)
     }
 
     /// Returns the second from which nothing can refer to this grant, or to another from the same
     /// offer.
     pub(crate) fn forgotten_from(&self) -> u64 {
-        self.sent_again_until().saturating_add(limits::SESSION_COOKIE_LIFETIME)
+        self.retryable_until().saturating_add(limits::SESSION_COOKIE_LIFETIME)
     }
 
     /// Returns the expiry of a token issued at `now`, in seconds since 1970.
@@ -98,14 +98,14 @@ impl Kept {
 }
 
 /// Extracts the grant from a journal record, if the record is a successful consent.
-pub(crate) fn consented(piece: &Record) -> Option<(GrantName, Kept)> {
-    let Entry { entry_type, opcode, status, .. } = piece.entry;
+pub(crate) fn grant_of_consent(record: &Record) -> Option<(GrantName, StoredGrant)> {
+    let Entry { entry_type, opcode, status, .. } = record.entry;
     if entry_type != EntryType::OUTCOME || opcode != Opcode::IW || status >= Status::BAD_REQUEST {
         return None;
     }
-    let links = read_links(piece.hidden.content(&piece.entry.seal)?, 0).ok()?;
+    let links = read_links(record.hidden.content(&record.entry.seal)?, 0).ok()?;
     let serve = links.iter().filter_map(Link::layer).find(|layer| layer.step == Step::SERVE)?;
     let granted = granted_of(serve)?;
     let issued = Issued::from_bytes(serve.data()?).ok()?;
-    Some((issued.grant, Kept::from_granted(granted).ok()?))
+    Some((issued.grant, StoredGrant::from_granted(granted).ok()?))
 }

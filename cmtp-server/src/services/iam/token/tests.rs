@@ -12,7 +12,7 @@ use super::{Claims, Token, TokenError, TokenHeader};
 use crate::node_keys::NodeKeys;
 
 #[test]
-fn each_vector_comes_out_as_the_text_demands() {
+fn token_vectors() {
     // [ADM-1] [ADM-2] [ADM-3] [ADM-4] [ADM-5] [ADM-6]
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cmtp-spec/vectors/token.json");
     let file: Value = serde_json::from_str(&fs::read_to_string(file).unwrap()).unwrap();
@@ -28,7 +28,7 @@ fn each_vector_comes_out_as_the_text_demands() {
             let rule = test.get("rule").or(test.get("result")).and_then(Value::as_str).unwrap();
             *by_rule.entry(rule.to_owned()).or_default() += 1;
             let found = outcome(test, &key);
-            if let Err(difference) = compared(test, found) {
+            if let Err(difference) = compare(test, found) {
                 wrong.push(format!("{} ({}): {difference}", test["tcId"], test["comment"]));
             }
         }
@@ -46,17 +46,18 @@ fn outcome(test: &Value, key: &NodeKeys) -> Result<Value, Option<TokenError>> {
     if !token.is_valid_at(now) {
         return Err(None);
     }
-    let spell = |patterns: &[Pattern]| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>();
+    let to_strings =
+        |patterns: &[Pattern]| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>();
     Ok(json!({
         "holder": HEXLOWER.encode(&token.holder.0),
-        "read": spell(token.scope.read()),
-        "write": spell(token.scope.write()),
+        "read": to_strings(token.scope.read()),
+        "write": to_strings(token.scope.write()),
         "notBefore": token.not_before,
         "expires": token.expires,
     }))
 }
 
-fn compared(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<(), String> {
+fn compare(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<(), String> {
     use TokenError as E;
     let reason = match (test["result"].as_str().unwrap(), found) {
         ("valid", Ok(found)) => {
@@ -68,7 +69,7 @@ fn compared(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<()
         (expected, found) => return Err(format!("{expected} expected, {found:?} found")),
     };
     // The node's error must be one that the vector's rule covers.
-    let is_about = match test.get("rule").and_then(Value::as_str) {
+    let matches_rule = match test.get("rule").and_then(Value::as_str) {
         Some("ADM-1") => matches!(reason, Some(E::Header | E::Claims)),
         Some("ADM-2") => reason == Some(E::OtherNode),
         Some("ADM-3" | "CNV-3") => reason == Some(E::Confirmation),
@@ -78,21 +79,21 @@ fn compared(test: &Value, found: Result<Value, Option<TokenError>>) -> Result<()
         Some(other) => return Err(format!("no reason is known for {other}")),
         None => true,
     };
-    if is_about { Ok(()) } else { Err(format!("{reason:?} found, {} expected", test["rule"])) }
+    if matches_rule { Ok(()) } else { Err(format!("{reason:?} found, {} expected", test["rule"])) }
 }
 
 #[test]
-fn a_member_that_stands_twice_is_an_error_and_not_the_last_of_them() {
+fn rejects_duplicate_members() {
     // [ADM-1] Derived deserializers reject duplicates at every depth, whereas a map takes the last
     // value.
     let twice = r#"{"alg":"none","typ":"cmtp+jwt","kid":"k","alg":"EdDSA"}"#;
-    let says = |error: serde_json::Error| error.to_string();
-    let error = serde_json::from_str::<TokenHeader>(twice).map(|_header| ()).map_err(says);
+    let message = |error: serde_json::Error| error.to_string();
+    let error = serde_json::from_str::<TokenHeader>(twice).map(|_header| ()).map_err(message);
     assert!(error.unwrap_err().starts_with("duplicate field `alg`"));
     let last: Value = serde_json::from_str(twice).unwrap();
     assert_eq!(last["alg"], "EdDSA");
     let claims = r#"{"cnf":{"jwk":{"kty":"OKP","crv":"Ed25519","x":"a","x":"b"}}}"#;
-    let error = serde_json::from_str::<Claims>(claims).map(|_claims| ()).map_err(says);
+    let error = serde_json::from_str::<Claims>(claims).map(|_claims| ()).map_err(message);
     assert!(error.unwrap_err().starts_with("duplicate field `x`"));
 }
 

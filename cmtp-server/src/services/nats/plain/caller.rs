@@ -11,16 +11,16 @@ use crate::services::caller::CallerHeaders;
 impl CallerHeaders<'_> {
     /// [NAT-23] Sets each header once, replacing any existing value. If `keys` is given, also signs
     /// the headers together with `subject` and `payload`.
-    pub(super) fn put(
+    pub(super) fn insert_into(
         &self,
         headers: &mut HeaderMap,
         subject: &str,
         payload: &[u8],
         keys: Option<&NodeKeys>,
     ) {
-        let told = self.headers();
+        let caller_headers = self.headers();
         if let Some(keys) = keys {
-            let text = signed_text(subject, &told, payload);
+            let text = signed_text(subject, &caller_headers, payload);
             let signature = keys.layer_key().sign(uses::CALLER, text.as_bytes());
             headers.insert(
                 HeaderName::from_static(headers::KEYS),
@@ -29,15 +29,15 @@ impl CallerHeaders<'_> {
             headers
                 .insert(HeaderName::from_static(headers::SIGNATURE), BASE64.encode(&signature.0));
         }
-        for (name, value) in told {
+        for (name, value) in caller_headers {
             headers.insert(HeaderName::from_static(name), value);
         }
     }
 }
 
 /// Builds the text to sign. The subject and the values contain no line feeds.
-fn signed_text(subject: &str, told: &[(&str, String)], payload: &[u8]) -> String {
-    let values = told.iter().map(|(_, value)| value.as_str());
+fn signed_text(subject: &str, caller_headers: &[(&str, String)], payload: &[u8]) -> String {
+    let values = caller_headers.iter().map(|(_, value)| value.as_str());
     let lines: Vec<&str> = [subject].into_iter().chain(values).collect();
     format!("{}\n{}", lines.join("\n"), HEXLOWER.encode(&Digest::of(payload).0))
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_vectors_of_what_a_plain_service_is_told() {
+    fn caller_header_vectors() {
         // [NAT-23] cmtp-spec/vectors/caller.json
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../cmtp-spec/vectors/caller.json");
         let file: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
@@ -70,7 +70,7 @@ mod tests {
     fn check(test: &Value) {
         let text = |name: &str| test[name].as_str().unwrap();
         let bytes = |name: &str| HEXLOWER.decode(text(name).as_bytes()).unwrap();
-        let told = CallerHeaders {
+        let caller_headers = CallerHeaders {
             node: PublicKey(bytes("node").try_into().unwrap()),
             caller: PublicKey(bytes("caller").try_into().unwrap()),
             message_id: bytes("messageId").try_into().unwrap(),
@@ -83,7 +83,7 @@ mod tests {
         // An existing header must be replaced, not duplicated.
         headers.insert(headers::CALLER, "did:key:zSomebody");
         let payload = bytes("payload");
-        told.put(&mut headers, text("subject"), &payload, Some(&keys));
+        caller_headers.insert_into(&mut headers, text("subject"), &payload, Some(&keys));
         for (name, value) in test["headers"].as_object().unwrap() {
             let found: Vec<_> = headers.get_all(name.as_str()).map(HeaderValue::as_str).collect();
             assert_eq!(found, [value.as_str().unwrap()], "{}: {name}", test["comment"]);

@@ -13,12 +13,12 @@ use serde_json::json;
 use super::forge::{Forge, Secret, jwk_of};
 use super::verify;
 use crate::config::{Config, KeySource};
-use crate::services::iam::issuers::source::{AskingPace, Known, Source, look};
+use crate::services::iam::issuers::source::{FetchSchedule, FetchState, Source, load};
 use crate::services::iam::issuers::{Issuer, IssuerError, Issuers, KeySetError};
 
 /// A response of the mock server.
 #[derive(Clone)]
-enum Answer {
+enum MockResponse {
     /// 200 with this body.
     Keys(String),
     Status(u16, &'static str),
@@ -33,33 +33,33 @@ enum Answer {
 /// An HTTP server whose response can be changed while it runs.
 struct Server {
     url: String,
-    answer: Arc<Mutex<Answer>>,
+    response: Arc<Mutex<MockResponse>>,
     /// The head of each request received.
-    asked: Receiver<String>,
+    requests: Receiver<String>,
 }
 
 impl Server {
-    fn new(answer: Answer) -> Self {
+    fn new(response: MockResponse) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/keys", listener.local_addr().unwrap());
-        let (answer, (asks, asked)) = (Arc::new(Mutex::new(answer)), mpsc::channel());
-        let answers = Arc::clone(&answer);
+        let (response, (sender, requests)) = (Arc::new(Mutex::new(response)), mpsc::channel());
+        let responses = Arc::clone(&response);
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (mut stream, answers, asks) =
-                    (stream.unwrap(), Arc::clone(&answers), asks.clone());
+                let (mut stream, responses, sender) =
+                    (stream.unwrap(), Arc::clone(&responses), sender.clone());
                 thread::spawn(move || {
                     while let Some(head) = read_head(&mut stream) {
-                        let answer = answers.lock().unwrap().clone();
-                        let _test_is_over = asks.send(head);
-                        if give(&mut stream, answer).is_none() {
+                        let response = responses.lock().unwrap().clone();
+                        let _test_is_over = sender.send(head);
+                        if respond(&mut stream, response).is_none() {
                             return;
                         }
                     }
                 });
             }
         });
-        Self { url, answer, asked }
+        Self { url, response, requests }
     }
 
     fn source(&self) -> KeySource {
@@ -67,17 +67,17 @@ impl Server {
     }
 
     /// Waits for a request, which implies that the previous response has been processed.
-    fn asked(&self) {
-        self.asked.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("nobody asks"));
+    fn wait_for_request(&self) {
+        self.requests.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("nobody asks"));
     }
 
     /// Changes the response and waits until the client has processed it.
-    fn change(&self, answer: Answer) {
-        *self.answer.lock().unwrap() = answer;
-        while self.asked.try_recv().is_ok() {}
+    fn change(&self, response: MockResponse) {
+        *self.response.lock().unwrap() = response;
+        while self.requests.try_recv().is_ok() {}
         // The first request may still get the old response, and the second gets the new one. The
         // third starts once that has been processed.
-        (0..3).for_each(|_| self.asked());
+        (0..3).for_each(|_| self.wait_for_request());
     }
 }
 
@@ -91,44 +91,44 @@ fn read_head(stream: &mut TcpStream) -> Option<String> {
     String::from_utf8(head).ok()
 }
 
-fn give(stream: &mut TcpStream, answer: Answer) -> Option<()> {
-    match answer {
-        Answer::Keys(body) => {
+fn respond(stream: &mut TcpStream, response: MockResponse) -> Option<()> {
+    match response {
+        MockResponse::Keys(body) => {
             let length = body.len();
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}").ok()
         }
-        Answer::Status(status, more) => {
+        MockResponse::Status(status, more) => {
             write!(stream, "HTTP/1.1 {status} x\r\ncontent-length: 0\r\n{more}\r\n").ok()
         }
-        Answer::Endless => {
+        MockResponse::Endless => {
             stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n").ok()?;
             loop {
                 stream.write_all(&[b' '; 65_536]).ok()?;
             }
         }
-        Answer::Drip => {
+        MockResponse::Drip => {
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9999\r\n\r\n").ok()?;
             loop {
                 stream.write_all(b" ").ok()?;
                 thread::sleep(Duration::from_millis(20));
             }
         }
-        Answer::Nothing => None,
+        MockResponse::Nothing => None,
     }
 }
 
-fn set(seed: u8, kid: &str) -> Answer {
-    Answer::Keys(json!({ "keys": [jwk_of(&Secret::ed25519(seed), kid)] }).to_string())
+fn set(seed: u8, kid: &str) -> MockResponse {
+    MockResponse::Keys(json!({ "keys": [jwk_of(&Secret::ed25519(seed), kid)] }).to_string())
 }
 
-fn issuers(server: &Server, pace: AskingPace) -> Issuers {
+fn issuers(server: &Server, schedule: FetchSchedule) -> Issuers {
     let text = format!(
         "[[issuer]]\nname = \"corp\"\niss = \"https://login.example\"\naudience = \"cmtp-node-1\"\nalgorithms = [\"EdDSA\"]\n\
          jwks = {:?}\n",
         server.url
     );
     let settings = Config::from_toml(&text).unwrap().issuers.remove(0);
-    let source = Arc::new(Source::open("corp", &settings.jwks, pace).unwrap());
+    let source = Arc::new(Source::open("corp", &settings.jwks, schedule).unwrap());
     Issuers(vec![Issuer { settings, source }])
 }
 
@@ -137,17 +137,17 @@ fn check(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     verify(issuers, &forge.token()).map(|_subject| ())
 }
 
-fn known(issuers: &Issuers) -> &Arc<Known> {
-    let Source::Url { known, .. } = &*issuers.0[0].source else { panic!("a URL") };
-    known
+fn state(issuers: &Issuers) -> &Arc<FetchState> {
+    let Source::Url { state, .. } = &*issuers.0[0].source else { panic!("a URL") };
+    state
 }
 
 #[test]
-fn keys_that_change_are_taken_and_kept_where_the_server_fails() {
+fn follows_key_rotation_and_retains_keys_on_error() {
     // [ISS-8] [ISS-9]
-    let server = Server::new(Answer::Status(503, ""));
+    let server = Server::new(MockResponse::Status(503, ""));
     let issuers = issuers(&server, QUICK);
-    (0..2).for_each(|_| server.asked());
+    (0..2).for_each(|_| server.wait_for_request());
     assert_eq!(check(&issuers, 1, "a"), Err(IssuerError::NoKeys));
     server.change(set(1, "a"));
     assert_eq!(
@@ -162,48 +162,48 @@ fn keys_that_change_are_taken_and_kept_where_the_server_fails() {
     let elsewhere = Server::new(set(1, "a"));
     let location: &'static str = format!("location: {}\r\n", elsewhere.url).leak();
     let many = vec![jwk_of(&Secret::ed25519(1), "a"); 65];
-    for (what, answer) in [
-        ("an error", Answer::Status(500, "")),
-        ("nothing there", Answer::Status(404, "")),
-        ("elsewhere", Answer::Status(302, location)),
-        ("for good elsewhere", Answer::Status(308, location)),
-        ("nothing", Answer::Nothing),
-        ("a page", Answer::Keys("<html>".to_owned())),
-        ("too many", Answer::Keys(json!({ "keys": many }).to_string())),
-        ("too long", Answer::Keys(" ".repeat(262_145))),
-        ("endless", Answer::Endless),
-        ("slow", Answer::Drip),
+    for (what, response) in [
+        ("an error", MockResponse::Status(500, "")),
+        ("nothing there", MockResponse::Status(404, "")),
+        ("elsewhere", MockResponse::Status(302, location)),
+        ("for good elsewhere", MockResponse::Status(308, location)),
+        ("nothing", MockResponse::Nothing),
+        ("a page", MockResponse::Keys("<html>".to_owned())),
+        ("too many", MockResponse::Keys(json!({ "keys": many }).to_string())),
+        ("too long", MockResponse::Keys(" ".repeat(262_145))),
+        ("endless", MockResponse::Endless),
+        ("slow", MockResponse::Drip),
     ] {
-        server.change(answer);
+        server.change(response);
         assert_eq!(
             (check(&issuers, 1, "a"), check(&issuers, 2, "b")),
             (Err(IssuerError::UnknownKey), Ok(())),
             "{what}"
         );
     }
-    assert!(elsewhere.asked.try_recv().is_err(), "redirects are not followed");
+    assert!(elsewhere.requests.try_recv().is_err(), "redirects are not followed");
     server.change(set(1, "a"));
     assert_eq!(
         (check(&issuers, 1, "a"), check(&issuers, 2, "b")),
         (Ok(()), Err(IssuerError::UnknownKey))
     );
     // All keys withdrawn.
-    server.change(Answer::Keys(r#"{"keys":[]}"#.to_owned()));
+    server.change(MockResponse::Keys(r#"{"keys":[]}"#.to_owned()));
     assert_eq!(check(&issuers, 1, "a"), Err(IssuerError::UnknownKey));
 }
 
 /// Verifies a token as a login does: if it fails and triggers a fetch, verifies it again.
 fn log_in(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let looks = issuers.looks();
+    let fetches = issuers.looks();
     match check(issuers, seed, kid) {
-        Err(_) if runtime.block_on(issuers.looked_since(looks)) => check(issuers, seed, kid),
-        judged => judged,
+        Err(_) if runtime.block_on(issuers.looked_since(fetches)) => check(issuers, seed, kid),
+        result => result,
     }
 }
 
 #[test]
-fn the_first_token_under_a_new_key_is_good() {
+fn accepts_the_first_token_signed_with_a_new_key() {
     // [ISS-16]
     let server = Server::new(set(1, "a"));
     let issuers = issuers(&server, SELDOM);
@@ -212,7 +212,7 @@ fn the_first_token_under_a_new_key_is_good() {
     for (what, seed, kid) in
         [("another name", 2, "b"), ("the same name", 3, "b"), ("the first again", 1, "a")]
     {
-        *server.answer.lock().unwrap() = set(seed, kid);
+        *server.response.lock().unwrap() = set(seed, kid);
         assert_eq!(log_in(&issuers, seed, kid), Ok(()), "{what}");
     }
     // If the issuer has no matching key, the token is still rejected.
@@ -220,66 +220,68 @@ fn the_first_token_under_a_new_key_is_good() {
 }
 
 #[test]
-fn a_flood_of_tokens_has_an_issuer_asked_a_few_times() {
+fn rate_limits_fetches_for_unknown_keys() {
     // [ISS-16]
     let server = Server::new(set(1, "a"));
     let issuers = issuers(&server, SELDOM);
     assert_eq!(log_in(&issuers, 1, "a"), Ok(()));
-    server.asked();
+    server.wait_for_request();
     for number in 0..100 {
         assert_eq!(log_in(&issuers, 2, &number.to_string()), Err(IssuerError::UnknownKey));
     }
-    (0..5).for_each(|_| server.asked());
-    assert!(server.asked.recv_timeout(A_WHILE).is_err(), "asked more than five times");
+    (0..5).for_each(|_| server.wait_for_request());
+    assert!(server.requests.recv_timeout(QUIET_PERIOD).is_err(), "asked more than five times");
     // Other errors don't trigger a fetch.
     let issuers = self::issuers(&server, SELDOM);
     assert_eq!(log_in(&issuers, 1, "a"), Ok(()));
     // Drain one request, or two if the token arrived during the first fetch.
-    while server.asked.recv_timeout(A_WHILE).is_ok() {}
+    while server.requests.recv_timeout(QUIET_PERIOD).is_ok() {}
     let forge = Forge::new(Secret::ed25519(1)).header("alg", "EdDSA").header("kid", "a");
     let late = forge.claim("exp", 5).token();
     assert_eq!(verify(&issuers, &late), Err(IssuerError::Expired));
-    assert!(server.asked.recv_timeout(A_WHILE).is_err());
+    assert!(server.requests.recv_timeout(QUIET_PERIOD).is_err());
 }
 
 #[test]
-fn a_thread_ends_with_its_issuers() {
+fn fetch_thread_exits_on_drop() {
     let server = Server::new(set(1, "a"));
-    for least in [LONG, Duration::ZERO] {
-        let issuers = issuers(&server, AskingPace { every: LONG, least, timeout: PATIENCE });
-        server.asked();
-        let known = Arc::downgrade(known(&issuers));
+    for min_interval in [LONG, Duration::ZERO] {
+        let issuers =
+            issuers(&server, FetchSchedule { interval: LONG, min_interval, timeout: TIMEOUT });
+        server.wait_for_request();
+        let state = Arc::downgrade(state(&issuers));
         let _woken = check(&issuers, 2, "b");
         drop(issuers);
-        while known.upgrade().is_some() {
+        while state.upgrade().is_some() {
             thread::yield_now();
         }
     }
 }
 
 #[test]
-fn one_look_says_what_is_wrong() {
-    let says = |answer| look(&Server::new(answer).source()).unwrap_err().to_string();
-    assert!(says(Answer::Status(404, "")).contains("openid-configuration"));
-    assert!(says(Answer::Status(301, "")).contains("redirects are not followed"));
-    assert!(says(Answer::Endless).contains("longer than 262144 bytes"));
-    assert!(says(Answer::Keys("[]".to_owned())).contains("expected a JWK Set"));
-    let gone = look(&"http://127.0.0.1:1/".parse().unwrap()).unwrap_err();
+fn load_errors_name_the_cause() {
+    let message = |response| load(&Server::new(response).source()).unwrap_err().to_string();
+    assert!(message(MockResponse::Status(404, "")).contains("openid-configuration"));
+    assert!(message(MockResponse::Status(301, "")).contains("redirects are not followed"));
+    assert!(message(MockResponse::Endless).contains("longer than 262144 bytes"));
+    assert!(message(MockResponse::Keys("[]".to_owned())).contains("expected a JWK Set"));
+    let gone = load(&"http://127.0.0.1:1/".parse().unwrap()).unwrap_err();
     assert!(matches!(gone, KeySetError::Http(_)), "{gone}");
     let plain = Server::new(set(1, "a"));
-    assert_eq!(look(&plain.source()).unwrap().len(), 1);
+    assert_eq!(load(&plain.source()).unwrap().len(), 1);
 }
 
 /// Fetches continuously.
-const QUICK: AskingPace = AskingPace {
-    every: Duration::from_millis(5),
-    least: Duration::from_millis(5),
+const QUICK: FetchSchedule = FetchSchedule {
+    interval: Duration::from_millis(5),
+    min_interval: Duration::from_millis(5),
     timeout: Duration::from_secs(2),
 };
 /// Fetches only at startup and for the first burst of unknown keys.
-const SELDOM: AskingPace = AskingPace { every: LONG, least: LONG, timeout: PATIENCE };
+const SELDOM: FetchSchedule =
+    FetchSchedule { interval: LONG, min_interval: LONG, timeout: TIMEOUT };
 const LONG: Duration = Duration::from_secs(3600);
 /// A timeout far longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time to wait for a request that must not happen.
-const A_WHILE: Duration = Duration::from_millis(100);
+const QUIET_PERIOD: Duration = Duration::from_millis(100);

@@ -41,7 +41,7 @@ pub(super) fn rsa() -> Secret {
     Secret::Rsa(&RSA[0])
 }
 
-pub(super) fn rsa_also() -> Secret {
+pub(super) fn other_rsa() -> Secret {
     Secret::Rsa(&RSA[1])
 }
 

@@ -53,7 +53,7 @@ const ROWS: [Row; 16] = [
 ];
 
 #[test]
-fn each_example_is_refused_as_a_token_and_verified_as_a_signature() {
+fn examples_verify_as_signatures_but_not_as_tokens() {
     // [ADM-1] [ADM-5] [ISS-2] [ISS-5] [ISS-6]
     let file = file();
     let node = NodeKeys::from_seed(&[1; 32]).unwrap();
@@ -67,7 +67,7 @@ fn each_example_is_refused_as_a_token_and_verified_as_a_signature() {
             Err(by_node),
             "{section}"
         );
-        assert_eq!(said_by_issuer(&text, &keys_of(&file, case)), Err(by_issuer), "{section}");
+        assert_eq!(verify_as_issuer(&text, &keys_of(&file, case)), Err(by_issuer), "{section}");
         let signed = signed(case);
         let found: Vec<_> = signed.iter().map(|it| it.algorithm.as_str()).collect();
         assert_eq!(found, signatures.iter().map(|it| it.0).collect::<Vec<_>>(), "{section}");
@@ -75,20 +75,20 @@ fn each_example_is_refused_as_a_token_and_verified_as_a_signature() {
         for ((signed, key), (algorithm, may_be_allowed)) in signed.iter().zip(keys).zip(signatures)
         {
             let key = &file["keys"][key.as_str().unwrap()];
-            let what = format!("{section} {algorithm}");
-            assert!(signed.holds_by(key), "{what}: not as the RFC has it");
-            assert_eq!(algorithm.parse::<IssuerAlgorithm>().is_ok(), *may_be_allowed, "{what}");
+            let label = format!("{section} {algorithm}");
+            assert!(signed.is_valid_for(key), "{label}: not as the RFC has it");
+            assert_eq!(algorithm.parse::<IssuerAlgorithm>().is_ok(), *may_be_allowed, "{label}");
             if *may_be_allowed {
-                check_with_issuer(signed, key, &what);
+                check_with_issuer(signed, key, &label);
             }
         }
     }
 }
 
 /// Checks that a signature verifies with its key, and fails if one bit is flipped.
-fn check_with_issuer(signed: &Signed, key: &Value, what: &str) {
+fn check_with_issuer(signed: &Signed, key: &Value, label: &str) {
     let set = KeySet::parse(json!({ "keys": [key] }).to_string().as_bytes()).unwrap();
-    assert_eq!((set.len(), set.listed()[0].trouble), (1, None), "{what}");
+    assert_eq!((set.len(), set.listed()[0].trouble), (1, None), "{label}");
     let algorithm: IssuerAlgorithm = signed.algorithm.parse().unwrap();
     let verify = |message: &str, signature: &[u8], algorithm: Algorithm| {
         let token = OutsideToken {
@@ -107,26 +107,26 @@ fn check_with_issuer(signed: &Signed, key: &Value, what: &str) {
         assert_eq!(verify(message, signature, algorithm.jws()), Err(IssuerError::UnknownKey));
         return;
     }
-    assert_eq!(verify(message, signature, algorithm.jws()), Ok(()), "{what}");
+    assert_eq!(verify(message, signature, algorithm.jws()), Ok(()), "{label}");
     for bit in [0, signature.len() * 4, signature.len() * 8 - 1] {
         let mut flipped = signature.to_vec();
         flipped[bit / 8] ^= 1 << (bit % 8);
         let found = verify(message, &flipped, algorithm.jws());
-        assert_eq!(found, Err(IssuerError::Signature), "{what}: bit {bit}");
+        assert_eq!(found, Err(IssuerError::Signature), "{label}: bit {bit}");
     }
     let mut other = message.to_owned();
     let last = if other.pop() == Some('4') { '0' } else { 'w' };
     other.push(last);
-    assert_eq!(verify(&other, signature, algorithm.jws()), Err(IssuerError::Signature), "{what}");
+    assert_eq!(verify(&other, signature, algorithm.jws()), Err(IssuerError::Signature), "{label}");
     // It fails under any other algorithm.
     for other in [Algorithm::RS256, Algorithm::PS256, Algorithm::ES256, Algorithm::EdDSA] {
         let is_same = other == algorithm.jws();
-        assert_eq!(verify(message, signature, other).is_ok(), is_same, "{what}: {other:?}");
+        assert_eq!(verify(message, signature, other).is_ok(), is_same, "{label}: {other:?}");
     }
 }
 
 #[test]
-fn keys_of_the_examples_that_no_issuer_may_have_are_passed_over() {
+fn ignores_example_keys_of_forbidden_types() {
     // [ISS-7]
     let file = file();
     let trouble = |section: &str| {
@@ -142,7 +142,7 @@ fn keys_of_the_examples_that_no_issuer_may_have_are_passed_over() {
 }
 
 #[test]
-fn the_ed25519_example_is_made_again() {
+fn reproduces_the_ed25519_example() {
     let file = file();
     let seed = decode(&file["RFC 8037 A.1"]["d"]);
     let key = Ed25519KeyPair::from_seed_unchecked(&seed).unwrap();
@@ -186,7 +186,7 @@ impl Signed {
     }
 
     /// Verifies the signature directly with the crypto library.
-    fn holds_by(&self, key: &Value) -> bool {
+    fn is_valid_for(&self, key: &Value) -> bool {
         let message = self.message.as_bytes();
         let point = || [vec![4], decode(&key["x"]), decode(&key["y"])].concat();
         let rsa = |parameters| {
@@ -231,7 +231,7 @@ fn signed(case: &Value) -> Vec<Signed> {
 }
 
 /// Verifies a token against the RFC's keys, for an issuer that allows every supported algorithm.
-fn said_by_issuer(token: &str, keys: &KeySet) -> Result<(), IssuerError> {
+fn verify_as_issuer(token: &str, keys: &KeySet) -> Result<(), IssuerError> {
     let all =
         "\"RS256\",\"RS384\",\"RS512\",\"PS256\",\"PS384\",\"PS512\",\"ES256\",\"ES384\",\"EdDSA\"";
     let settings = Config::from_toml(&format!(
@@ -239,7 +239,7 @@ fn said_by_issuer(token: &str, keys: &KeySet) -> Result<(), IssuerError> {
     ));
     let token = OutsideToken::read(token).map_err(|refusal| refusal.error)?;
     let settings = &settings.unwrap().issuers[0];
-    claims::judge(&token, settings, keys, Some(&persona()), NOW)
+    claims::verify(&token, settings, keys, Some(&persona()), NOW)
         .map(|_subject| ())
         .map_err(|refusal| refusal.error)
 }
