@@ -159,7 +159,7 @@ impl RequestFailure {
                 Refusal::new(Status::BODY_TOO_LARGE, detail).without_effect()
             }
             Self::Publish(error) => {
-                tracing::warn!(%error, "a request could not be given to the bus");
+                tracing::warn!(%error, "cannot publish a request to NATS");
                 unavailable("the bus does not take the request").without_effect()
             }
             Self::Forbidden => {

@@ -103,9 +103,11 @@ impl Connections {
         let was_unreachable = self.is_unreachable.swap(connected.is_err(), Ordering::Relaxed);
         match &connected {
             Err(error) if !was_unreachable => {
-                tracing::warn!(route = self.name, %error, "the service can't be reached");
+                tracing::warn!(route = self.name, %error, "the service is unreachable");
             }
-            Ok(_) if was_unreachable => tracing::info!(route = self.name, "the service is back"),
+            Ok(_) if was_unreachable => {
+                tracing::info!(route = self.name, "the service is reachable again")
+            }
             _ => {}
         }
         connected.map_err(|_logged| HttpFailure::Unreachable)

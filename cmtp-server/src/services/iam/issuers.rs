@@ -151,7 +151,7 @@ impl Issuers {
     ) -> Result<(&str, Subject), IssuerError> {
         self.verify_detailed(token, persona, now).map_err(|refusal| {
             // [ISS-15] The peer MUST NOT learn which check failed; the operator may.
-            tracing::debug!(%refusal, "an outside token is refused");
+            tracing::debug!(%refusal, "rejected an identity provider token");
             refusal.error
         })
     }

@@ -91,13 +91,13 @@ impl PoliciesInForce {
     pub(crate) fn open(config: &Config) -> Result<Self, PolicyError> {
         let dir = config.policy_folder();
         if !IS_BUILT_IN {
-            tracing::warn!("built without policies: the scope of a token alone decides");
+            tracing::warn!("built without policies: only token scopes are enforced");
             if config.session.is_open {
                 let ScopeTexts { read, write } = &config.session.scope;
                 tracing::warn!(
                     ?read,
                     ?write,
-                    "whoever opens a session here may do all of this, and sessions of before keep what they have"
+                    "anyone who opens a session gets this scope; existing sessions retain their current scope"
                 );
             }
         } else if config.policy.is_none() && !dir.exists() {
@@ -105,7 +105,7 @@ impl PoliciesInForce {
                 .map_err(|source| PolicyError::Io { name: dir.display().to_string(), source })?;
             tracing::info!(
                 folder = %dir.display(),
-                "policies decide beside the scope of tokens; a first file was written there, look at it"
+                "created the policy directory; policies apply in addition to token scopes, so review default.cedar"
             );
         }
         let initial = stamps(&dir);
@@ -133,7 +133,7 @@ impl PoliciesInForce {
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let help = "Policies that were read again; invalid ones did not come into force";
+        let help = "Policy reloads by result; an invalid set is not activated";
         registry.register("policy_reloads", help, self.reloads.clone());
     }
 
@@ -259,7 +259,7 @@ impl PoliciesInForce {
                 watcher.loaded = watcher.last.clone();
                 self.count_reload(false);
                 *lock(&self.load_error) = Some(error.to_string());
-                tracing::error!(%error, "the old policies stay in force");
+                tracing::error!(%error, "policy reload failed; the old policies stay in force");
             }
             Ok(policies) if policies.digest() == self.get().policies().digest() => {
                 watcher.loaded = watcher.last.clone();
@@ -269,7 +269,7 @@ impl PoliciesInForce {
                 // [POL-10] A set MUST be journalled before it takes effect.
                 if let Err(error) = journal_set(ledger, &policies).await {
                     if !std::mem::replace(&mut watcher.is_failure_logged, true) {
-                        tracing::error!(%error, "new policies can't be journalled, and wait");
+                        tracing::error!(%error, "cannot journal the new policies; they take effect once that succeeds");
                     }
                     return;
                 }
@@ -349,10 +349,10 @@ fn log_active(dir: &Path, policies: &Policies) {
     let dir = dir.display();
     match policies.ids().count() {
         0 => {
-            tracing::warn!(folder = %dir, "there are no policies: every request is denied, whatever its token's scope");
+            tracing::warn!(folder = %dir, "no policies found: all requests are denied, regardless of token scope");
         }
         count => {
-            tracing::info!(folder = %dir, count, digest = %policies.digest(), "policies are in force")
+            tracing::info!(folder = %dir, count, digest = %policies.digest(), "policies activated")
         }
     }
     for misspelled in policies.misspelled() {
@@ -362,8 +362,9 @@ fn log_active(dir: &Path, policies: &Policies) {
 
 /// Name of the example file in a new policy directory.
 const DEFAULT_FILE: &str = "default.cedar";
-const IGNORED_FILE: &str = "this file is no part of the policies: their names end in .cedar, and they lie in the folder itself";
-const MATCHES_NOTHING: &str = "a policy that is in force does not do what it says; releases of before took it, and this one takes no new one";
+const IGNORED_FILE: &str =
+    "ignoring this file: policy files must end in .cedar and be directly in the policy directory";
+const MATCHES_NOTHING: &str = "an active policy is misspelled and does not work as intended; older releases accepted it, but new policies like it are rejected";
 const INTERVAL: Duration = Duration::from_millis(limits::POLICY_INTERVAL_MS);
 
 #[cfg(all(test, feature = "cedar"))]
@@ -396,7 +397,7 @@ mod tests {
         let first = policies(&node);
         write(dir.path(), "permit (principal, action, resource);");
         poll(&node).await;
-        assert_eq!(policies(&node), first, "one look may have seen half a file");
+        assert_eq!(policies(&node), first, "one poll may have seen a partial file");
         poll(&node).await;
         let second = policies(&node);
         assert_ne!(second, first);
@@ -411,7 +412,7 @@ mod tests {
         fs::rename(dir.path().join("policies"), dir.path().join("away")).unwrap();
         poll(&node).await;
         poll(&node).await;
-        assert_eq!(policies(&node), second, "a folder that is gone is no empty set");
+        assert_eq!(policies(&node), second, "a missing directory is not an empty set");
         fs::create_dir(dir.path().join("policies")).unwrap();
         node.reload_policies().await;
         assert_eq!(policies(&node), Policies::load(&dir.path().join("policies")).unwrap().digest());

@@ -119,7 +119,9 @@ impl Sessions {
             CommitmentLocation::Journal(index) => index,
         };
         let record = self.journal.piece(index);
-        let record = record.inspect_err(|error| tracing::error!(%error, index, "a consent"));
+        let record = record.inspect_err(
+            |error| tracing::error!(%error, index, "cannot read a consent from the journal"),
+        );
         let (_, grant) = grant_of_consent(&record.ok()?)?;
         // Two personas' hashes collide in about one of 100,000 full tables.
         (grant.persona == *persona).then_some(grant.recovery)?

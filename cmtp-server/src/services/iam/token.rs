@@ -76,7 +76,10 @@ pub(crate) fn mint(
 #[non_exhaustive]
 pub enum MintError {
     /// The lifetime is zero or too long.
-    #[error("a token lives 1 to {} seconds, not {lifetime}", limits::TOKEN_LIFETIME_MAX)]
+    #[error(
+        "the token lifetime must be 1 to {} seconds, not {lifetime}",
+        limits::TOKEN_LIFETIME_MAX
+    )]
     Lifetime {
         /// The requested lifetime in seconds.
         lifetime: u64,
@@ -200,7 +203,7 @@ pub enum TokenError {
     #[error("not three parts of canonical base64url")]
     Encoding,
     /// The header has an unexpected member or value, such as an unknown `kid`.
-    #[error("the header is not {{alg, typ, kid}} with our values")]
+    #[error("the header is not {{alg, typ, kid}} with the expected values")]
     Header,
     /// The token was signed by a node key that has been replaced.
     #[error("signed by a key that was replaced")]
@@ -209,7 +212,7 @@ pub enum TokenError {
     #[error("signed by another key")]
     Signature,
     /// A claim is missing, unknown or of the wrong type.
-    #[error("claims are missing, foreign or malformed")]
+    #[error("claims are missing, unknown or malformed")]
     Claims,
     /// `iss` or `aud` is not this node.
     #[error("issued by, or for, another node")]
@@ -218,7 +221,7 @@ pub enum TokenError {
     #[error("cnf is not the key of sub")]
     Confirmation,
     /// `iat`, `nbf` and `exp` are inconsistent, or the lifetime is too long.
-    #[error("times out of order, or too long a life")]
+    #[error("times are out of order, or the lifetime is too long")]
     Times,
     /// `scope` has a malformed pattern or too many patterns.
     #[error("a scope pattern is malformed, or there are too many")]

@@ -199,7 +199,7 @@ pub(super) async fn serve(
             Ok(response) => client.publish(reply, response).await,
             Err(KeyRequestError { status, text }) => {
                 // Any NATS client can cause this, so it is counted, and logged only at debug level.
-                tracing::debug!(status = status.0, text, "an ask for bus keys was refused");
+                tracing::debug!(status = status.0, text, "rejected a key request");
                 rejected.inc();
                 let mut headers = HeaderMap::new();
                 headers.insert(ERROR_CODE, status.0.to_string());
@@ -208,7 +208,7 @@ pub(super) async fn serve(
             }
         };
         if let Err(error) = published {
-            tracing::warn!(%error, "an ask for bus keys could not be answered");
+            tracing::warn!(%error, "cannot respond to a key request");
         }
     }
 }

@@ -137,7 +137,7 @@ impl Layered {
     fn reject(&self, invalid: &InvalidResponse) -> Refusal {
         self.bus.metrics.rejected.inc();
         // Any NATS client can cause this, so it is counted, and logged only at debug level.
-        tracing::debug!(bad = %invalid, key_id = %self.keys.id, "an answer on the bus was refused");
+        tracing::debug!(bad = %invalid, key_id = %self.keys.id, "rejected a response from NATS");
         Refusal::new(Status::BAD_SERVICE_ANSWER, invalid.to_string())
     }
 }

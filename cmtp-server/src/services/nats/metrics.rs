@@ -36,29 +36,25 @@ pub(crate) struct BusMetrics {
 impl BusMetrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let counters = [
-            ("late_replies", "that came when nobody waited for them any more", &self.late),
-            ("double_replies", "to requests that had one already", &self.duplicate),
-            (
-                "refused_replies",
-                "that were not the answer of a service that the route pins",
-                &self.rejected,
-            ),
+            ("late_replies", "that arrived after their request was abandoned", &self.late),
+            ("double_replies", "to requests that already had a reply", &self.duplicate),
+            ("refused_replies", "rejected as invalid or not from a pinned service", &self.rejected),
             (
                 "acknowledged_requests",
-                "that were a stream's, and no answer",
+                "that were JetStream acknowledgements",
                 &self.acknowledgements,
             ),
-            ("dropped_replies", "that came faster than the node takes them", &self.dropped),
+            ("dropped_replies", "dropped because the node could not keep up", &self.dropped),
         ];
         for (name, which, counter) in counters {
-            let help = format!("Replies of the bus {which}");
+            let help = format!("NATS replies {which}");
             registry.register(format!("bus_{name}"), help, counter.clone());
         }
-        let help = "Asks for the keys of a layered route that were refused";
+        let help = "Rejected requests for the keys of a layered route";
         registry.register("bus_refused_asks", help, self.rejected_key_requests.clone());
-        let help = "Messages that the bus does not let the node publish";
+        let help = "Messages that NATS denied the node permission to publish";
         registry.register("bus_forbidden_messages", help, self.forbidden.clone());
-        let help = "Connections to the bus that were lost";
+        let help = "Lost NATS connections";
         registry.register("bus_losses", help, self.losses.clone());
         let gauge = |value: usize| {
             let gauge: Gauge = Gauge::default();
@@ -69,12 +65,12 @@ impl BusMetrics {
             // NATS is not configured.
             return;
         }
-        let help = "Connections that the node keeps to the bus";
+        let help = "NATS connections that the node maintains, whether up or down";
         registry.register("bus_connections", help, self.links.clone());
-        let help = "Whether each connection to the bus is there";
+        let help = "Whether all NATS connections are up";
         let is_connected = !self.troubles.has(TroubleKind::Connection);
         registry.register("bus_connected", help, gauge(is_connected.into()));
-        let help = "What is wrong with the bus: /healthz names it";
+        let help = "Current NATS problems; /healthz lists them";
         registry.register("bus_troubles", help, gauge(self.troubles.lines().len()));
     }
 }
@@ -99,12 +95,12 @@ impl AuditMetrics {
     }
 
     pub(crate) fn register(&self, registry: &mut Registry, durable: u64) {
-        let help = "Entries that were published to the audit stream";
+        let help = "Entries published to the audit stream";
         registry.register("audit_stream_entries", help, self.published.clone());
         let lag: Gauge = Gauge::default();
         let pending = durable.saturating_sub(self.next.load(Ordering::Relaxed));
         lag.set(i64::try_from(pending).unwrap_or(i64::MAX));
-        let help = "Durable entries that the audit stream was not seen to hold";
+        let help = "Durable entries not yet confirmed in the audit stream";
         registry.register("audit_stream_lag", help, lag);
     }
 }

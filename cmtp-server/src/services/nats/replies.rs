@@ -327,7 +327,7 @@ mod tests {
         let replies = Arc::new(Replies::new("_INBOX.x", BusMetrics::default()));
         let old = replies.register("svc").unwrap().subject();
         let mut all: Vec<_> = (0..SLOTS).map(|_| replies.register("svc").unwrap()).collect();
-        assert!(replies.register("svc").is_none(), "there is no room for another");
+        assert!(replies.register("svc").is_none(), "all slots are in use");
         replies.deliver(reply_to(&old));
         assert_eq!(counts(&replies), (1, 0));
         assert!(all.iter_mut().all(|pending| pending.reply.try_recv().is_err()));

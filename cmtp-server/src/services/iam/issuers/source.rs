@@ -130,7 +130,7 @@ impl FileKeys {
         self.stamp = now;
         match read(path) {
             Ok(keys) => {
-                tracing::info!(issuer, keys = keys.len(), "the keys of an issuer were read again");
+                tracing::info!(issuer, keys = keys.len(), "reloaded issuer keys");
                 (self.keys, self.trouble) = (Arc::new(keys), None);
             }
             Err(error) => {
@@ -274,7 +274,7 @@ impl Fetcher {
             Ok(keys) => {
                 let had_failed = self.state.replace_trouble(None).is_some();
                 if self.state.keys().is_none() || had_failed {
-                    tracing::info!(issuer, keys = keys.len(), "the keys of an issuer were got");
+                    tracing::info!(issuer, keys = keys.len(), "fetched issuer keys");
                 }
                 self.state.set_keys(keys);
                 true
@@ -346,4 +346,4 @@ fn fetch(agent: &Agent, url: &str) -> Result<KeySet, KeySetError> {
 const FETCH_BURST: u32 = 5;
 /// Maximum time that a login waits for an issuer's new keys.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-const LOAD_FAILED: &str = "the keys of an issuer can't be had; those of before stay in force";
+const LOAD_FAILED: &str = "cannot load issuer keys; any previous keys remain in use";

@@ -110,7 +110,7 @@ fn accepts_valid_tokens() {
     let table = [
         ("RS256", by("rsa", "RS256", rsa())),
         ("PS256", by("rsa", "PS256", rsa())),
-        ("RS384, by the key that is for it", by("rs384", "RS384", rsa())),
+        ("RS384, with a key restricted to it", by("rs384", "RS384", rsa())),
         ("ES256", by("es", "ES256", Secret::es256(1))),
         ("EdDSA", plain()),
         ("two keys of one name: RSA", by("both", "RS256", rsa())),
@@ -124,7 +124,7 @@ fn accepts_valid_tokens() {
         ("an access token", plain().header("typ", "at+jwt")),
         ("a media type", plain().header("typ", "application/AT+JWT")),
         ("a thumbprint beside kid", plain().header("x5t", "x").header("cty", "x")),
-        ("a URL for keys, which nobody follows", plain().header("jku", "https://evil.example")),
+        ("a URL for keys, which is not followed", plain().header("jku", "https://evil.example")),
         ("a URL for certificates", plain().header("x5u", "https://evil.example")),
         ("certificates", plain().header("x5c", json!(["MII"]))),
         // [ISS-10]
@@ -132,15 +132,15 @@ fn accepts_valid_tokens() {
         ("for another client", plain().claim("azp", "app")),
         // [ISS-11] Boundary values.
         ("a clock that is ahead", plain().claim("iat", NOW + 60).claim("nbf", NOW + 60)),
-        ("as old as may be", plain().claim("iat", NOW - 660)),
-        ("expired by a clock that is behind", plain().claim("exp", NOW - 59)),
+        ("maximum age", plain().claim("iat", NOW - 660)),
+        ("expired by a slow clock", plain().claim("exp", NOW - 59)),
         ("no nbf", plain().without("nbf")),
         ("fractions", plain().claim("iat", NOW as f64 + 0.25).claim("exp", NOW as f64 + 0.75)),
-        ("a fraction that is none", plain().claim("nbf", NOW as f64)),
-        ("a fraction less than expired", plain().claim("exp", NOW as f64 - 58.1)),
-        ("a fraction less than too far ahead", plain().claim("iat", NOW as f64 + 59.1)),
+        ("a zero fraction", plain().claim("nbf", NOW as f64)),
+        ("just before expiry", plain().claim("exp", NOW as f64 - 58.1)),
+        ("just within the leeway", plain().claim("iat", NOW as f64 + 59.1)),
         // [ISS-13]
-        ("one group as a text", plain().claim("groups", "staff")),
+        ("one group as a string", plain().claim("groups", "staff")),
         // [ISS-17]
         ("no groups were left out", plain().claim("hasgroups", false)),
         ("another claim is elsewhere", plain().claim("_claim_names", json!({ "address": "src1" }))),
@@ -231,7 +231,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("empty", String::new(), E::Encoding),
         ("two parts", format!("{}.{}", parts[0], parts[1]), E::Encoding),
         ("four parts", format!("{good}.x"), E::Encoding),
-        ("five parts, as of JWE", format!("{good}.x.y"), E::Encoding),
+        ("five parts, as in JWE", format!("{good}.x.y"), E::Encoding),
         ("padded", format!("{}=.{}.{}", parts[0], parts[1], parts[2]), E::Encoding),
         ("stray bits", format!("{signed}.{}", stray(signature)), E::Encoding),
         (
@@ -240,7 +240,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
             E::Encoding,
         ),
         ("white space", format!("{good}\n"), E::Encoding),
-        ("no JSON", with_header("hello"), E::Json),
+        ("not JSON", with_header("hello"), E::Json),
         ("a list as header", with_header("[]"), E::Json),
         ("a list as claims", with_claims("[]"), E::Json),
         ("alg twice", with_header(r#"{"alg":"EdDSA","kid":"ed","alg":"none"}"#), E::Json),
@@ -259,13 +259,13 @@ fn rejects_invalid_tokens_with_the_right_error() {
             with_claims(&plain().claims_text().replacen('{', r#"{"a":[{"b":1,"b":2}],"#, 1)),
             E::Json,
         ),
-        ("something behind", with_claims(&format!("{} x", plain().claims_text())), E::Json),
+        ("trailing data", with_claims(&format!("{} x", plain().claims_text())), E::Json),
         (
             "nested too deep",
             with_claims(&format!("{{\"a\":{}{}}}", "[".repeat(200), "]".repeat(200))),
             E::Json,
         ),
-        ("no UTF-8", format!("{}.{}.{}", parts[0], b64(b"{\"a\":\"\xff\"}"), parts[2]), E::Json),
+        ("not UTF-8", format!("{}.{}.{}", parts[0], b64(b"{\"a\":\"\xff\"}"), parts[2]), E::Json),
         // [ISS-3]
         (
             "a key of its own",
@@ -273,7 +273,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
             E::Header,
         ),
         ("crit", plain().header("crit", json!(["exp"])).token(), E::Header),
-        ("crit of nothing", plain().header("crit", json!([])).token(), E::Header),
+        ("empty crit", plain().header("crit", json!([])).token(), E::Header),
         ("b64", plain().header("b64", false).token(), E::Header),
         ("no alg", plain().without_header("alg").token(), E::Header),
         ("alg is a number", plain().header("alg", 5).token(), E::Header),
@@ -283,7 +283,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("typ is null", plain().header("typ", Value::Null).token(), E::Type),
         // [ISS-4]
         ("another issuer", plain().claim("iss", "https://login.example.evil").token(), E::Issuer),
-        ("a slash more", plain().claim("iss", "https://login.example/").token(), E::Issuer),
+        ("a trailing slash", plain().claim("iss", "https://login.example/").token(), E::Issuer),
         ("upper case", plain().claim("iss", "https://LOGIN.example").token(), E::Issuer),
         (
             "a list of issuers",
@@ -311,7 +311,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("an empty kid", plain().header("kid", "").token(), E::UnknownKey),
         ("kid is a path", plain().header("kid", "../../etc/passwd").token(), E::UnknownKey),
         (
-            "another key than the two of this name",
+            "neither of the two keys with this kid",
             by("twin", "ES256", Secret::es384()).token(),
             E::Signature,
         ),
@@ -330,7 +330,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("a key for encryption", by("enc", "ES256", Secret::es256(1)).token(), E::UnknownKey),
         ("a key for signing only", by("ops", "ES256", Secret::es256(1)).token(), E::UnknownKey),
         (
-            "a key that everybody has",
+            "a key with a published secret",
             by("private", "ES256", Secret::es256(1)).token(),
             E::UnknownKey,
         ),
@@ -379,17 +379,17 @@ fn rejects_invalid_tokens_with_the_right_error() {
             E::Audience,
         ),
         ("a list in a list", plain().claim("aud", json!([["cmtp-node-1"]])).token(), E::Audience),
-        ("the beginning of the audience", plain().claim("aud", "cmtp-node").token(), E::Audience),
+        ("a prefix of the audience", plain().claim("aud", "cmtp-node").token(), E::Audience),
         ("no audience", plain().without("aud").token(), E::Audience),
         // [ISS-11]
         ("no iat", plain().without("iat").token(), E::Times),
         ("no exp", plain().without("exp").token(), E::Times),
         ("a fraction too far ahead", times("iat", json!(NOW as f64 + 60.1)), E::NotYet),
-        ("expired for a fraction", times("exp", json!(NOW as f64 - 59.1)), E::Expired),
+        ("expired by a fraction", times("exp", json!(NOW as f64 - 59.1)), E::Expired),
         ("milliseconds", times("iat", json!(NOW * 1000)), E::NotYet),
         ("before 1970", times("nbf", json!(-1)), E::Times),
         ("a fraction before 1970", times("nbf", json!(-1.5)), E::Times),
-        ("beyond all time", times("exp", json!(1e30)), E::Times),
+        ("far out of range", times("exp", json!(1e30)), E::Times),
         ("a time as text", times("exp", json!("1800000100")), E::Times),
         ("nbf is null", times("nbf", Value::Null), E::Times),
         (
@@ -428,13 +428,13 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("a list as one text", plain().claim("groups", "[staff, admins]").token(), E::Groups),
         ("a list with commas", plain().claim("groups", "staff,admins").token(), E::Groups),
         ("a list with semicolons", plain().claim("groups", "staff; admins").token(), E::Groups),
-        ("no text", plain().claim("groups", "").token(), E::Groups),
+        ("an empty string", plain().claim("groups", "").token(), E::Groups),
         ("groups is an object", plain().claim("groups", json!({ "staff": 1 })).token(), E::Groups),
         ("a number among groups", plain().claim("groups", json!(["staff", 1])).token(), E::Groups),
         ("an empty group", plain().claim("groups", json!([""])).token(), E::Groups),
         ("a line feed in a group", plain().claim("groups", json!(["a\nb"])).token(), E::Groups),
         (
-            "more groups than may be",
+            "more than groups-max",
             plain()
                 .claim(
                     "groups",
@@ -485,7 +485,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
 
 /// Returns a non-canonical encoding of the same bytes, with an unused bit set in the last digit.
 fn stray(text: &str) -> String {
-    assert_eq!(text.len() % 4, 2, "two digits stand for the last byte");
+    assert_eq!(text.len() % 4, 2, "two digits encode the last byte");
     let (head, last) = text.split_at(text.len() - 1);
     let next = char::from(last.as_bytes()[0] + 1);
     assert!("BCDEFGHIJKLMNOPQRSTUVWXYZbcdefghijklmnopqrstuvwxyz123456789".contains(next));

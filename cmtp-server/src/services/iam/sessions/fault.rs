@@ -10,46 +10,46 @@ use crate::services::iam::issuers::IssuerError;
 #[non_exhaustive]
 pub enum SessionFault {
     /// Sessions are disabled on this node.
-    #[error("this node opens no sessions")]
+    #[error("sessions are disabled on this node")]
     Closed,
     /// The stream carries an AUTH frame.
-    #[error("AUTH stands on the stream")]
+    #[error("unexpected AUTH frame on the stream")]
     Auth,
     /// The address exceeded its rate limit.
-    #[error("too many from this address")]
+    #[error("too many handshakes from this address")]
     Rate,
     /// The body is not the expected message.
-    #[error("not the message that it should be")]
+    #[error("malformed handshake message")]
     Malformed,
     /// Client and node have no version in common.
-    #[error("no version that both have")]
+    #[error("no common handshake version")]
     Version,
     /// The origin's actor is not the persona.
-    #[error("the origin is not by the persona")]
+    #[error("the origin's actor is not the persona")]
     Persona,
     /// The cookie is missing, or is from another node, connection, persona or step.
-    #[error("not a cookie of this node's for this connection, persona and step")]
+    #[error("the cookie is not valid for this node, connection, persona and step")]
     Cookie,
     /// The cookie has expired.
-    #[error("the cookie is too old")]
+    #[error("the cookie has expired")]
     CookieOld,
     /// The signature over the transcript is missing or invalid.
-    #[error("the signature does not hold over this connection's transcript")]
+    #[error("invalid signature over this connection's transcript")]
     Signature,
     /// The requested scope is malformed or too large.
-    #[error("the wanted scope is malformed or too large")]
+    #[error("the requested scope is malformed or too large")]
     Scope,
     /// A required item is missing.
-    #[error("something that is required is missing")]
+    #[error("a required item is missing")]
     Missing,
     /// An identity provider's token was rejected.
-    #[error("a token of an outside issuer: {0}")]
+    #[error("identity provider token: {0}")]
     Outside(IssuerError),
     /// The grant has ended, was revoked or belongs to another persona.
-    #[error("the grant has ended, was revoked or is another's")]
+    #[error("the grant has ended, was revoked or belongs to another persona")]
     Grant,
     /// The consent exceeds the node's current offer.
-    #[error("what was consented to is more than the node offers now")]
+    #[error("the consent exceeds the node's current offer")]
     Offer,
     /// The persona was revoked.
     #[error("the persona was revoked by its recovery key")]
@@ -58,10 +58,10 @@ pub enum SessionFault {
     #[error("the persona did not commit to this recovery key")]
     Recovery,
     /// The node has no capacity for another grant.
-    #[error("no room for another grant")]
+    #[error("no capacity for another grant")]
     Full,
     /// The origin failed one of the checks that apply to every request.
-    #[error("a check of the origin")]
+    #[error("the origin failed validation")]
     Origin,
 }
 

@@ -524,8 +524,8 @@ mod tests {
             });
             accepted.count()
         };
-        assert_eq!(fill(&mut grants, "192.0.2.1", 1..9), 32, "as many as are left");
-        assert_eq!(fill(&mut grants, "192.0.2.2", 1..9), 0, "of the same network");
+        assert_eq!(fill(&mut grants, "192.0.2.1", 1..9), 32, "as many as remain free");
+        assert_eq!(fill(&mut grants, "192.0.2.2", 1..9), 0, "same network");
         assert_eq!(fill(&mut grants, "198.51.100.1", 20..24), 16);
         // The commitment table is full.
         assert_eq!(fill(&mut grants, "203.0.113.4", 40..41), 0);

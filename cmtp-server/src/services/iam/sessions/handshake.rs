@@ -197,7 +197,7 @@ impl Handshake<'_> {
         let text =
             std::str::from_utf8(message.body).map_err(|_not_text| SessionFault::Malformed)?;
         let statement = Revocation::from_json(text).map_err(|error| {
-            tracing::debug!(%error, "a revocation statement");
+            tracing::debug!(%error, "malformed revocation statement");
             SessionFault::Malformed
         })?;
         let persona = statement.persona;
@@ -332,7 +332,7 @@ fn covered(own: &[Pattern], wanted: &[Pattern]) -> Vec<Pattern> {
 
 fn read<M: Message>(body: &[u8]) -> Result<M, SessionFault> {
     M::from_bytes(body).map_err(|error| {
-        tracing::debug!(%error, "a message of the handshake");
+        tracing::debug!(%error, "malformed handshake message");
         SessionFault::Malformed
     })
 }

@@ -38,7 +38,7 @@ impl LinkState {
             Event::SlowConsumer(_) => {
                 self.metrics.dropped.inc();
                 self.warn_once(
-                    "more comes from the bus than the node takes: some of it is dropped",
+                    "NATS messages arrive faster than the node can read them; some are dropped",
                 );
             }
             Event::ServerError(error) => {
@@ -68,8 +68,8 @@ impl LinkState {
         self.is_at_connection_limit.store(is_at_connection_limit, Ordering::Relaxed);
         if is_at_connection_limit {
             self.warn_once(
-                "the bus takes no further connection, so that a bad service can cost the callers of others their answers: \
-                 allow the node's user one for each subject that routes lead to",
+                "NATS connection limit reached, so a faulty service can disrupt other routes: \
+                 allow the node's NATS user one connection per routed subject",
             );
         } else {
             self.mark_down(&error.to_string(), true);
@@ -93,12 +93,12 @@ impl LinkState {
         let is_first = self.subject.is_empty() && !troubles.has(TroubleKind::Connection);
         if self.is_loss_unlogged.swap(false, Ordering::Relaxed) {
             tracing::warn!(
-                "the connection for {} was lost, and with it the answers to what was asked there; it is back. A server that starts \
-                 again does that, and a reply with headers that are no plain text",
+                "the NATS connection for {} was lost and restored; its pending requests failed. \
+                 Likely causes: a server restart, or a reply whose headers are not plain text",
                 self.subject
             );
         } else if is_unplanned && (is_last || is_first) {
-            tracing::info!("the bus is connected");
+            tracing::info!("connected to NATS");
         }
         self.changed.send_replace(());
     }
@@ -112,9 +112,7 @@ impl LinkState {
         if log_now {
             self.is_loss_unlogged.store(false, Ordering::Relaxed);
             if is_new && self.is_first_warning(&text) {
-                tracing::warn!(
-                    "the bus is lost, and what goes to it is refused until it is back: {text}"
-                );
+                tracing::warn!("NATS is unreachable; requests to it fail until it is back: {text}");
             }
         }
         self.changed.send_replace(());
@@ -130,7 +128,7 @@ impl LinkState {
                     self.metrics.forbidden.inc();
                     let subject = printable(&subject);
                     self.warn_once(&format!(
-                        "the bus does not let the node publish to {subject} (permissions violation): allow it to the node's user"
+                        "NATS does not let the node publish to {subject} (permissions violation): grant the permission to the node's NATS user"
                     ));
                 }
             }
@@ -155,7 +153,7 @@ impl LinkState {
             }
             ServerFault::ConnectionLimit | ServerFault::Other => {
                 let text = printable(text);
-                self.warn_once(&format!("the bus's server says: {text}"));
+                self.warn_once(&format!("NATS server error: {text}"));
             }
         }
     }

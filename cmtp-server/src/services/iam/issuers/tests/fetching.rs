@@ -68,7 +68,7 @@ impl Server {
 
     /// Waits for a request, which implies that the previous response has been processed.
     fn wait_for_request(&self) {
-        self.requests.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("nobody asks"));
+        self.requests.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no request arrived"));
     }
 
     /// Changes the response and waits until the client has processed it.
@@ -164,10 +164,10 @@ fn follows_key_rotation_and_retains_keys_on_error() {
     let many = vec![jwk_of(&Secret::ed25519(1), "a"); 65];
     for (what, response) in [
         ("an error", MockResponse::Status(500, "")),
-        ("nothing there", MockResponse::Status(404, "")),
-        ("elsewhere", MockResponse::Status(302, location)),
-        ("for good elsewhere", MockResponse::Status(308, location)),
-        ("nothing", MockResponse::Nothing),
+        ("not found", MockResponse::Status(404, "")),
+        ("a redirect", MockResponse::Status(302, location)),
+        ("a permanent redirect", MockResponse::Status(308, location)),
+        ("no response", MockResponse::Nothing),
         ("a page", MockResponse::Keys("<html>".to_owned())),
         ("too many", MockResponse::Keys(json!({ "keys": many }).to_string())),
         ("too long", MockResponse::Keys(" ".repeat(262_145))),
@@ -230,7 +230,7 @@ fn rate_limits_fetches_for_unknown_keys() {
         assert_eq!(log_in(&issuers, 2, &number.to_string()), Err(IssuerError::UnknownKey));
     }
     (0..5).for_each(|_| server.wait_for_request());
-    assert!(server.requests.recv_timeout(QUIET_PERIOD).is_err(), "asked more than five times");
+    assert!(server.requests.recv_timeout(QUIET_PERIOD).is_err(), "more than five fetches");
     // Other errors don't trigger a fetch.
     let issuers = self::issuers(&server, SELDOM);
     assert_eq!(log_in(&issuers, 1, "a"), Ok(()));

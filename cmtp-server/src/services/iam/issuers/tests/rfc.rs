@@ -76,7 +76,7 @@ fn examples_verify_as_signatures_but_not_as_tokens() {
         {
             let key = &file["keys"][key.as_str().unwrap()];
             let label = format!("{section} {algorithm}");
-            assert!(signed.is_valid_for(key), "{label}: not as the RFC has it");
+            assert!(signed.is_valid_for(key), "{label}: does not match the RFC");
             assert_eq!(algorithm.parse::<IssuerAlgorithm>().is_ok(), *may_be_allowed, "{label}");
             if *may_be_allowed {
                 check_with_issuer(signed, key, &label);
