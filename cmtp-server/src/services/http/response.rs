@@ -95,11 +95,8 @@ impl ResponseReader {
     ) -> Result<(), HttpFailure> {
         fields.retain(|field| field.name.as_str() != LOCATION.as_str());
         let Some(location) = headers.get(LOCATION) else { return Ok(()) };
-        match location
-            .to_str()
-            .ok()
-            .and_then(|location| self.resolve_location(location, request_path))
-        {
+        let location = location.to_str().ok();
+        match location.and_then(|location| self.resolve_location(location, request_path)) {
             Some(resolved) => fields.extend(Field::new(LOCATION.as_str(), resolved).ok()),
             None if status.is_redirection() => return Err(HttpFailure::ForeignRedirect),
             None => {}
@@ -112,8 +109,8 @@ impl ResponseReader {
         let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let resolved = match location.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) {
             Some((_, rest)) => {
-                let (authority, resolved) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                authority.eq_ignore_ascii_case(&self.authority).then(|| resolved.to_owned())?
+                let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+                authority.eq_ignore_ascii_case(&self.authority).then(|| path.to_owned())?
             }
             None if location.starts_with("//") => return None,
             None if location.starts_with('/') => location.to_owned(),

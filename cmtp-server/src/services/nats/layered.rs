@@ -59,9 +59,8 @@ impl Layered {
         guard.disarm();
         let message = response.map_err(|failure| self.failure_refusal(failure, is_write))?;
         if let Some(code) = message.headers.as_ref().and_then(|headers| headers.get(ERROR_CODE)) {
-            return Err(
-                self.reject(&InvalidResponse::Error(code.as_str().parse().unwrap_or_default()))
-            );
+            let code = code.as_str().parse().unwrap_or_default();
+            return Err(self.reject(&InvalidResponse::Error(code)));
         }
         self.verify_response(message.payload, *chain, is_write)
             .map_err(|invalid| self.reject(&invalid))

@@ -151,13 +151,9 @@ impl Handshake<'_> {
             return Err(SessionFault::Stolen);
         }
         // [SES-11] A retried consent MUST NOT create a second grant; it gets the same token.
-        let grant = match grants.check_consent(
-            name,
-            &message.actor,
-            self.address,
-            cookie.created,
-            self.now,
-        )? {
+        let existing =
+            grants.check_consent(name, &message.actor, self.address, cookie.created, self.now)?;
+        let grant = match existing {
             Some(grant) => (*grant).clone(),
             None => {
                 let offered = granted?;
