@@ -1,4 +1,4 @@
-// What `cmtp-caller.mjs` of docs/services.md says of requests; as callers.py.
+// What `cmtp-caller.mjs` of docs/guides/nats-callers.md says of requests; as callers.py.
 import { readFileSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 

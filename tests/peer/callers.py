@@ -1,4 +1,4 @@
-"""What `cmtp_caller.py` of docs/services.md says of requests: JSON on standard input and output.
+"""What `cmtp_caller.py` of docs/guides/nats-callers.md says of requests: JSON on standard input and output.
 
     {"node": DID, "services": [[{"subject", "headers", "payload" (hex), "at" (microseconds since 1970; now without it)}]]}
 

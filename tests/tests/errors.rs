@@ -201,7 +201,12 @@ fn a_person_with_personas() {
             2,
             vec!["holds an identity already", "--force"],
         ),
-        ("no words", vec!["id", "restore", "--force"], 2, vec!["0 words; a root has 24"]),
+        (
+            "no words",
+            vec!["id", "restore", "--force"],
+            2,
+            vec!["expected 24 recovery words, found 0"],
+        ),
         (
             "too many personas",
             vec!["id", "restore", "--force", "--personas", "1001"],

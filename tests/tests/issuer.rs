@@ -204,7 +204,7 @@ fn a_reload_takes_an_issuer_over_and_its_keys_are_got_in_the_background() {
     // The connection is given back when its answer was read; what comes on it next is its end.
     drop(listener);
     let stderr = node.data().join("stderr");
-    while !fs::read_to_string(&stderr).unwrap().contains("the keys of an issuer were got") {}
+    while !fs::read_to_string(&stderr).unwrap().contains("fetched issuer keys") {}
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
 }

@@ -1,86 +1,98 @@
-//! Every console block of the README, and of the pages that it leads to, does what it says.
+//! Runs every console block of the manual, and checks its links.
 //!
 //! The pages use the default ports, so `.config/nextest.toml` runs one at a time.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use cmtp_tests::{CONTRACT_PRIORITY, binary, root};
+use cmtp_tests::{CONTRACT_PRIORITY, binary, files, root};
 
-#[test]
-fn a_newcomer_has_an_answer_and_checks_it() {
-    run_all("README.md");
+/// Defines a test for each page with console blocks.
+macro_rules! pages {
+    ($($name:ident: $page:literal,)+) => {
+        const PAGES: &[&str] = &[$($page),+];
+        $(#[test]
+        fn $name() {
+            run_all($page);
+        })+
+    };
+}
+
+pages! {
+    front_page: "README.md",
+    contributing: "CONTRIBUTING.md",
+    concepts_identity: "docs/concepts/identity.md",
+    guides_auditing: "docs/guides/auditing.md",
+    guides_consumer_groups: "docs/guides/consumer-groups.md",
+    guides_contracts: "docs/guides/contracts.md",
+    guides_deployment: "docs/guides/deployment.md",
+    guides_door: "docs/guides/door.md",
+    guides_events: "docs/guides/events.md",
+    guides_fuzzing: "docs/guides/fuzzing.md",
+    guides_http_services: "docs/guides/http-services.md",
+    guides_implementing: "docs/guides/implementing.md",
+    guides_key_value: "docs/guides/key-value.md",
+    guides_miner: "docs/guides/miner.md",
+    guides_names: "docs/guides/names.md",
+    guides_nats_services: "docs/guides/nats-services.md",
+    guides_rust_client: "docs/guides/rust-client.md",
+    operations_backup: "docs/operations/backup.md",
+    operations_configuration: "docs/operations/configuration.md",
+    operations_erasure: "docs/operations/erasure.md",
+    operations_incidents: "docs/operations/incidents.md",
+    operations_keys: "docs/operations/keys.md",
+    operations_monitoring: "docs/operations/monitoring.md",
+    operations_retention: "docs/operations/retention.md",
+    start_command_line: "docs/start/command-line.md",
+    start_first_api: "docs/start/first-api.md",
+    start_install: "docs/start/install.md",
 }
 
 #[test]
-fn a_contributor_finds_the_suites_that_there_are() {
-    run_all("CONTRIBUTING.md");
+fn every_console_block_is_tested() {
+    for (page, text) in manual() {
+        let is_tested = PAGES.iter().any(|it| root().join(it) == page);
+        assert_eq!(text.contains("```console\n"), is_tested, "{}", page.display());
+    }
 }
 
 #[test]
-fn an_app_calls_writes_and_streams() {
-    run_all("docs/apps.md");
+fn links_resolve() {
+    let mut broken = Vec::new();
+    for (page, text) in manual() {
+        // Every other part is a code block.
+        let prose: String = text.split("```").step_by(2).collect();
+        let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if path.is_empty() { page.clone() } else { page.with_file_name(path) };
+            if !target.exists() || !(anchor.is_empty() || has_anchor(&target, anchor)) {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-#[test]
-fn a_program_calls_by_http() {
-    run_all("docs/door.md");
+/// The path and text of every page.
+fn manual() -> impl Iterator<Item = (PathBuf, String)> {
+    let top = ["README", "ARCHITECTURE", "BENCHMARKS", "CHANGELOG", "CONTRIBUTING"];
+    let top = top.map(|name| root().join(format!("{name}.md")));
+    files(&root().join("docs"), &["md"]).into_iter().chain(top).map(|page| {
+        let text = fs::read_to_string(&page).unwrap();
+        (page, text)
+    })
 }
 
-#[test]
-fn a_service_answers_as_it_is_and_with_a_layer_of_its_own() {
-    run_all("docs/services.md");
-}
-
-#[test]
-fn a_service_that_speaks_http_answers_with_evidence() {
-    run_all("docs/http.md");
-}
-
-#[test]
-fn a_message_made_by_hand_is_read_alike() {
-    run_all("docs/implementers.md");
-}
-
-#[test]
-fn a_fuzzer_begins_with_what_is_known() {
-    run_all("docs/fuzzers.md");
-}
-
-#[test]
-fn an_auditor_judges_answers_and_a_nodes_journal() {
-    run_all("docs/auditors.md");
-}
-
-#[test]
-fn an_operator_configures_a_node_and_erases_a_message() {
-    run_all("docs/operators.md");
-}
-
-#[test]
-fn an_operator_can_do_what_is_to_be_done_at_night() {
-    run_all("docs/security.md");
-}
-
-#[test]
-fn a_node_is_backed_up_and_restored_as_the_page_says() {
-    run_all("docs/backup.md");
-}
-
-#[test]
-fn an_operator_sets_how_long_messages_are_kept() {
-    run_all("docs/retention.md");
-}
-
-#[test]
-fn a_queue_of_requests_is_mined() {
-    run_all("docs/miner.md");
-}
-
-#[test]
-fn a_contract_is_written_deployed_and_run_again() {
-    run_all("docs/contracts.md");
+/// Whether a page has a heading with this anchor, as GitHub derives it.
+fn has_anchor(page: &Path, anchor: &str) -> bool {
+    let text = fs::read_to_string(page).unwrap().to_lowercase();
+    text.lines().filter(|line| line.starts_with('#')).any(|heading| {
+        let words = heading.trim_start_matches(['#', ' ']).replace(' ', "-");
+        words.chars().filter(|it| it.is_alphanumeric() || "-_".contains(*it)).eq(anchor.chars())
+    })
 }
 
 fn run_all(page: &str) {

@@ -352,7 +352,8 @@ async fn a_node_that_writes_for_ten_times_its_age_stays_within_its_bound() {
         if let Some(over) = hour.checked_sub(3) {
             scene.loses(&format!("hour-{over}-")).await;
         }
-        // As docs/retention.md has it: what came in `age` and an hour, a third more, what stays, and 380 bytes an entry.
+        // The bound from docs/operations/retention.md: the messages of `age` plus one hour, those
+        // that never expire, a third more, and 380 bytes per entry.
         let pieces = scene.pieces();
         let stay =
             pieces.iter().filter(|it| !it.entry.is_of_message() || it.entry.opcode == Opcode::IW);

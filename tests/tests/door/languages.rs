@@ -1,4 +1,4 @@
-//! The programs on the page `docs/door.md`, as they stand there; but for Go, whose compiler takes minutes for one.
+//! Runs the programs in `docs/guides/door.md`, except the Go one, which takes minutes to compile.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +11,7 @@ use super::scene::Door;
 fn each_language_gets_its_answer() {
     let node = Node::start("");
     let door = Door::open(&node, &[]);
-    let page = fs::read_to_string(root().join("docs/door.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/guides/door.md")).unwrap();
     for (language, file, program, said) in [
         ("python", "call.py", "python3", "hi from Python\n"),
         ("javascript", "call.js", "node", "hi from JavaScript"),

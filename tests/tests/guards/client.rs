@@ -86,7 +86,7 @@ fn an_error_tells_no_password_of_a_url() {
     let node = Node::start_logging(&format!("bus = \"nats=ann:{SECRET}@127.0.0.1:1\"\n"));
     node.signal("TERM");
     let log = node.into_log();
-    assert!(log.contains("the bus is lost") && !log.contains(SECRET), "{log}");
+    assert!(log.contains("NATS is unreachable") && !log.contains(SECRET), "{log}");
 }
 
 #[test]

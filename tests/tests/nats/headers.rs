@@ -40,7 +40,7 @@ async fn a_service_with_odd_headers_harms_its_own_callers_alone() {
         // Its own callers are served again, too.
         site.until("0xS:odd", Status::OK).await;
     }
-    site.logged("the connection for odd was lost").await;
+    site.logged("the NATS connection for odd was lost").await;
     let answer = site.call("0xSW:odd", &format!("bad {readable}")).await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::OK, "done"));
     drop(odd);

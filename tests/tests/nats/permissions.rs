@@ -108,7 +108,7 @@ async fn a_server_with_room_for_one_connection_is_enough() {
     echo(&service, "svc").await;
     let site = Site::new(&server.nats.url, &plain("svc")).await;
     assert_eq!(site.call("0xSW:svc", "x").await.body().unwrap(), "x");
-    site.logged("takes no further connection").await;
+    site.logged("NATS connection limit reached").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,13 +15,13 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The samples of docs/services.md, as somebody saves them who copies them.
+/// The code samples of docs/guides/nats-callers.md, saved as files.
 struct Samples(TempDir);
 
 impl Samples {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let page = fs::read_to_string(root().join("docs/services.md")).unwrap();
+        let page = fs::read_to_string(root().join("docs/guides/nats-callers.md")).unwrap();
         let blocks = |language: &str| {
             let mark = format!("```{language}\n");
             let blocks = page.split(&mark).skip(1).map(|rest| rest.split("```").next().unwrap());
