@@ -1,4 +1,5 @@
-//! Channels: `0xEW:CHANNEL` publishes, `0xE:CHANNEL` follows. `cmtp-spec/spec/29-events.md`.
+//! Event channels: `0xEW:CHANNEL` publishes, `0xE:CHANNEL` follows. See
+//! `cmtp-spec/spec/29-events.md`.
 
 use std::sync::Arc;
 
@@ -26,10 +27,10 @@ use crate::storage::index::Row;
 use crate::storage::journal::Follower;
 use crate::weak_map::WeakMap;
 
-/// The channels of a node: each event has the next number of its channel.
+/// The channel service. Each event gets the next sequence number of its channel.
 #[derive(Clone)]
 pub(crate) struct Channels {
-    /// They know the numbers of what was erased, too.
+    /// Also tracks the sequence numbers of erased events.
     rows: Rows,
     journal: Follower,
     lines: Arc<Lines>,
@@ -39,7 +40,7 @@ pub(crate) struct Channels {
     groups: Groups,
 }
 
-/// An event that is to be published.
+/// A write that publishes one event.
 struct Publish {
     channels: Channels,
     channel: String,
@@ -95,7 +96,7 @@ impl Channels {
         Signal { changes: sender.subscribe(), _sender: sender }
     }
 
-    /// What a write is to the order of all.
+    /// Parses a write into a command for the sequencer.
     pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         if call.args().is_some() {
             let detail = "an event is the body of its request; send it with --data";
@@ -105,7 +106,7 @@ impl Channels {
             return Ok(Box::new(Change::read(self, call, verb)?));
         }
         let channel = key(call.target);
-        // [EVT-9] Nobody could read the event.
+        // [EVT-9] The event would be unreadable.
         if channel == AUDIT {
             let detail = "the channel audit is the node's own; publish on another channel";
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
@@ -113,7 +114,7 @@ impl Channels {
         Ok(Box::new(Publish { channels: self.clone(), channel }))
     }
 
-    /// Answers a read. A stream charges its memory to the address of `room`.
+    /// Serves a read. A stream charges its memory to the address of `budget`.
     pub(crate) fn read(
         &self,
         call: &Call<'_>,
@@ -152,7 +153,7 @@ impl Channels {
         Ok(start.reply(lines))
     }
 
-    /// The number of the newest event; 0 where there is none.
+    /// Returns the sequence number of the newest event, or 0 if there is none.
     pub(crate) fn last(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
         let last = view.get(&newest(channel))?.and_then(|last| last.try_into().ok());
         let erased = self.rows.erased(view, &erased_in(channel))?.unwrap_or_default();
@@ -160,19 +161,20 @@ impl Channels {
             return Ok(u64::from_be_bytes(last).max(erased));
         }
         let (mut last, rows) = (erased.max(self.expired(view, channel)?), events(channel));
-        // Events that were published while the last one went lost their row `newest` with it.
+        // An event that was published while the last one was being removed lost its `newest` row in
+        // that removal.
         while view.get(&[&rows[..], &(last + 1).to_be_bytes()].concat())?.is_some() {
             last += 1;
         }
         Ok(last)
     }
 
-    /// [RET-4] The number up to which all events expired.
+    /// [RET-4] Returns the sequence number up to which all events have expired.
     pub(crate) fn expired(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
         Ok(self.rows.erased(view, &expired_in(channel))?.unwrap_or_default())
     }
 
-    /// The number of the event that somebody wants to begin with, of a channel whose last is `last`.
+    /// Resolves `from` to a sequence number, in a channel whose newest event is `last`.
     pub(crate) fn begin(&self, channel: &str, last: u64, from: Beginning) -> Result<u64, Refusal> {
         let (view, rows) = (View::durable(self.rows.index()), events(channel));
         from.number((self.expired(&view, channel)? + 1, last + 1), |sequence| {
@@ -187,7 +189,7 @@ impl Channels {
         })
     }
 
-    /// The times of an event; `None` if it has expired or does not exist.
+    /// Returns the times of an event, or `None` if it has expired or does not exist.
     fn times(&self, channel: &str, sequence: u64) -> Result<Option<Times>, Refusal> {
         let view = View::durable(self.rows.index());
         let time_of = |entry| beginning::time_of(&self.journal, entry);
@@ -205,7 +207,7 @@ impl Channels {
         }))
     }
 
-    /// The next event from `next` on, and those that follow it without a gap, `max` in all at most.
+    /// Returns up to `max` consecutive events, starting with the first one at or after `next`.
     pub(super) async fn events(
         &self,
         channel: &str,
@@ -225,7 +227,7 @@ impl Channels {
             .iter()
             .filter_map(|(row, kept)| Some((u64::from_be_bytes(*row.last_chunk()?), kept.entry)));
         let found: Vec<_> = numbered.collect();
-        // [EVT-1] What was erased has its number.
+        // [EVT-1] An erased event still occupies its sequence number.
         let end = match found.first() {
             Some(&(sequence, _)) => sequence,
             None => self.rows.erased(&view, &erased_in(channel))?.map_or(0, |erased| erased + 1),
@@ -249,7 +251,7 @@ impl Channels {
 }
 
 impl Tail {
-    /// [EVT-2] The next events, once there are some. The index has only durable ones.
+    /// [EVT-2] Waits for the next events. The index contains only durable ones.
     async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {
             self.signal.changes.mark_unchanged();
@@ -267,7 +269,7 @@ impl Tail {
 
 impl Command for Publish {
     fn decide(&self, view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
-        // [EVT-1] Each has the next number.
+        // [EVT-1] Each event gets the next sequence number.
         let sequence = self.channels.last(view, &self.channel)? + 1;
         let fields = vec![Field::number(FieldIndex::SEQUENCE, sequence)];
         let reply = Reply { fields, ..Reply::empty(Status::CREATED) };
@@ -279,13 +281,13 @@ impl Command for Publish {
     }
 }
 
-/// What an entry makes of the index when the journal is opened.
+/// Returns the index rows of a publication or group write during journal replay.
 pub(crate) fn replay(kept: &Rows, piece: &Record) -> Vec<Row> {
     let event = published(piece).map(|(channel, sequence, _)| rows(&channel, sequence));
     event.unwrap_or_else(|| groups::replay(kept, piece))
 }
 
-/// Channel, number and origin of the event that is this piece.
+/// Returns the channel, sequence number and origin layer if `piece` published an event.
 pub(super) fn published(piece: &Record) -> Option<(String, u64, Layer)> {
     let (origin, serve) = done(piece, Opcode::EW)?;
     let sequence = serve.number(FieldIndex::SEQUENCE)?;
@@ -293,32 +295,33 @@ pub(super) fn published(piece: &Record) -> Option<(String, u64, Layer)> {
     Some((key(&target), sequence, origin))
 }
 
-/// [EVT-1] When the event was published that an erasure note names.
+/// [EVT-1] Returns the publication time of the event that an erasure note names.
 fn published_at(journal: &Follower, note: &Record) -> Result<u64, Refusal> {
     let entry = Erasure::read(note).and_then(|erasure| erasure.pieces.first().copied());
     entry.map_or(Ok(note.entry.time), |entry| beginning::time_of(journal, entry))
 }
 
-/// An event, and that it is the channel's last.
+/// Returns the rows that index an event and mark it as the newest of its channel.
 fn rows(channel: &str, sequence: u64) -> Vec<Row> {
     let number = sequence.to_be_bytes();
     let event = Row { key: [&events(channel)[..], &number].concat(), value: Some(Vec::new()) };
     vec![event, Row { key: newest(channel), value: Some(number.to_vec()) }]
 }
 
-/// What is left of an event that is erased: a hash of its channel, with its number.
+/// Returns the tombstone of an erased event (channel hash and sequence number) and the changes that
+/// remove it from the index.
 pub(crate) fn erase(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
     Some(((rows.hash(&erased_in(&channel)), sequence), removed(rows, &channel, sequence)))
 }
 
-/// The same of one that expires.
+/// Like [`erase`], for an expired event.
 pub(crate) fn expire(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
     Some(((rows.hash(&expired_in(&channel)), sequence), removed(rows, &channel, sequence)))
 }
 
-/// Takes an event out of the index.
+/// Returns the changes that remove an event from the index.
 fn removed(rows: &Rows, channel: &str, sequence: u64) -> Vec<Row> {
     let is_last = rows
         .index()
@@ -329,12 +332,13 @@ fn removed(rows: &Rows, channel: &str, sequence: u64) -> Vec<Row> {
     removed.map(|key| Row { key, value: None }).collect()
 }
 
-/// As what State knows the erased events of a channel: no key of a value has the byte 0.
+/// Returns the State key that tracks a channel's erased events. No key of a value contains a zero
+/// byte, so the two cannot collide.
 fn erased_in(channel: &str) -> String {
     format!("{channel}\0")
 }
 
-/// The same for those that expired.
+/// Like [`erased_key`], for expired events.
 fn expired_in(channel: &str) -> String {
     format!("{channel}\0\0")
 }
@@ -347,10 +351,10 @@ fn newest(channel: &str) -> Vec<u8> {
     [&[LAST], channel.as_bytes()].concat()
 }
 
-/// Events that are read at a time: each read waits for a turn of a runtime that may be busy.
+/// Maximum number of events per read. Each read waits for a runtime that may be busy.
 const PAGE: usize = 256;
-/// The name under which the node streams its journal.
+/// Reserved name of the channel on which the node streams its journal.
 const AUDIT: &str = "audit";
-/// First bytes of the rows in the index.
+/// Key prefixes of the event rows in the index.
 const EVENTS: u8 = b'v';
 const LAST: u8 = b'w';

@@ -1,4 +1,4 @@
-//! Names that people confuse with each other: those with the same skeleton (UTS 39, section 4).
+//! Detection of confusable names: those with the same skeleton (UTS 39, section 4).
 
 use std::io;
 
@@ -10,7 +10,7 @@ use crate::services::order::{View, behind};
 use crate::services::registrar::record::{NAMES, Record};
 use crate::storage::index::{Index, Row};
 
-/// The text that a name has in common with its look-alikes.
+/// Returns the skeleton that a name shares with its look-alikes.
 pub(super) fn skeleton(name: &str) -> String {
     // Early releases registered invalid A-labels. They convert with replacement characters.
     let (text, _validity) = idna::domain_to_unicode(name);
@@ -33,7 +33,7 @@ pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<Strin
     Ok(None)
 }
 
-/// The row that lists a name under its skeleton, or removes it once the name is released.
+/// Returns the row that lists a name under its skeleton, or removes it once the name is released.
 pub(super) fn row(record: &Record) -> Row {
     Row { key: key(&record.name), value: record.target.is_some().then(Vec::new) }
 }
@@ -42,7 +42,7 @@ pub(super) fn key(name: &str) -> Vec<u8> {
     [&prefix(name), name.as_bytes()].concat()
 }
 
-/// Lists all names under their skeletons, if the index has none or has those of another Unicode version.
+/// Indexes all names by skeleton, unless that was already done with the current Unicode version.
 pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
     let (major, minor, patch) = UNICODE_VERSION;
     let version = format!("{major}.{minor}.{patch}").into_bytes();
@@ -56,7 +56,7 @@ pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
         let (_, kept) = name?;
         index.merge(Record::parse(&kept.value).map(|it| (kept.entry, row(&it))), index.next());
     }
-    // Last, so that the work is repeated after a crash.
+    // Written last, so that the work is repeated after a crash.
     index.change([Row { key: VERSION.to_vec(), value: Some(version) }]);
     Ok(())
 }
@@ -65,9 +65,9 @@ fn prefix(name: &str) -> Vec<u8> {
     [&[SKELETONS], skeleton(name).as_bytes(), &[0]].concat()
 }
 
-/// First byte of these rows in the index.
+/// Key prefix of the skeleton rows in the index.
 const SKELETONS: u8 = b'L';
-/// The key of the row with the Unicode version that the skeletons were computed with.
+/// Key of the row that stores the Unicode version of the skeletons.
 const VERSION: &[u8] = &[SKELETONS];
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Names and what they stand for: `cmtp-spec/spec/07-processes.md`, "Resolution".
+//! Name resolution. See `cmtp-spec/spec/07-processes.md`, section Resolution.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::services::registrar::spelling::respell;
 use crate::services::registrar::write::Change;
 use crate::services::service::Call;
 
-/// The names that this node knows: the operator's, and those that callers registered.
+/// All names on a node: those configured by the operator and those registered by callers.
 pub(crate) struct Names {
     configured: BTreeMap<String, Fqmn>,
     /// The configured names by their skeletons.
@@ -27,7 +27,7 @@ impl Names {
         Self { configured, skeletons, registered }
     }
 
-    /// The names of the configuration, each with what it stands for.
+    /// Returns the configured names and their targets.
     pub(crate) fn configured(&self) -> impl Iterator<Item = (&str, &Fqmn)> {
         self.configured.iter().map(|(name, stands_for)| (name.as_str(), stands_for))
     }
@@ -43,7 +43,7 @@ impl Names {
         Ok(Box::new(Change::read(call, self)?))
     }
 
-    /// [NAM-4] Refuses a write to the Registrar that is about a name of the operator's.
+    /// [NAM-4] Rejects a Registrar write to a configured name.
     fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
         match target.target().split(':').nth(2).filter(|name| self.configured.contains_key(*name)) {
             Some(name) => {
@@ -54,7 +54,8 @@ impl Names {
         }
     }
 
-    /// The target with its name in registered form; `None` if that changes nothing, or if [`Names::resolve`] rejects it.
+    /// Returns the target with its name in registered form, or `None` if that changes nothing or
+    /// [`Names::resolve`] rejects it.
     pub(crate) fn canonical(&self, target: &Fqmn) -> Option<Fqmn> {
         self.respelled(target)?.ok()
     }
@@ -72,7 +73,8 @@ impl Names {
         (respelled != target.target()).then(|| Fqmn::parse_target(&respelled))
     }
 
-    /// What `target` stands for if it is a name, else `None`. `seen` holds the names that the request came through.
+    /// Resolves `target` by one step, or returns `None` if it is not a name. `seen` lists the names
+    /// already resolved for this request.
     pub(crate) fn resolve(
         &self,
         target: &Fqmn,
@@ -97,7 +99,7 @@ impl Names {
         let tail: Vec<String> = elements.map(|element| element.to_string()).collect();
         let not_found = |detail: String| Refusal::new(Status::NOT_FOUND, detail);
         let missing = || not_found(format!("this node knows no name {name}; {SPELLING}"));
-        // [NAM-4] The operator's names come first.
+        // [NAM-4] Configured names take precedence.
         let stands_for = match self.configured.get(&name) {
             Some(stands_for) => stands_for.clone(),
             None => self.registered.find(&name)?.and_then(|it| it.target).ok_or_else(missing)?,
@@ -111,7 +113,7 @@ impl Names {
         let resolved = stands_for
             .extended(&tail)
             .map_err(|error| not_found(format!("what {name} stands for is no target: {error}")))?;
-        // [PRC-8] Where the origin's target is a read, the result MUST be a read, too (405).
+        // [PRC-8] If the origin's target is a read, the result MUST also be a read (405).
         if resolved.is_write() {
             let detail = format!("{name} stands for a write; call {} directly", resolved.target());
             return Err(Refusal::new(Status::WRITE_FORM_REQUIRED, detail));
@@ -121,7 +123,7 @@ impl Names {
     }
 }
 
-/// What the Registrar itself answers: names that can be registered have a dot.
+/// The Registrar's own read verbs. They cannot collide with registered names, which contain a dot.
 const VERBS: [&str; 2] = ["list", "whois"];
-/// Which names there are is not for every caller to know.
+/// A generic hint, because not every caller may learn which names exist.
 const SPELLING: &str = "a / at the end counts, and so do capital letters in the operator's names";

@@ -1,4 +1,4 @@
-//! A name as it stands in the index, and in the answer to the write that made it so.
+//! Name records, as stored in the index and returned in the response to a write.
 
 use cmtp_codec::{Fqmn, PublicKey, journal};
 use cmtp_spec::{Opcode, Status};
@@ -15,22 +15,22 @@ use crate::services::registrar::write::GRACE;
 use crate::services::service::Reply;
 use crate::storage::index::Row;
 
-/// Who has a name, and what it stands for.
+/// The owner and target of a registered name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) name: String,
     pub(crate) owner: PublicKey,
     /// `None` once the name was released.
     pub(crate) target: Option<Fqmn>,
-    /// Since when it has this owner, microseconds since 1970.
+    /// Time at which the current owner acquired the name, in microseconds since 1970.
     pub(crate) since: u64,
-    /// The message by which it got this owner.
+    /// Id of the message by which the current owner acquired the name.
     pub(crate) by: Uuid,
-    /// Until when it resolves, microseconds since 1970.
+    /// Time at which the name stops resolving, in microseconds since 1970.
     pub(crate) until: u64,
 }
 
-/// The same as JSON has it.
+/// The JSON form of a [`Record`].
 #[derive(Deserialize, Serialize)]
 struct Written {
     name: String,
@@ -42,7 +42,7 @@ struct Written {
 }
 
 impl Record {
-    /// The newest of `name`, in force or not.
+    /// Reads the latest record of `name`, even if it has expired or was released.
     pub(crate) fn read(view: &View<'_>, name: &str) -> Result<Option<Self>, Refusal> {
         Ok(view.get(&row(name))?.as_deref().and_then(Self::parse))
     }
@@ -67,7 +67,7 @@ impl Record {
         self.target.is_some() && now < self.until
     }
 
-    /// [NAM-3] Whether the name is still reserved for its owner: in force, or in its grace period.
+    /// [NAM-3] Whether the name is still reserved for its owner: active, or in its grace period.
     pub(crate) const fn is_taken(&self, now: u64) -> bool {
         self.target.is_some() && now < self.until.saturating_add(GRACE)
     }
@@ -88,35 +88,36 @@ impl Record {
         Reply { status, ..Reply::ok("application/json", self.json().to_string()) }
     }
 
-    /// The name's row, one by which its owner finds it, and one for its skeleton. The rows of former owners stay.
+    /// Returns the name's own row, its row in the owner's list, and its skeleton row. The rows of
+    /// former owners are not removed.
     pub(crate) fn rows(&self) -> Vec<Row> {
         let name = Row { key: row(&self.name), value: Some(self.value()) };
         let key = [&names_of(&self.owner)[..], self.name.as_bytes()].concat();
         vec![name, Row { key, value: Some(Vec::new()) }, lookalikes::row(self)]
     }
 
-    /// What stands in the name's row.
+    /// Encodes the value of the name's row.
     pub(crate) fn value(&self) -> Vec<u8> {
         self.json().to_string().into_bytes()
     }
 }
 
-/// What a write that the journal holds made of a name: its answer says all of that.
+/// Decodes the record that a journaled Registrar write produced. The response contains all of it.
 pub(crate) fn name_write(piece: &journal::Record) -> Option<Record> {
     let (_, serve) = done(piece, Opcode::RW)?;
     Record::parse(serve.data()?)
 }
 
-/// The key of a name's row.
+/// Returns the key of a name's row.
 pub(crate) fn row(name: &str) -> Vec<u8> {
     [&[NAMES], name.as_bytes()].concat()
 }
 
-/// What the rows begin with by which a person's names are found.
+/// Returns the prefix of the rows that list an owner's names.
 pub(crate) fn names_of(owner: &PublicKey) -> Vec<u8> {
     [&[OWNERS], &owner.0[..]].concat()
 }
 
-/// First bytes of the Registrar's rows in the index.
+/// Key prefixes of the Registrar's rows in the index.
 pub(super) const NAMES: u8 = b'n';
 pub(super) const OWNERS: u8 = b'o';

@@ -12,7 +12,7 @@ use crate::services::registrar::record::Record;
 use crate::services::registrar::spelling::{check, check_letters};
 use crate::services::service::Call;
 
-/// What somebody wants with a name.
+/// A write that registers, transfers, renews or releases a name.
 pub(crate) struct Change {
     name: String,
     wanted: Wanted,
@@ -23,16 +23,16 @@ pub(crate) struct Change {
 }
 
 enum Wanted {
-    /// To have it, and that it stands for this.
+    /// Registers the name and maps it to this target.
     Register(Fqmn),
-    /// That somebody else has it.
+    /// Transfers the name to this owner.
     Transfer(PublicKey),
     Renew,
     Release,
 }
 
 impl Change {
-    /// Reads `0xRW:VERB:NAME…`.
+    /// Parses `0xRW:VERB:NAME…`.
     pub(crate) fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let usage = || bad(USAGE.to_owned());
@@ -79,7 +79,7 @@ impl Change {
         Err(unfit(&self.name, &format!("it looks like {other}; choose another")))
     }
 
-    /// The name as it is, which has to be the caller's, also within its time of grace.
+    /// Returns the current record if the caller owns the name, including during the grace period.
     fn own(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
         let before = before.filter(|it| it.is_taken(now)).ok_or_else(|| {
             Refusal::new(Status::NOT_FOUND, format!("nobody has the name {}", self.name))
@@ -100,7 +100,7 @@ impl Command for Change {
                     (Status::OK, Record { target: Some(target.clone()), until, ..before })
                 }
                 None => {
-                    // Who has one since before keeps it.
+                    // Only new registrations are checked, so existing owners are unaffected.
                     self.check_distinct(view, now)?;
                     let (name, owner, by) = (self.name.clone(), self.caller, self.message);
                     let target = Some(target.clone());
@@ -122,7 +122,8 @@ fn unfit(name: &str, why: &str) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, format!("{name} can't be a name: {why}"))
 }
 
-/// [NAM-2] Who loses learns who won, when, and by which message.
+/// [NAM-2] Returns the error that tells a caller who owns the name, since when, and by which
+/// message.
 fn taken(record: &Record) -> Refusal {
     let Record { name, owner, by, .. } = record;
     let since = record.json()["since"].as_str().unwrap_or_default().to_owned();
@@ -131,7 +132,8 @@ fn taken(record: &Record) -> Refusal {
 }
 
 const USAGE: &str = "the Registrar takes 0xRW:register:NAME:TARGET, 0xRW:transfer:NAME:DID, 0xRW:renew:NAME and 0xRW:release:NAME";
-/// A name is registered for a year of 365 days, and for 30 days more only its owner may have it again.
+/// A registration lasts 365 days. During a grace period of 30 more, only the owner may register the
+/// name again.
 const PERIOD: u64 = 365 * DAY;
 pub(super) const GRACE: u64 = 30 * DAY;
 const DAY: u64 = 86_400_000_000;

@@ -1,4 +1,4 @@
-//! Batches: writes of several keys in one request, all or none.
+//! Atomic writes of several keys in one request.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use crate::services::state::values::{Value, Values};
 use crate::services::state::write::{Write, check};
 use crate::services::state::written::Written;
 
-/// Writes that are done together.
+/// A set of writes that succeed or fail together.
 pub(crate) struct Batch {
     rows: Rows,
     values: Arc<Values>,
     writes: Vec<Write>,
-    /// What each would be the target of, were it alone.
+    /// The target that each write would have as a separate request.
     targets: Vec<Fqmn>,
 }
 
-/// The body of the answer.
+/// The response body of a batch.
 #[derive(Deserialize, Serialize)]
 struct Done {
     keys: Vec<New>,
@@ -38,20 +38,20 @@ struct New {
     version: u64,
 }
 
-/// Whether a layer is of a batch: the origin of one, or the serve layer.
+/// Whether an origin or serve layer belongs to a batch.
 pub(crate) fn is_batch(layer: &Layer) -> Result<bool, Refusal> {
     match text(layer, VERB)? {
         None => Ok(false),
         Some(BATCH) => Ok(true),
         Some(other) => {
-            // A batch that is misspelled would replace a value.
+            // Ignoring a misspelled verb would overwrite a value with the batch's body.
             let detail = format!("State writes by the verb {BATCH}, or without one, not {other:?}");
             Err(Refusal::new(Status::BAD_REQUEST, detail))
         }
     }
 }
 
-/// What a batch that was done made of its keys.
+/// Returns the keys that a successful batch wrote.
 pub(crate) fn written(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Written>> {
     let writes = batch::parse_recorded(target, origin.data()?).ok()?.into_iter().map(split);
     let Done { keys } = serde_json::from_slice(serve.data()?).ok()?;
@@ -94,7 +94,7 @@ impl Command for Batch {
         }
         let body = serde_json::to_string(&Done { keys }).unwrap_or_default();
         let mut reply = Reply::ok("application/json", body);
-        // [STT-8] By this the journal's readers tell it from a write of one key.
+        // [STT-8] This field lets readers of the journal tell a batch from a single write.
         reply.fields.extend(Field::new(VERB, BATCH));
         Ok(Decision { reply, rows })
     }
@@ -124,7 +124,7 @@ fn bad(detail: impl Into<String>) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, detail)
 }
 
-/// What the field `verb` says of a batch.
+/// Value of the `verb` field for a batch.
 const BATCH: &str = "batch";
-/// Bytes of its body: who reads one key makes the node read all of it.
+/// Maximum body size of a batch in bytes. Reading one key makes the node read the whole body.
 const BYTES: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! Values inside the rows of a list, so that a reader of many keys needs no request for each.
+//! Inline values in listings, which save the caller one request per key.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::services::state::list::Line;
 use crate::services::state::values::Values;
 use crate::share::pot::Portion;
 
-/// A value as a member of its row. It is at most twice as long as the value.
+/// A value encoded as a JSON member of its row, at most twice its original length.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Inline {
@@ -33,7 +33,8 @@ impl Inline {
     }
 }
 
-/// [EVT-10] Adds values to the rows if the request asks for them, as far as size, memory and time allow.
+/// [EVT-10] Adds values to the rows if the request includes them, within the size, memory and time
+/// limits.
 pub(super) async fn add_values(
     lines: &mut [Line],
     values: &Values,
@@ -48,7 +49,8 @@ pub(super) async fn add_values(
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         }
     }
-    // [LIM-10] The rows are held while values are read. Without room the caller reads the values itself.
+    // [LIM-10] The rows stay in memory while values are read. If the budget is exhausted, the
+    // caller has to fetch the values separately.
     if room.take(lines.iter().map(|line| line.target.len() as u64 + ROW_BYTES).sum()).is_err() {
         return Ok(());
     }
@@ -67,11 +69,11 @@ pub(super) async fn add_values(
 }
 
 const INCLUDE: &str = "include";
-/// The largest value that is included. For a larger one, a request of its own costs little.
+/// Maximum size of an inline value. For a larger one, a separate request adds little cost.
 const VALUE_BYTES: u64 = 16 << 10;
-/// Bytes of values in a page: 1 KiB for each of 1,000 keys.
+/// Maximum total size of the values in a page: 1 KiB for each of 1,000 keys.
 const PAGE_BYTES: u64 = 1 << 20;
-/// Time for reading them, well below the deadline of a request.
+/// Time limit for reading the values of a page, well below the request deadline.
 const PAGE_TIME: Duration = Duration::from_secs(5);
-/// Bytes of a row without its target and value, at most.
+/// Maximum size of a row in bytes, excluding its target and value.
 const ROW_BYTES: u64 = 160;

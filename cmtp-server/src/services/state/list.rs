@@ -1,4 +1,4 @@
-//! What State keeps below a target, and the versions of a key.
+//! Paged listings of the keys below a target, and of the versions of a key.
 
 use cmtp_codec::{Fqmn, Layer};
 use cmtp_spec::{Opcode, Status};
@@ -14,7 +14,7 @@ use crate::services::state::cursor;
 use crate::services::state::inline::Inline;
 use crate::services::state::rows::{Held, Rows, Version, key_of, rows_of};
 
-/// What a read of State asks for, where it is not the value.
+/// The verb of a State read that requests a listing instead of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// The keys below the target.
@@ -27,7 +27,7 @@ pub(crate) enum Verb {
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Page {
     pub(super) keys: Vec<Line>,
-    /// What to say in the field `after` to get those behind them; none where these are all.
+    /// The value of the `after` field that fetches the next page, or `None` on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
@@ -37,19 +37,19 @@ pub(super) struct Line {
     pub(super) target: String,
     version: u64,
     time: Option<String>,
-    /// Bytes of the value; none where it was removed.
+    /// Size of the value in bytes, or `None` for a removal.
     pub(super) size: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
     #[serde(flatten)]
     pub(super) value: Option<Inline>,
-    /// The entry that has the value.
+    /// The journal entry that contains the value.
     #[serde(skip)]
     pub(super) entry: u64,
 }
 
 impl Verb {
-    /// What the field `verb` of an origin says; `None` where it has none.
+    /// Parses the `verb` field of an origin, if present.
     pub(crate) fn of(origin: &Layer) -> Result<Option<Self>, Refusal> {
         match text(origin, VERB)? {
             None => Ok(None),
@@ -63,7 +63,7 @@ impl Verb {
     }
 }
 
-/// A page of the keys below the target that the caller may read.
+/// Returns a page of the keys below the target that the caller may read.
 pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Page, Refusal> {
     let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
     let below = rows_of(&format!("{}:", key(call.target)));
@@ -78,7 +78,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
         let row = view.first(from.as_slice().max(below)..&end)?;
         let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
         let target = format!("{}:{key}", Opcode::S);
-        // [STT-5] Each is judged as if it had been the target.
+        // [STT-5] Each key is authorized as if it were the target.
         if let Held::Value(version) = rows.held(&view, &key, now)?
             && Fqmn::parse_target(&target).is_ok_and(|it| standing.may(&it))
         {
@@ -95,7 +95,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
     Ok(page)
 }
 
-/// A page of the key's versions, the newest first.
+/// Returns a page of the key's versions, newest first.
 pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
     let (key, limit, after) = (key(call.target), limit(call)?, number(call.origin, AFTER)?);
     let mut page = Page::default();
@@ -140,9 +140,9 @@ impl Line {
     }
 }
 
-/// The field of an origin that sets the size of a page.
+/// Origin field that sets the page size.
 const LIMIT: &str = "limit";
-/// Rows in an answer at most.
+/// Maximum number of rows in a page.
 const PAGE: u64 = 1000;
-/// Keys that are looked at for one.
+/// Maximum number of keys examined for one page.
 const LOOKS: usize = 10_000;

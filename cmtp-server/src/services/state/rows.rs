@@ -1,4 +1,4 @@
-//! How State stands in the index: a row for each version of a key, the newest first.
+//! Index layout of State: one row per version of a key, newest first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use crate::services::order::{Setbacks, View, behind};
 use crate::services::state::written::{Written, written};
 use crate::storage::index::{Index, Row};
 
-/// The rows of all keys. Clones are of the same.
+/// The State rows of the index. Clones share the same index.
 #[derive(Clone)]
 pub(crate) struct Rows {
     index: Arc<Index>,
-    /// Makes the hashes by which erased writes are known.
+    /// Key for the hashes that identify erased writes.
     secret: Arc<hmac::Key>,
     setbacks: Arc<Setbacks>,
 }
 
-/// What a key holds.
+/// The current state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Held {
-    /// Nothing was ever written.
+    /// The key was never written.
     Nothing,
     Value(Version),
-    /// It was removed, or its time is over; the version of that.
+    /// This version was a removal, or its value has expired.
     Removed(u64),
-    /// What was written last was erased; its version.
+    /// The latest write, which created this version, was erased.
     Erased(u64),
 }
 
@@ -40,30 +40,30 @@ pub(crate) enum Held {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
     pub(crate) version: u64,
-    /// The entry whose message has the value; 0 until that is durable.
+    /// The journal entry that contains the value, or 0 until the write is durable.
     pub(crate) entry: u64,
     pub(crate) made: Made,
 }
 
-/// What a write made of a key.
+/// Metadata of one version of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Made {
-    /// Bytes of the value; `None` where it was removed.
+    /// Size of the value in bytes, or `None` for a removal.
     pub(crate) size: Option<u64>,
-    /// Microseconds since 1970.
+    /// Time of the write, in microseconds since 1970.
     pub(crate) time: u64,
-    /// When the value goes by itself, microseconds since 1970.
+    /// Expiry time of the value, in microseconds since 1970.
     pub(crate) expires: Option<u64>,
 }
 
 impl Rows {
-    /// Erased writes are known by hashes under `secret`.
+    /// Wraps `index`. Erased writes are identified by hashes keyed with `secret`.
     pub(crate) fn new(index: Arc<Index>, secret: &[u8; 32]) -> Self {
         let secret = Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret));
         Self { index, secret, setbacks: Arc::default() }
     }
 
-    /// Those of the node that has these keys.
+    /// Wraps `index`, with a secret derived from the node's keys.
     pub(crate) fn of_node(index: &Arc<Index>, keys: &NodeKeys) -> Self {
         Self::new(Arc::clone(index), &keys.derived("erased State"))
     }
@@ -76,7 +76,8 @@ impl Rows {
         &self.setbacks
     }
 
-    /// [STT-4] Whether a version is a value whose `ttl` has not run out. Reads and writes both decide by this.
+    /// [STT-4] Whether a version is a value whose `ttl` has not run out. Both reads and writes use
+    /// this check.
     pub(super) fn is_live(&self, view: &View<'_>, version: &Version, now: u64) -> bool {
         let Made { size, time, expires } = version.made;
         let Some(expires) = expires else { return size.is_some() };
@@ -92,7 +93,7 @@ impl Rows {
         !has_run_out
     }
 
-    /// What `key` holds.
+    /// Returns the state of `key` at `now`.
     pub(crate) fn held(&self, view: &View<'_>, key: &str, now: u64) -> Result<Held, Refusal> {
         let newest = view.first_of(&rows_of(key))?;
         let newest = newest.and_then(|(row, entry, value)| Version::read(&row, entry, &value));
@@ -106,7 +107,7 @@ impl Rows {
         })
     }
 
-    /// The versions of `key` that are kept, the newest first, `max` at most: those before the version `before`.
+    /// Returns up to `max` stored versions of `key` that are older than `before`, newest first.
     pub(crate) fn versions(
         &self,
         view: &View<'_>,
@@ -127,14 +128,14 @@ impl Rows {
         Ok(found)
     }
 
-    /// The newest version of `key` whose write was erased, or was the last and expired.
+    /// Returns the newest version of `key` whose write was erased, or expired as the last write.
     pub(crate) fn erased(&self, view: &View<'_>, key: &str) -> Result<Option<u64>, Refusal> {
         Ok(self.gone(view, key)?.map(|(version, _)| version))
     }
 
-    /// The same, with what the key holds by it.
+    /// Like [`Self::erased`], but also returns the resulting state of the key.
     fn gone(&self, view: &View<'_>, key: &str) -> Result<Option<(u64, Held)>, Refusal> {
-        // Most nodes erase nothing: then no hash is made.
+        // Most nodes never erase anything, so avoid computing the hash.
         if view.first_of(&[ERASED])?.is_none() {
             return Ok(None);
         }
@@ -148,7 +149,7 @@ impl Rows {
         }))
     }
 
-    /// The entry that says that the write of this version of `key` was erased, if it was.
+    /// Returns the entry of the erasure note for this version of `key`, if it was erased.
     pub(crate) fn erasure(
         &self,
         view: &View<'_>,
@@ -159,12 +160,12 @@ impl Rows {
         Ok(row.and_then(|(_, entry, _)| entry))
     }
 
-    /// By what an erased write to `key` is known.
+    /// Returns the keyed hash that identifies erased writes to `key`.
     pub(crate) fn hash(&self, key: &str) -> Digest {
         keyed_hash(&self.secret, key.as_bytes())
     }
 
-    /// The row of what was written.
+    /// Returns the index row for a write.
     pub(crate) fn written(Written { key, version, made, .. }: &Written) -> Row {
         let Made { size, time, expires } = made;
         let numbers = [*time, size.unwrap_or(REMOVED), expires.unwrap_or(NEVER)];
@@ -172,31 +173,33 @@ impl Rows {
         Row { key: with_version(rows_of(key), *version), value: Some(value) }
     }
 
-    /// What an entry makes of the index, when the journal is opened.
+    /// Returns the index rows of an entry during journal replay.
     pub(crate) fn replay(piece: &Record) -> Vec<Row> {
         written(piece).iter().map(Self::written).collect()
     }
 
-    /// The note that a write was erased, when the journal is opened.
+    /// Returns the tombstone rows of an erasure note.
     pub(crate) fn replay_erasure(erasure: &Erasure) -> impl Iterator<Item = Row> {
         let note = |(hash, version): &(Digest, u64)| with_version(erased(hash), *version);
         erasure.state.iter().map(move |it| Row { key: note(it), value: Some(Vec::new()) })
     }
 
-    /// [RET-4] What the note of an expiry says of where versions and numbers go on.
+    /// [RET-4] Returns the tombstone rows of an expiry note, from which versions and sequence
+    /// numbers continue.
     pub(crate) fn replay_expiry(expiry: &Expiry) -> impl Iterator<Item = Row> {
         let note = |(hash, version): &(Digest, u64)| with_version(erased(hash), *version);
         expiry.last.iter().map(move |it| Row { key: note(it), value: Some(EXPIRED.to_vec()) })
     }
 
-    /// What is left in the index of a write that is erased: not its name.
+    /// Returns the change that removes an erased write, and with it the key name, from the index.
     pub(crate) fn erase(Written { key, version, .. }: &Written) -> Row {
         Row { key: with_version(rows_of(key), *version), value: None }
     }
 }
 
 impl Made {
-    /// What a write of `size` bytes makes at `time`, to be kept for `ttl` seconds; without a size it removes.
+    /// Describes a write of `size` bytes at `time` that expires after `ttl` seconds. A write
+    /// without a size is a removal.
     pub(crate) fn new(size: Option<u64>, ttl: Option<u64>, time: u64) -> Self {
         let expires = ttl.map(|seconds| time.saturating_add(seconds.saturating_mul(SECOND)));
         Self { size, time, expires }
@@ -215,7 +218,8 @@ impl Version {
     }
 }
 
-/// What the rows of all versions of `key` begin with. No name has the byte 0, so that no key is the beginning of another.
+/// Returns the row prefix of all versions of `key`. Keys contain no zero byte, so no prefix matches
+/// the rows of another key.
 pub(crate) fn rows_of(key: &str) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 10);
     row.push(VERSIONS);
@@ -224,19 +228,19 @@ pub(crate) fn rows_of(key: &str) -> Vec<u8> {
     row
 }
 
-/// The key of which a row is a version.
+/// Extracts the State key from the key of a version row.
 pub(crate) fn key_of(row: &[u8]) -> Option<String> {
     let (_, row) = row.split_first()?;
     let key = row.get(..row.len().checked_sub(9)?)?;
     String::from_utf8(key.to_vec()).ok()
 }
 
-/// What the rows of all erased versions of a key begin with.
+/// Returns the row prefix of all tombstones of a key.
 fn erased(hash: &Digest) -> Vec<u8> {
     [&[ERASED], &hash.0[..]].concat()
 }
 
-/// Newer versions stand before older ones.
+/// Appends the inverted version, so that newer versions sort first.
 fn with_version(mut row: Vec<u8>, version: u64) -> Vec<u8> {
     row.extend((!version).to_be_bytes());
     row
@@ -246,7 +250,7 @@ fn version_of(row: &[u8]) -> Option<u64> {
     row.last_chunk().map(|version| !u64::from_be_bytes(*version))
 }
 
-/// After how many seconds what an origin writes goes by itself.
+/// Parses the `ttl` field of an origin, in seconds.
 pub(crate) fn ttl(origin: &Layer) -> Result<Option<u64>, Refusal> {
     match number(origin, TTL) {
         Ok(seconds) if seconds != Some(0) => Ok(seconds),
@@ -254,15 +258,15 @@ pub(crate) fn ttl(origin: &Layer) -> Result<Option<u64>, Refusal> {
     }
 }
 
-/// First bytes of State's rows in the index.
+/// Key prefixes of the State rows in the index.
 const VERSIONS: u8 = b's';
 const ERASED: u8 = b'e';
-/// What such a row says of a version that expired.
+/// Value of the tombstone row of an expired version.
 const EXPIRED: &[u8] = &[1];
-/// In place of the size of a value.
+/// Stored as the size of a removal.
 const REMOVED: u64 = u64::MAX;
-/// In place of the time when a value goes.
+/// Stored as the expiry time of a value without a `ttl`.
 const NEVER: u64 = u64::MAX;
-/// The field of an origin that says how many seconds a value is to be kept.
+/// Origin field with the lifetime of a value, in seconds.
 pub(crate) const TTL: &str = "ttl";
 const SECOND: u64 = 1_000_000;

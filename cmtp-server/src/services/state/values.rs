@@ -1,4 +1,4 @@
-//! Values, which the journal has: read from there, and kept for a while.
+//! A cache of State values, which are stored in the journal.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use crate::services::state::written::{Written, written};
 use crate::share::pot::Account;
 use crate::storage::journal::Follower;
 
-/// A value and what it is.
+/// A value and its content type.
 #[derive(Clone, Debug)]
 pub(crate) struct Value {
     pub(crate) data: Bytes,
     pub(crate) content_type: Option<Bytes>,
 }
 
-/// Reads values by the entry whose message brought them.
+/// Reads values from the journal entries that wrote them, through a cache.
 pub(crate) struct Values {
     journal: Follower,
     recent: Cache<Place, Value, Bytewise>,
 }
 
-/// An entry, and the key that it wrote: a batch has several.
+/// A journal entry and one key that it wrote. A batch writes several keys.
 type Place = (u64, String);
 
 #[derive(Clone)]
@@ -41,10 +41,10 @@ impl Weighter<Place, Value> for Bytewise {
 }
 
 impl Value {
-    /// What an origin writes: its body, or nothing, which removes.
+    /// Returns the value that an origin writes, or `None` if it has no body and so removes the key.
     pub(crate) fn of(origin: &Layer) -> Option<Self> {
         let content_type = origin.value(FieldIndex::CONTENT_TYPE).cloned();
-        // A copy: the body may be a slice of something much larger.
+        // Copy, because the body may be a slice of a much larger buffer.
         origin.data().map(|data| Self { data: Bytes::copy_from_slice(data), content_type })
     }
 }
@@ -54,7 +54,7 @@ impl Values {
         Self { journal, recent: Cache::with_weighter(VALUES, RECENT, Bytewise) }
     }
 
-    /// The value that the message of `entry` brought for `key`; `None` where it was erased.
+    /// Returns the value that `entry` wrote to `key`, or `None` if it was erased.
     pub(crate) async fn read(
         &self,
         entry: u64,
@@ -71,7 +71,7 @@ impl Values {
             .await
             .map_err(|error| unreadable(&error))?;
         let mut wanted = None;
-        // Who reads one key of a batch asks for the others next.
+        // A caller that reads one key of a batch is likely to read the others next.
         for Written { key, value, .. } in all {
             let Some(value) = value else { continue };
             if key == place.1 {
@@ -82,7 +82,7 @@ impl Values {
         Ok(wanted)
     }
 
-    /// Keeps a value that may be asked for soon.
+    /// Caches a value that is likely to be read soon.
     pub(crate) fn keep(&self, entry: u64, key: String, value: Value) {
         self.recent.insert((entry, key), value);
     }
@@ -92,9 +92,9 @@ impl Values {
     }
 }
 
-/// Bytes of values that are kept in memory.
+/// Capacity of the cache in bytes.
 const RECENT: u64 = 32 << 20;
-/// Values that are expected there.
+/// Estimated number of cached values.
 const VALUES: usize = 10_000;
-/// About what the table has beside a value.
+/// Approximate overhead per cached value, in bytes.
 const OVERHEAD: u64 = 100;

@@ -1,4 +1,4 @@
-//! Writes of one value, or its removal.
+//! Writing or removing a single key.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use crate::services::state::rows::{Held, Rows, TTL, ttl};
 use crate::services::state::values::{Value, Values};
 use crate::services::state::written::Written;
 
-/// What is to become of a key.
+/// A requested change to one key.
 pub(crate) struct Write {
     pub(crate) key: String,
-    /// Nothing removes.
+    /// `None` removes the key.
     pub(crate) value: Option<Value>,
     pub(crate) ttl: Option<u64>,
-    /// The version that the key has to have.
+    /// The version that the key must have for the write to succeed.
     pub(crate) expected: Option<u64>,
 }
 
-/// A write of one key.
+/// The command for a single-key write.
 pub(crate) struct Put {
     rows: Rows,
     values: Arc<Values>,
@@ -31,7 +31,7 @@ pub(crate) struct Put {
 }
 
 impl Write {
-    /// What it makes of its key, and whether that held nothing before.
+    /// Returns the result of the write, and whether the key had no value before.
     pub(crate) fn decide(
         &self,
         rows: &Rows,
@@ -41,14 +41,15 @@ impl Write {
         let (version, is_new) = match rows.held(view, &self.key, now)? {
             Held::Nothing => (0, true),
             Held::Value(before) => (before.version, false),
-            // [ERA-6] Versions go on: who read the erased one does not take the next for it.
+            // [ERA-6] Version numbers continue, so a reader of the erased version cannot mistake
+            // the next one for it.
             Held::Removed(version) | Held::Erased(version) => (version, true),
         };
         if is_new && self.value.is_none() {
             let detail = format!("nothing is kept at 0xSW:{}", self.key);
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
-        // [STT-2] 0 stands for a key that holds nothing now.
+        // [STT-2] An expected version of 0 matches any key that currently has no value.
         if let Some(expected) = self.expected
             && expected != version
             && (expected, is_new) != (0, true)
@@ -92,13 +93,13 @@ impl Command for Put {
     }
 }
 
-/// Refuses what was meant for the value, or for a condition that is not `known`, and would be passed over.
+/// Rejects arguments, and conditions other than `known`, which would otherwise be ignored.
 pub(crate) fn check(
     call: &Call<'_>,
     (known, hint): (Option<FieldIndex>, &str),
 ) -> Result<(), Refusal> {
     if call.args().is_some() {
-        // Without a body the write would remove what is kept.
+        // A caller that sends the value as an argument has no body, which would remove the key.
         return Err(Refusal::new(Status::BAD_REQUEST, ARGUMENTS));
     }
     let is_unknown = |name: &Name| {

@@ -1,4 +1,4 @@
-//! Writes to State as the journal has them.
+//! Decoding of State writes from the journal.
 
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Fqmn, Layer};
@@ -10,28 +10,28 @@ use crate::services::state::batch;
 use crate::services::state::rows::{Made, TTL};
 use crate::services::state::values::Value;
 
-/// What a write made of a key.
+/// The result of a write to one key.
 pub(crate) struct Written {
-    /// Everything behind the opcode.
+    /// The target without its opcode.
     pub(crate) key: String,
     pub(crate) version: u64,
-    /// Nothing where it was removed.
+    /// `None` for a removal.
     pub(crate) value: Option<Value>,
     pub(crate) made: Made,
 }
 
-/// What was written, by one entry.
+/// The keys that one journal entry wrote.
 pub(crate) enum Writes {
     One(Written),
     Batch(Vec<Written>),
 }
 
 impl Writes {
-    /// Reads the write to State that is this piece; `None` where it is anything else, or was erased.
+    /// Decodes a State write. Returns `None` if `piece` is anything else, or was erased.
     pub(crate) fn read(piece: &Record) -> Option<Self> {
         let (origin, serve) = done(piece, Opcode::SW)?;
         let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
-        // [STT-8] Not by the origin's `verb`: nodes of before took no notice of that.
+        // [STT-8] Check the serve layer, because older nodes ignored the origin's `verb`.
         match batch::is_batch(&serve) {
             Ok(true) => batch::written(&target, &origin, &serve).map(Self::Batch),
             _ => one(&target, &origin, &serve).map(Self::One),
@@ -39,7 +39,7 @@ impl Writes {
     }
 }
 
-/// What this piece made of each key that it wrote; nothing where it is no write to State, or was erased.
+/// Returns the keys that `piece` wrote: none if it is not a State write, or was erased.
 pub(crate) fn written(piece: &Record) -> Vec<Written> {
     match Writes::read(piece) {
         Some(Writes::One(written)) => vec![written],
@@ -61,7 +61,7 @@ impl Written {
 
 fn one(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Written> {
     let version = serve.number(FieldIndex::STATE_VERSION)?;
-    // [STT-4] Not the origin's: nodes of before took no notice of that.
+    // [STT-4] Read the serve layer, because older nodes ignored the origin's `ttl`.
     let ttl = number(serve, TTL).unwrap_or_default();
     Some(Written::new((key(target), version), Value::of(origin), (ttl, serve.time)))
 }
