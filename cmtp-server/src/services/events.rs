@@ -11,4 +11,6 @@ mod line;
 mod lines;
 mod options;
 mod position;
+mod publication;
 mod recent;
+pub(crate) mod store;

@@ -56,7 +56,9 @@ const UNIQUE: [&str; 17] = [
     "ttl",
     "version",
 ];
-/// The field that says what a request is about, where that is more than its target.
+/// Field that selects an operation other than the default for the target.
 pub(crate) const VERB: &str = "verb";
+/// Field that names a consumer group.
+pub(crate) const GROUP: &str = "group";
 /// The field that carries the `next` of a listing's previous page.
 pub(crate) const AFTER: &str = "after";

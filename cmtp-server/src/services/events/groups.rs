@@ -21,31 +21,42 @@ use serde_json::json;
 
 use crate::refusal::Refusal;
 use crate::services::events::beginning::FROM;
-use crate::services::events::channels::Channels;
-pub(crate) use crate::services::events::groups::change::Change;
+pub(super) use crate::services::events::groups::change::Change;
 pub(crate) use crate::services::events::groups::expiry::Expiring;
 use crate::services::events::groups::member::Member;
 pub(crate) use crate::services::events::groups::progress::sequence_of;
 use crate::services::events::groups::progress::{Dead, GroupId};
-pub(crate) use crate::services::events::groups::registry::Groups;
+use crate::services::events::groups::registry::Registry;
 pub(crate) use crate::services::events::groups::replay::{
     erase, erased, remains, replay, replay_erased, replay_expiry, take_over,
 };
 use crate::services::events::lines::Event;
+use crate::services::events::store::EventStore;
 use crate::services::fields::{VERB, number, text};
 use crate::services::order::{key, unreadable};
 use crate::services::service::{Call, Reply};
 use crate::share::pot::{Account, Portion};
 
-impl Channels {
+/// The consumer groups of all channels. Clones share the same state.
+#[derive(Clone)]
+pub(super) struct Groups {
+    store: EventStore,
+    registry: Registry,
+}
+
+impl Groups {
+    pub(super) fn new(store: EventStore) -> Self {
+        Self { store, registry: Registry::default() }
+    }
+
     /// Answers a read that names a group.
-    pub(super) fn group(
+    pub(super) fn read(
         &self,
         call: &Call<'_>,
         name: &str,
         room: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
-        let group = GroupId::new(self.rows(), &key(call.target), name);
+        let group = GroupId::new(self.store.rows(), &key(call.target), name);
         match text(call.origin, VERB)? {
             None => self.join(call, group, room),
             Some("dead") => Ok(self.dead(group, number(call.origin, FROM)?.unwrap_or(0), room)),
@@ -62,7 +73,7 @@ impl Channels {
         let detail = || format!("at-once is a number from 1 to {OUT}");
         let at_once = at_once.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail()))?;
         let member = Member::join(self, group, at_once, room.account());
-        Ok(Reply::lines(self.lines().send(stream::try_unfold(member, Member::events), room)))
+        Ok(Reply::lines(self.store.lines().send(stream::try_unfold(member, Member::events), room)))
     }
 
     /// The dead letters of a group, each with its reason.
@@ -71,15 +82,15 @@ impl Channels {
         let letters = stream::try_unfold(from, move |from| {
             let shared = Arc::clone(&shared);
             async move {
-                let (channels, group, account) = &*shared;
-                let Some(dead) = group.dead(channels.rows().index(), from, 1)?.pop() else {
+                let (groups, group, account) = &*shared;
+                let Some(dead) = group.dead(groups.store.rows().index(), from, 1)?.pop() else {
                     return Ok(None);
                 };
-                let letter = channels.dead_letter(&group.channel, dead, account).await?;
+                let letter = groups.dead_letter(&group.channel, dead, account).await?;
                 Ok(Some((vec![letter], dead.sequence + 1)))
             }
         });
-        Reply::lines(self.lines().send(letters, room))
+        Reply::lines(self.store.lines().send(letters, room))
     }
 
     async fn dead_letter(
@@ -89,7 +100,7 @@ impl Channels {
         account: &Arc<Account>,
     ) -> Result<Event, Refusal> {
         let event = self.event(channel, dead.sequence, &mut ReadAhead::new(1), account).await?;
-        let reason = self.journal().decode(dead.entry, Some(account), change::reason).await;
+        let reason = self.store.journal().decode(dead.entry, Some(account), change::reason).await;
         let reason = reason.map_err(|error| unreadable(&error))?;
         Ok(event.with(json!({ "tries": dead.tries, "reason": reason })))
     }
@@ -104,7 +115,7 @@ impl Channels {
     ) -> Result<Event, Refusal> {
         events.drain(..events.partition_point(|it| it.sequence < sequence));
         if events.front().is_none_or(|it| it.sequence != sequence) {
-            *events = self.events(channel, sequence, *count, account).await?.into();
+            *events = self.store.events(channel, sequence, *count, account).await?.into();
         }
         // If it is missing, its keys were destroyed and nothing tells when.
         let event = events.pop_front_if(|it| it.sequence == sequence);
@@ -126,6 +137,5 @@ impl ReadAhead {
 
 /// Events that the members of a group hold at a time, at most.
 const OUT: usize = 1000;
-/// Literal fields of an origin.
-pub(crate) const GROUP: &str = "group";
+/// Origin field with the number of events that a member accepts at a time.
 const AT_ONCE: &str = "at-once";

@@ -4,8 +4,7 @@ use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{Opcode, Status};
 
 use crate::refusal::Refusal;
-use crate::services::events::groups::GROUP;
-use crate::services::fields::{VERB, text};
+use crate::services::fields::{GROUP, VERB, text};
 use crate::services::order::key;
 use crate::services::registrar;
 use crate::services::service::Call;

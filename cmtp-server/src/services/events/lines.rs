@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::refusal::Refusal;
-use crate::services::events::channels::published;
 use crate::services::events::line::{self, Line};
+use crate::services::events::publication::published;
 use crate::services::events::recent::{Decoded, Recent};
 use crate::services::fields::text;
 use crate::services::order::unreadable;

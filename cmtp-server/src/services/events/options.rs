@@ -4,10 +4,9 @@ use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
 use crate::services::events::beginning::FROM;
-use crate::services::events::groups::GROUP;
 use crate::services::events::implied::is_feed;
 use crate::services::events::position::PREVIOUS;
-use crate::services::fields::{VERB, number, text};
+use crate::services::fields::{GROUP, VERB, number, text};
 use crate::services::service::Call;
 
 /// [EVT-9] Checks that the fields of a read fit its target and each other.

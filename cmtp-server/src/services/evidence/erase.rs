@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use crate::clock;
 use crate::node_keys::NodeKeysError;
 use crate::refusal::Refusal;
-use crate::services::events::{channels, groups};
+use crate::services::events::{groups, store};
 use crate::services::evidence::destroy::{blocking, move_and_destroy};
 use crate::services::iam::sessions::Sessions;
 use crate::services::order::View;
@@ -245,7 +245,7 @@ impl Shared {
         let first = pieces.first().copied().unwrap_or_default();
         let Ok(piece) = self.journal.piece(first) else { return };
         let written = written(&piece);
-        let event = channels::erase(self.state.rows(), &piece).map(|(_, rows)| rows);
+        let event = store::erase(self.state.rows(), &piece).map(|(_, rows)| rows);
         let rows = written.iter().map(Rows::erase).chain(event.unwrap_or_default());
         self.state.rows().index().change(rows);
     }
@@ -270,7 +270,7 @@ impl Shared {
         }
         // [ERA-6] Of each key that it wrote.
         erasure.state = written.iter().map(|it| (rows.hash(&it.key), it.version)).collect();
-        let event = channels::erase(rows, piece);
+        let event = store::erase(rows, piece);
         let (taken, removed) = event.map_or_else(Default::default, |(it, rows)| (Some(it), rows));
         erasure.state.extend(taken);
         erasure.group = groups::remains(rows, piece);

@@ -5,17 +5,16 @@ use cmtp_spec::{Opcode, Status};
 
 use crate::refusal::Refusal;
 use crate::services::events::beginning::Beginning;
-use crate::services::events::channels::Channels;
-use crate::services::events::groups::OUT;
 use crate::services::events::groups::effect::{Extent, Said};
 use crate::services::events::groups::progress::GroupId;
+use crate::services::events::groups::{Groups, OUT};
 use crate::services::fields::{number, text};
 use crate::services::order::{Command, Decision, View, done};
 use crate::services::service::{Call, Reply};
 
 /// What a member says of events, or where the group is to go on.
-pub(crate) struct Change {
-    channels: Channels,
+pub(in crate::services::events) struct Change {
+    groups: Groups,
     group: GroupId,
     said: Said,
     /// The highest event that the group's members had got when the write arrived.
@@ -24,9 +23,13 @@ pub(crate) struct Change {
 
 impl Change {
     /// Reads a write with the field `verb`.
-    pub(crate) fn read(channels: &Channels, call: &Call<'_>, verb: &str) -> Result<Self, Refusal> {
+    pub(in crate::services::events) fn read(
+        groups: &Groups,
+        call: &Call<'_>,
+        verb: &str,
+    ) -> Result<Self, Refusal> {
         let bad = |detail: &str| Refusal::new(Status::BAD_REQUEST, detail.to_owned());
-        let group = GroupId::of(channels.rows(), call.target)
+        let group = GroupId::of(groups.store.rows(), call.target)
             .ok_or_else(|| bad("a group stands behind its channel: 0xEW:CHANNEL:GROUP"))?;
         let events = || {
             let events = text(call.origin, EVENTS)?.and_then(numbers);
@@ -43,11 +46,12 @@ impl Change {
                 let to = Beginning::read(call.origin, TO)?.filter(|to| *to != Beginning::Number(0));
                 let to =
                     to.ok_or_else(|| bad("to says which event comes next: its number, or a time"))?;
-                let last =
-                    channels.last(&View::durable(channels.rows().index()), &group.channel)?;
-                Said::Seek(channels.begin(&group.channel, last, to)?)
+                let last = groups
+                    .store
+                    .last(&View::durable(groups.store.rows().index()), &group.channel)?;
+                Said::Seek(groups.store.begin(&group.channel, last, to)?)
             }
-            "remove" => match channels.groups().members(&group) {
+            "remove" => match groups.registry.members(&group) {
                 0 => Said::Remove,
                 // [GRP-11] A member would create the group again, and start from the first event.
                 members => {
@@ -59,15 +63,15 @@ impl Change {
                 return Err(bad("a group knows the verbs ack, nack, bury, start, seek and remove"));
             }
         };
-        let delivered = channels.groups().claims(&group, |claims| claims.delivered);
-        Ok(Self { channels: channels.clone(), group, said, delivered })
+        let delivered = groups.registry.claims(&group, |claims| claims.delivered);
+        Ok(Self { groups: groups.clone(), group, said, delivered })
     }
 }
 
 impl Command for Change {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
-        let last = self.channels.last(view, &self.group.channel)?;
-        let expired = self.channels.expired(view, &self.group.channel)?;
+        let last = self.groups.store.last(view, &self.group.channel)?;
+        let expired = self.groups.store.expired(view, &self.group.channel)?;
         let made = self.said.make(
             &self.group,
             view,
@@ -80,12 +84,12 @@ impl Command for Change {
     }
 
     fn recorded(&self, _entry: u64) {
-        self.channels.groups().claims(&self.group, |claims| match &self.said {
+        self.groups.registry.claims(&self.group, |claims| match &self.said {
             Said::Ack(events) | Said::Nack(events, _) | Said::Bury(events) => claims.settle(events),
             Said::Start(events) => claims.start(events),
             Said::Seek(_) | Said::Remove => claims.seek(),
         });
-        self.channels.changed(&self.group.channel);
+        self.groups.store.changed(&self.group.channel);
     }
 }
 

@@ -8,9 +8,9 @@ use cmtp_spec::Opcode;
 use crate::clock::{self, micros};
 use crate::refusal::Refusal;
 use crate::services::events::beginning::time_of;
-use crate::services::events::channels::Channels;
 use crate::services::events::groups::change::DELAY;
 use crate::services::events::groups::progress::{GroupId, WAITING, Waiting};
+use crate::services::events::store::EventStore;
 use crate::services::fields::number;
 use crate::services::order::{done, unreadable};
 
@@ -22,7 +22,7 @@ pub(super) fn now() -> u64 {
 
 /// Converts the due times of events from the wall clock to that of [`now`].
 pub(super) fn convert(
-    channels: &Channels,
+    store: &EventStore,
     group: &GroupId,
     events: &mut [Waiting],
 ) -> Result<(), Refusal> {
@@ -32,13 +32,13 @@ pub(super) fn convert(
     for event in events {
         let mut left = event.not_before.saturating_sub(wall);
         if left > 0
-            && let Some(row) = (channels.rows().index())
+            && let Some(row) = (store.rows().index())
                 .get(&group.row(WAITING, event.sequence))
                 .map_err(|error| unreadable(&error))?
         {
             let limit = match last {
                 Some((entry, limit)) if entry == row.entry => limit,
-                _ => longest_wait(channels, row.entry, event.not_before, wall)?,
+                _ => longest_wait(store, row.entry, event.not_before, wall)?,
             };
             last = Some((row.entry, limit));
             left = left.min(limit);
@@ -50,20 +50,20 @@ pub(super) fn convert(
 
 /// [GRP-13] What can be left of the delay that the write `entry` set.
 fn longest_wait(
-    channels: &Channels,
+    store: &EventStore,
     entry: u64,
     not_before: u64,
     wall: u64,
 ) -> Result<u64, Refusal> {
-    let recorded = time_of(channels.journal(), entry)?;
+    let recorded = time_of(store.journal(), entry)?;
     if recorded <= wall {
         return Ok(u64::MAX);
     }
     // Entry times never decrease, so after a setback they are later than their writes. They serve only if the request is erased.
     let requested = || {
-        let (origin, _) = done(&channels.journal().piece(entry).ok()?, Opcode::EW)?;
+        let (origin, _) = done(&store.journal().piece(entry).ok()?, Opcode::EW)?;
         Some(micros(Duration::from_secs(number(&origin, DELAY).ok()??)))
     };
     let delay = requested().unwrap_or_else(|| not_before.saturating_sub(recorded));
-    Ok(delay.saturating_sub(micros(channels.rows().setbacks().age(entry))))
+    Ok(delay.saturating_sub(micros(store.rows().setbacks().age(entry))))
 }

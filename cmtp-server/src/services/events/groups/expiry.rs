@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use cmtp_codec::journal::Record;
 
 use crate::refusal::Refusal;
-use crate::services::events::channels::published;
 use crate::services::events::groups::progress::{
     Counts, Expired, GroupId, Made, Progress, SKIPPED, WAITING, first_of,
 };
+use crate::services::events::publication::published;
 use crate::services::order::View;
 use crate::services::state::Rows;
 

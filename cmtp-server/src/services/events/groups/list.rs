@@ -5,7 +5,7 @@ use cmtp_spec::Opcode;
 use serde_json::json;
 
 use crate::refusal::Refusal;
-use crate::services::events::channels::Channels;
+use crate::services::events::groups::Groups;
 use crate::services::events::groups::expiry::Lapse;
 use crate::services::events::groups::progress::GroupId;
 use crate::services::fields::{AFTER, text};
@@ -13,16 +13,17 @@ use crate::services::iam::standing::Standing;
 use crate::services::order::{View, key};
 use crate::services::service::{Call, Reply};
 
-impl Channels {
+impl Groups {
     /// [GRP-6] A page of the channel's groups, and their progress.
-    pub(in crate::services::events) fn list_groups(
+    pub(in crate::services::events) fn list(
         &self,
         call: &Call<'_>,
         standing: &Standing,
     ) -> Result<Reply, Refusal> {
-        let (channel, index) = (key(call.target), self.rows().index());
+        let (channel, index) = (key(call.target), self.store.rows().index());
         let view = View::durable(index);
-        let (last, expired) = (self.last(&view, &channel)?, self.expired(&view, &channel)?);
+        let (last, expired) =
+            (self.store.last(&view, &channel)?, self.store.expired(&view, &channel)?);
         let groups = self.groups_after(&channel, text(call.origin, AFTER)?)?;
         let (mut listed, mut looks, mut next) = (Vec::new(), 0, None);
         for (number, group) in groups.iter().enumerate() {
@@ -41,9 +42,9 @@ impl Channels {
                     "left": last.saturating_sub(progress.position) + counts.waiting,
                     "dead": counts.dead,
                     "expired": counts.expired,
-                    "members": self.groups().members(group),
+                    "members": self.registry.members(group),
                 });
-                self.groups().claims(group, |claims| {
+                self.registry.claims(group, |claims| {
                     json["out"] = json!(claims.out());
                     if let Some(event) = claims.blocked_by {
                         json["blocked_by"] = json!(event);
@@ -67,8 +68,8 @@ impl Channels {
 
     /// At least a page of the groups that have stored progress or members, in the order of their cursors.
     fn groups_after(&self, channel: &str, after: Option<&str>) -> Result<Vec<GroupId>, Refusal> {
-        let mut groups = GroupId::page(self.rows(), channel, after, LISTED)?;
-        let active = self.groups().active(&GroupId::new(self.rows(), channel, ""));
+        let mut groups = GroupId::page(self.store.rows(), channel, after, LISTED)?;
+        let active = self.registry.active(&GroupId::new(self.store.rows(), channel, ""));
         groups.extend(active.into_iter().filter(|it| after.is_none_or(|at| *it.cursor() > *at)));
         groups.sort_by_key(|group| group.hash);
         groups.dedup();

@@ -7,18 +7,18 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use crate::refusal::Refusal;
-use crate::services::events::channels::{Channels, Signal};
 use crate::services::events::groups::claims::{Claims, Lost, Seat};
 use crate::services::events::groups::progress::{GroupId, Waiting};
 use crate::services::events::groups::registry::SharedQueue;
-use crate::services::events::groups::{ReadAhead, delay};
+use crate::services::events::groups::{Groups, ReadAhead, delay};
 use crate::services::events::lines::{Event, SEGMENT};
+use crate::services::events::store::Signal;
 use crate::services::order::View;
 use crate::share::pot::Account;
 
 /// A member of a group. Dropping it frees its events.
 pub(super) struct Member {
-    channels: Channels,
+    groups: Groups,
     group: GroupId,
     seat: Seat,
     queue: SharedQueue,
@@ -38,15 +38,15 @@ struct Taken {
 
 impl Member {
     pub(super) fn join(
-        channels: &Channels,
+        groups: &Groups,
         group: GroupId,
         at_once: usize,
         account: &Arc<Account>,
     ) -> Self {
-        let (seat, queue) = channels.groups().join(&group, at_once);
-        let (signal, account) = (channels.watch(&group.channel), Arc::clone(account));
+        let (seat, queue) = groups.registry.join(&group, at_once);
+        let (signal, account) = (groups.store.watch(&group.channel), Arc::clone(account));
         let rested = Instant::now();
-        Self { channels: channels.clone(), group, seat, queue, signal, account, rested }
+        Self { groups: groups.clone(), group, seat, queue, signal, account, rested }
     }
 
     /// The next events that nobody else has, once there are some.
@@ -75,12 +75,12 @@ impl Member {
         if free == 0 {
             return Ok(taken);
         }
-        let (channel, index) = (&self.group.channel, self.channels.rows().index());
-        let last = self.channels.last(&View::durable(index), channel)?;
-        let expired = self.channels.expired(&View::durable(index), channel)?;
+        let (channel, index) = (&self.group.channel, self.groups.store.rows().index());
+        let last = self.groups.store.last(&View::durable(index), channel)?;
+        let expired = self.groups.store.expired(&View::durable(index), channel)?;
         let unfinished = |from: u64, max| {
             let mut events = self.group.unfinished(index, from.max(expired + 1)..=last, max)?;
-            delay::convert(&self.channels, &self.group, &mut events).map(|()| events)
+            delay::convert(&self.groups.store, &self.group, &mut events).map(|()| events)
         };
         let changes = self.claims(Claims::take_changes);
         queue.update(changes, expired, &|from| Ok(unfinished(from, 1)?.pop()))?;
@@ -125,18 +125,18 @@ impl Member {
     }
 
     fn claims<T>(&self, act: impl FnOnce(&mut Claims) -> T) -> T {
-        self.channels.groups().claims(&self.group, act)
+        self.groups.registry.claims(&self.group, act)
     }
 
     async fn event(&self, sequence: u64, ahead: &mut ReadAhead) -> Result<Event, Refusal> {
-        self.channels.event(&self.group.channel, sequence, ahead, &self.account).await
+        self.groups.event(&self.group.channel, sequence, ahead, &self.account).await
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.channels.groups().leave(&self.group, self.seat);
-        self.channels.changed(&self.group.channel);
+        self.groups.registry.leave(&self.group, self.seat);
+        self.groups.store.changed(&self.group.channel);
     }
 }
 

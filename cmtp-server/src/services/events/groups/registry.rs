@@ -13,12 +13,12 @@ use crate::services::events::groups::queue::{Budget, Queue};
 
 /// The claims and queues of all groups. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Groups(Arc<Mutex<Registry>>);
+pub(super) struct Registry(Arc<Mutex<RegistryState>>);
 
 /// A group's queue. A member holds the lock while it takes events.
 pub(super) type SharedQueue = Arc<tokio::sync::Mutex<Queue>>;
 
-struct Registry {
+struct RegistryState {
     active: BTreeMap<Digest, Active>,
     /// [GRP-8] Groups whose last member has left, perhaps because an event killed it.
     idle: Cache<Digest, Claims, ByLostEvents>,
@@ -36,9 +36,9 @@ struct Active {
 #[derive(Clone)]
 struct ByLostEvents;
 
-impl Groups {
+impl Registry {
     pub(super) fn join(&self, group: &GroupId, at_once: usize) -> (Seat, SharedQueue) {
-        let Registry { active, idle, budget } = &mut *self.lock();
+        let RegistryState { active, idle, budget } = &mut *self.lock();
         let active = active.entry(group.hash).or_insert_with(|| Active {
             id: group.clone(),
             members: 0,
@@ -64,7 +64,7 @@ impl Groups {
 
     /// Calls `act` with a group's claims, which are empty if the node has none.
     pub(super) fn claims<T>(&self, group: &GroupId, act: impl FnOnce(&mut Claims) -> T) -> T {
-        let Registry { active, idle, .. } = &mut *self.lock();
+        let RegistryState { active, idle, .. } = &mut *self.lock();
         if let Some(active) = active.get_mut(&group.hash) {
             return act(&mut active.claims);
         }
@@ -85,15 +85,15 @@ impl Groups {
         self.lock().active.range(sibling.channel_hashes()).map(|(_, it)| it.id.clone()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Registry> {
+    fn lock(&self) -> MutexGuard<'_, RegistryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Default for Groups {
+impl Default for Registry {
     fn default() -> Self {
         let idle = Cache::with_weighter(IDLE_WEIGHT, ByLostEvents);
-        Self(Arc::new(Mutex::new(Registry {
+        Self(Arc::new(Mutex::new(RegistryState {
             active: BTreeMap::new(),
             idle,
             budget: Budget::new(),

@@ -14,7 +14,7 @@ use crate::clock::micros;
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::assembly;
-use crate::services::events::{channels, groups};
+use crate::services::events::{groups, store};
 use crate::services::evidence::retention::RetentionError;
 use crate::services::order::View;
 use crate::services::state::{Held, Rows, State, Written, written};
@@ -138,7 +138,7 @@ impl Sweep {
         if !is_old {
             return Ok(false);
         }
-        if let Some(((channel, sequence), rows)) = channels::expire(self.state.rows(), piece) {
+        if let Some(((channel, sequence), rows)) = store::expire(self.state.rows(), piece) {
             self.last.insert(channel, sequence);
             self.due.events.add(piece);
             self.due.rows.extend(rows);

@@ -1,0 +1,15 @@
+//! Decoding of published events from the journal.
+
+use cmtp_codec::journal::Record;
+use cmtp_codec::{Fqmn, Layer};
+use cmtp_spec::{FieldIndex, Opcode};
+
+use crate::services::order::{done, key};
+
+/// Returns the channel, sequence number and origin layer if `piece` published an event.
+pub(super) fn published(piece: &Record) -> Option<(String, u64, Layer)> {
+    let (origin, serve) = done(piece, Opcode::EW)?;
+    let sequence = serve.number(FieldIndex::SEQUENCE)?;
+    let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
+    Some((key(&target), sequence, origin))
+}
