@@ -4,6 +4,7 @@ mod erasure;
 mod lookalikes;
 mod names;
 mod record;
+mod skeleton;
 mod spelling;
 mod write;
 

@@ -6,8 +6,8 @@ use std::io;
 use cmtp_codec::journal::{self, Erasure};
 use cmtp_spec::Opcode;
 
-use crate::services::registrar::lookalikes;
 use crate::services::registrar::record::{NAMES, OWNERS, Record, name_write};
+use crate::services::registrar::skeleton;
 use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::Journal;
 
@@ -68,7 +68,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let mut visit = |key: Vec<u8>, kept: Kept| {
         if erasure.pieces.contains(&kept.entry) || erasure.void.contains(&kept.entry) {
             if let Some(name) = key.strip_prefix(&[NAMES]) {
-                let key = lookalikes::key(&String::from_utf8_lossy(name));
+                let key = skeleton::key(&String::from_utf8_lossy(name));
                 rows.push(Row { key, value: None });
             }
             rows.push(Row { key, value: None });

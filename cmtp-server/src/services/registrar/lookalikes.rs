@@ -3,20 +3,12 @@
 use std::io;
 
 use unicode_security::UNICODE_VERSION;
-use unicode_security::confusable_detection;
 
 use crate::refusal::Refusal;
 use crate::services::order::{View, behind};
 use crate::services::registrar::record::{NAMES, Record};
+use crate::services::registrar::skeleton::{SKELETONS, prefix};
 use crate::storage::index::{Index, Row};
-
-/// Returns the skeleton that a name shares with its look-alikes.
-pub(super) fn skeleton(name: &str) -> String {
-    // Early releases registered invalid A-labels. They convert with replacement characters.
-    let (text, _validity) = idna::domain_to_unicode(name);
-    // Names resolve in any letter case, and the prototype of 0 is a capital O.
-    confusable_detection::skeleton(&text).map(|letter| letter.to_ascii_lowercase()).collect()
-}
 
 /// Returns a name that is taken and looks like `name`.
 pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<String>, Refusal> {
@@ -33,15 +25,6 @@ pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<Strin
     Ok(None)
 }
 
-/// Returns the row that lists a name under its skeleton, or removes it once the name is released.
-pub(super) fn row(record: &Record) -> Row {
-    Row { key: key(&record.name), value: record.target.is_some().then(Vec::new) }
-}
-
-pub(super) fn key(name: &str) -> Vec<u8> {
-    [&prefix(name), name.as_bytes()].concat()
-}
-
 /// Indexes all names by skeleton, unless that was already done with the current Unicode version.
 pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
     let (major, minor, patch) = UNICODE_VERSION;
@@ -54,19 +37,16 @@ pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
     }
     for name in index.all(NAMES) {
         let (_, kept) = name?;
-        index.merge(Record::parse(&kept.value).map(|it| (kept.entry, row(&it))), index.next());
+        index.merge(
+            Record::parse(&kept.value).map(|it| (kept.entry, it.skeleton_row())),
+            index.next(),
+        );
     }
     // Written last, so that the work is repeated after a crash.
     index.change([Row { key: VERSION.to_vec(), value: Some(version) }]);
     Ok(())
 }
 
-fn prefix(name: &str) -> Vec<u8> {
-    [&[SKELETONS], skeleton(name).as_bytes(), &[0]].concat()
-}
-
-/// Key prefix of the skeleton rows in the index.
-const SKELETONS: u8 = b'L';
 /// Key of the row that stores the Unicode version of the skeletons.
 const VERSION: &[u8] = &[SKELETONS];
 
@@ -79,7 +59,7 @@ mod tests {
 
     use super::*;
     use crate::node_keys::NodeKeys;
-    use crate::services::registrar::{erase, record};
+    use crate::services::registrar::{erase, record, skeleton};
 
     #[test]
     fn old_names_get_skeletons_that_go_with_their_erasure() {
@@ -101,7 +81,7 @@ mod tests {
         index.merge(old.map(|row| (5, row)), 6);
         index_lookalikes(&index).unwrap();
         let keys = || Vec::from_iter(index.all(SKELETONS).map(|row| row.unwrap().0));
-        assert_eq!(keys(), [VERSION, &key(&name.name)]);
+        assert_eq!(keys(), [VERSION, &skeleton::key(&name.name)]);
         assert_eq!(find(&View::durable(&index), "paypa1.mcom", 0), Ok(Some(name.name)));
         index.change(erase(&index, &Erasure { pieces: vec![5], ..Erasure::default() }).unwrap());
         assert_eq!(keys(), [VERSION]);

@@ -6,12 +6,9 @@ use cmtp_codec::{Element, Fqmn, FqmnError};
 use cmtp_spec::{Opcode, Status, limits};
 
 use crate::refusal::Refusal;
-use crate::services::order::Command;
 use crate::services::registrar::Registrar;
-use crate::services::registrar::lookalikes::skeleton;
+use crate::services::registrar::skeleton::skeleton;
 use crate::services::registrar::spelling::respell;
-use crate::services::registrar::write::Change;
-use crate::services::service::Call;
 
 /// All names on a node: those configured by the operator and those registered by callers.
 pub(crate) struct Names {
@@ -37,14 +34,8 @@ impl Names {
         self.skeletons.get(&skeleton(name)).map(String::as_str)
     }
 
-    /// Parses a write to the Registrar.
-    pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
-        self.check_write(call.target)?;
-        Ok(Box::new(Change::read(call, self)?))
-    }
-
     /// [NAM-4] Rejects a Registrar write to a configured name.
-    fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
+    pub(super) fn check_write(&self, target: &Fqmn) -> Result<(), Refusal> {
         match target.target().split(':').nth(2).filter(|name| self.configured.contains_key(*name)) {
             Some(name) => {
                 let detail = format!("{name} is a name of this node's operator");

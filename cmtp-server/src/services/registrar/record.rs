@@ -10,8 +10,7 @@ use uuid::Uuid;
 use crate::clock::on_calendar;
 use crate::refusal::Refusal;
 use crate::services::order::{View, done};
-use crate::services::registrar::lookalikes;
-use crate::services::registrar::write::GRACE;
+use crate::services::registrar::skeleton;
 use crate::services::service::Reply;
 use crate::storage::index::Row;
 
@@ -93,7 +92,13 @@ impl Record {
     pub(crate) fn rows(&self) -> Vec<Row> {
         let name = Row { key: row(&self.name), value: Some(self.value()) };
         let key = [&names_of(&self.owner)[..], self.name.as_bytes()].concat();
-        vec![name, Row { key, value: Some(Vec::new()) }, lookalikes::row(self)]
+        vec![name, Row { key, value: Some(Vec::new()) }, self.skeleton_row()]
+    }
+
+    /// Returns the row that lists the name under its skeleton, or removes it once the name is
+    /// released.
+    pub(super) fn skeleton_row(&self) -> Row {
+        Row { key: skeleton::key(&self.name), value: self.target.is_some().then(Vec::new) }
     }
 
     /// Encodes the value of the name's row.
@@ -121,3 +126,8 @@ pub(crate) fn names_of(owner: &PublicKey) -> Vec<u8> {
 /// Key prefixes of the Registrar's rows in the index.
 pub(super) const NAMES: u8 = b'n';
 pub(super) const OWNERS: u8 = b'o';
+/// A registration lasts 365 days. During a grace period of 30 more, only the owner may register the
+/// name again.
+pub(super) const PERIOD: u64 = 365 * DAY;
+pub(super) const GRACE: u64 = 30 * DAY;
+const DAY: u64 = 86_400_000_000;

@@ -6,14 +6,14 @@ use uuid::Uuid;
 
 use crate::refusal::Refusal;
 use crate::services::order::{Command, Decision, View};
-use crate::services::registrar::Names;
 use crate::services::registrar::lookalikes;
-use crate::services::registrar::record::Record;
+use crate::services::registrar::names::Names;
+use crate::services::registrar::record::{PERIOD, Record};
 use crate::services::registrar::spelling::{check, check_letters};
 use crate::services::service::Call;
 
 /// A write that registers, transfers, renews or releases a name.
-pub(crate) struct Change {
+struct Change {
     name: String,
     wanted: Wanted,
     caller: PublicKey,
@@ -31,9 +31,17 @@ enum Wanted {
     Release,
 }
 
+impl Names {
+    /// Parses a write to the Registrar.
+    pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
+        self.check_write(call.target)?;
+        Ok(Box::new(Change::read(call, self)?))
+    }
+}
+
 impl Change {
     /// Parses `0xRW:VERB:NAME…`.
-    pub(crate) fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
+    fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let usage = || bad(USAGE.to_owned());
         let mut parts = call.target.target().splitn(4, ':').skip(1);
@@ -132,17 +140,13 @@ fn taken(record: &Record) -> Refusal {
 }
 
 const USAGE: &str = "the Registrar takes 0xRW:register:NAME:TARGET, 0xRW:transfer:NAME:DID, 0xRW:renew:NAME and 0xRW:release:NAME";
-/// A registration lasts 365 days. During a grace period of 30 more, only the owner may register the
-/// name again.
-const PERIOD: u64 = 365 * DAY;
-pub(super) const GRACE: u64 = 30 * DAY;
-const DAY: u64 = 86_400_000_000;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
     use crate::node_keys::NodeKeys;
+    use crate::services::registrar::record::GRACE;
     use crate::storage::index::Index;
 
     /// Returns whether the registration succeeds.

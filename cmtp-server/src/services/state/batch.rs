@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use cmtp_codec::batch::{self, BatchWrite};
-use cmtp_codec::{Field, Fqmn, Layer};
+use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{Opcode, Status};
-use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
 use crate::services::fields::{VERB, text};
 use crate::services::order::{Command, Decision, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
-use crate::services::state::rows::{Rows, TTL};
-use crate::services::state::values::{Value, Values};
+use crate::services::state::rows::Rows;
+use crate::services::state::values::Values;
+use crate::services::state::version::{TTL, Value};
 use crate::services::state::write::{Write, check};
-use crate::services::state::written::Written;
+use crate::services::state::written::{BATCH, Done, New};
 
 /// A set of writes that succeed or fail together.
 pub(crate) struct Batch {
@@ -24,41 +24,6 @@ pub(crate) struct Batch {
     writes: Vec<Write>,
     /// The target that each write would have as a separate request.
     targets: Vec<Fqmn>,
-}
-
-/// The response body of a batch.
-#[derive(Deserialize, Serialize)]
-struct Done {
-    keys: Vec<New>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct New {
-    target: String,
-    version: u64,
-}
-
-/// Whether an origin or serve layer belongs to a batch.
-pub(crate) fn is_batch(layer: &Layer) -> Result<bool, Refusal> {
-    match text(layer, VERB)? {
-        None => Ok(false),
-        Some(BATCH) => Ok(true),
-        Some(other) => {
-            // Ignoring a misspelled verb would overwrite a value with the batch's body.
-            let detail = format!("State writes by the verb {BATCH}, or without one, not {other:?}");
-            Err(Refusal::new(Status::BAD_REQUEST, detail))
-        }
-    }
-}
-
-/// Returns the keys that a successful batch wrote.
-pub(crate) fn written(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Written>> {
-    let writes = batch::parse_recorded(target, origin.data()?).ok()?.into_iter().map(split);
-    let Done { keys } = serde_json::from_slice(serve.data()?).ok()?;
-    let written = writes.zip(keys).map(|((_, write), New { version, .. })| {
-        Written::new((write.key, version), write.value, (write.ttl, serve.time))
-    });
-    Some(written.collect())
 }
 
 impl Batch {
@@ -124,7 +89,5 @@ fn bad(detail: impl Into<String>) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, detail)
 }
 
-/// Value of the `verb` field for a batch.
-const BATCH: &str = "batch";
 /// Maximum body size of a batch in bytes. Reading one key makes the node read the whole body.
 const BYTES: usize = 4 << 20;

@@ -4,23 +4,14 @@ use std::time::Duration;
 
 use cmtp_spec::Status;
 use data_encoding::BASE64;
-use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::refusal::Refusal;
 use crate::services::fields::text;
 use crate::services::service::Call;
-use crate::services::state::list::Line;
+use crate::services::state::list::{Inline, Line};
 use crate::services::state::values::Values;
 use crate::share::pot::Portion;
-
-/// A value encoded as a JSON member of its row, at most twice its original length.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Inline {
-    Data(String),
-    Base64(String),
-}
 
 impl Inline {
     fn new(value: &[u8]) -> Self {

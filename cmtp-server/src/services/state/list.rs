@@ -11,7 +11,6 @@ use crate::services::iam::standing::Standing;
 use crate::services::order::{View, behind, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::cursor;
-use crate::services::state::inline::Inline;
 use crate::services::state::rows::{Held, Rows, Version, key_of, rows_of};
 
 /// The verb of a State read that requests a listing instead of a value.
@@ -46,6 +45,14 @@ pub(super) struct Line {
     /// The journal entry that contains the value.
     #[serde(skip)]
     pub(super) entry: u64,
+}
+
+/// A value encoded as a JSON member of its row, at most twice its original length.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Inline {
+    Data(String),
+    Base64(String),
 }
 
 impl Verb {

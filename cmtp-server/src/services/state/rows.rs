@@ -12,6 +12,7 @@ use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
 use crate::services::fields::number;
 use crate::services::order::{Setbacks, View, behind};
+use crate::services::state::version::{Made, TTL};
 use crate::services::state::written::{Written, written};
 use crate::storage::index::{Index, Row};
 
@@ -43,17 +44,6 @@ pub(crate) struct Version {
     /// The journal entry that contains the value, or 0 until the write is durable.
     pub(crate) entry: u64,
     pub(crate) made: Made,
-}
-
-/// Metadata of one version of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Made {
-    /// Size of the value in bytes, or `None` for a removal.
-    pub(crate) size: Option<u64>,
-    /// Time of the write, in microseconds since 1970.
-    pub(crate) time: u64,
-    /// Expiry time of the value, in microseconds since 1970.
-    pub(crate) expires: Option<u64>,
 }
 
 impl Rows {
@@ -197,15 +187,6 @@ impl Rows {
     }
 }
 
-impl Made {
-    /// Describes a write of `size` bytes at `time` that expires after `ttl` seconds. A write
-    /// without a size is a removal.
-    pub(crate) fn new(size: Option<u64>, ttl: Option<u64>, time: u64) -> Self {
-        let expires = ttl.map(|seconds| time.saturating_add(seconds.saturating_mul(SECOND)));
-        Self { size, time, expires }
-    }
-}
-
 impl Version {
     fn read(row: &[u8], entry: Option<u64>, value: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(u64::from_be_bytes(*value.get(8 * at..)?.first_chunk()?));
@@ -267,6 +248,3 @@ const EXPIRED: &[u8] = &[1];
 const REMOVED: u64 = u64::MAX;
 /// Stored as the expiry time of a value without a `ttl`.
 const NEVER: u64 = u64::MAX;
-/// Origin field with the lifetime of a value, in seconds.
-pub(crate) const TTL: &str = "ttl";
-const SECOND: u64 = 1_000_000;

@@ -3,23 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_codec::Layer;
-use cmtp_spec::FieldIndex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;
+use crate::services::state::version::Value;
 use crate::services::state::written::{Written, written};
 use crate::share::pot::Account;
 use crate::storage::journal::Follower;
-
-/// A value and its content type.
-#[derive(Clone, Debug)]
-pub(crate) struct Value {
-    pub(crate) data: Bytes,
-    pub(crate) content_type: Option<Bytes>,
-}
 
 /// Reads values from the journal entries that wrote them, through a cache.
 pub(crate) struct Values {
@@ -37,15 +29,6 @@ impl Weighter<Place, Value> for Bytewise {
     fn weight(&self, (_, key): &Place, value: &Value) -> u64 {
         let content_type = value.content_type.as_ref().map_or(0, Bytes::len);
         (key.len() + value.data.len() + content_type) as u64 + OVERHEAD
-    }
-}
-
-impl Value {
-    /// Returns the value that an origin writes, or `None` if it has no body and so removes the key.
-    pub(crate) fn of(origin: &Layer) -> Option<Self> {
-        let content_type = origin.value(FieldIndex::CONTENT_TYPE).cloned();
-        // Copy, because the body may be a slice of a much larger buffer.
-        origin.data().map(|data| Self { data: Bytes::copy_from_slice(data), content_type })
     }
 }
 

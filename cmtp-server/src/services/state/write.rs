@@ -9,8 +9,9 @@ use crate::refusal::Refusal;
 use crate::services::order::{Command, Decision, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
-use crate::services::state::rows::{Held, Rows, TTL, ttl};
-use crate::services::state::values::{Value, Values};
+use crate::services::state::rows::{Held, Rows, ttl};
+use crate::services::state::values::Values;
+use crate::services::state::version::{TTL, Value};
 use crate::services::state::written::Written;
 
 /// A requested change to one key.

@@ -1,14 +1,15 @@
 //! Decoding of State writes from the journal.
 
+use cmtp_codec::batch::{self, BatchWrite};
 use cmtp_codec::journal::Record;
 use cmtp_codec::{Fqmn, Layer};
-use cmtp_spec::{FieldIndex, Opcode};
+use cmtp_spec::{FieldIndex, Opcode, Status};
+use serde::{Deserialize, Serialize};
 
-use crate::services::fields::number;
+use crate::refusal::Refusal;
+use crate::services::fields::{VERB, number, text};
 use crate::services::order::{done, key};
-use crate::services::state::batch;
-use crate::services::state::rows::{Made, TTL};
-use crate::services::state::values::Value;
+use crate::services::state::version::{Made, TTL, Value};
 
 /// The result of a write to one key.
 pub(crate) struct Written {
@@ -26,15 +27,27 @@ pub(crate) enum Writes {
     Batch(Vec<Written>),
 }
 
+/// The response body of a batch.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Done {
+    pub(super) keys: Vec<New>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct New {
+    pub(super) target: String,
+    pub(super) version: u64,
+}
+
 impl Writes {
     /// Decodes a State write. Returns `None` if `piece` is anything else, or was erased.
     pub(crate) fn read(piece: &Record) -> Option<Self> {
         let (origin, serve) = done(piece, Opcode::SW)?;
         let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
         // [STT-8] Check the serve layer, because older nodes ignored the origin's `verb`.
-        match batch::is_batch(&serve) {
-            Ok(true) => batch::written(&target, &origin, &serve).map(Self::Batch),
-            _ => one(&target, &origin, &serve).map(Self::One),
+        match is_batch(&serve) {
+            Ok(true) => read_batch(&target, &origin, &serve).map(Self::Batch),
+            _ => read_one(&target, &origin, &serve).map(Self::One),
         }
     }
 }
@@ -59,9 +72,37 @@ impl Written {
     }
 }
 
-fn one(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Written> {
+/// Whether an origin or serve layer belongs to a batch.
+pub(crate) fn is_batch(layer: &Layer) -> Result<bool, Refusal> {
+    match text(layer, VERB)? {
+        None => Ok(false),
+        Some(BATCH) => Ok(true),
+        Some(other) => {
+            // Ignoring a misspelled verb would overwrite a value with the batch's body.
+            let detail = format!("State writes by the verb {BATCH}, or without one, not {other:?}");
+            Err(Refusal::new(Status::BAD_REQUEST, detail))
+        }
+    }
+}
+
+fn read_one(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Written> {
     let version = serve.number(FieldIndex::STATE_VERSION)?;
     // [STT-4] Read the serve layer, because older nodes ignored the origin's `ttl`.
     let ttl = number(serve, TTL).unwrap_or_default();
     Some(Written::new((key(target), version), Value::of(origin), (ttl, serve.time)))
 }
+
+/// Returns the keys that a successful batch wrote.
+fn read_batch(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Written>> {
+    let writes = batch::parse_recorded(target, origin.data()?).ok()?;
+    let Done { keys } = serde_json::from_slice(serve.data()?).ok()?;
+    let written = writes.into_iter().zip(keys).map(|(write, New { version, .. })| {
+        let BatchWrite { target, value, content_type, ttl, .. } = write;
+        let value = value.map(|data| Value { data, content_type });
+        Written::new((key(&target), version), value, (ttl, serve.time))
+    });
+    Some(written.collect())
+}
+
+/// Value of the `verb` field for a batch.
+pub(super) const BATCH: &str = "batch";
