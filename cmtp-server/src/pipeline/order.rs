@@ -42,8 +42,8 @@ impl Exchange<'_, '_> {
         let standing = standing.with(command.targets());
         let admitted = Box::new(move |now| standing.check(now));
         let size = self.answer.origin.data().map_or(0, |body| body.len());
-        let about = (size, self.answer.now());
-        let deciding = self.pipeline.order.decide(command, admitted, about);
+        let time = self.answer.now();
+        let deciding = self.pipeline.order.decide(command, admitted, size, time);
         let Ok(decided) = tokio::time::timeout(time_left, deciding).await else {
             let detail = "the node has too many writes before this one";
             let refusal = Refusal::new(Status::DEADLINE_EXCEEDED, detail);

@@ -115,7 +115,8 @@ impl Order {
         &self,
         command: Box<dyn Command>,
         admitted: Box<Admitted>,
-        (size, time): (usize, u64),
+        size: usize,
+        time: u64,
     ) -> impl Future<Output = Result<Decided, Undecided>> + use<> {
         let (decided, deciding) = oneshot::channel();
         // Where nobody takes it, nobody answers.
@@ -254,7 +255,7 @@ mod tests {
             || index.range(&b"c"[..]..&b"d"[..], 1).unwrap().pop().map(|(_, it)| it.value[0]);
         let note = || Draft::note(EntryType::OUTCOME, b"done").unwrap();
         let late = 1 << 60;
-        let ask = |time| order.decide(Box::new(Count), Box::new(|_| Ok(())), (0, time));
+        let ask = |time| order.decide(Box::new(Count), Box::new(|_| Ok(())), 0, time);
         let first = ask(late).await.unwrap();
         assert_eq!((first.time, count()), (late, None));
         first.place.record(note()).await.unwrap();
@@ -268,7 +269,7 @@ mod tests {
         assert_eq!((given_up, count()), (JournalError::GivenUp, Some(1)));
         // Admitted, and revoked while it waited.
         let revoked = || Refusal::new(Status::TOKEN_INVALID, "revoked");
-        let refused = order.decide(Box::new(Count), Box::new(move |_| Err(revoked())), (0, 0));
+        let refused = order.decide(Box::new(Count), Box::new(move |_| Err(revoked())), 0, 0);
         let refused = refused.await.unwrap();
         assert_eq!(refused.reply.err(), Some(revoked()));
         refused.place.record(note()).await.unwrap();

@@ -96,8 +96,8 @@ impl Run {
         let standing = asked.standing.clone().with(&self.seen.targets);
         let answer = self.answer.as_ref().map_or(0, |(_, body)| body.len());
         let size = asked.request.body.len() + answer + self.note().map_or(0, Draft::size);
-        let about = (size, self.time);
-        Some(order.decide(Box::new(self), Box::new(move |now| standing.check(now)), about))
+        let time = self.time;
+        Some(order.decide(Box::new(self), Box::new(move |now| standing.check(now)), size, time))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Where who follows wants to begin: with a number, or with what came at a time or later.
 
+use std::ops::Range;
+
 use cmtp_codec::{Entry, Layer};
 use cmtp_spec::Status;
 use jiff::Timestamp;
@@ -40,14 +42,14 @@ impl Beginning {
     /// The number to begin with of those from `first` to before `end`, whose times ascend: `end` where all are earlier.
     pub(crate) fn number(
         self,
-        (first, end): (u64, u64),
+        range: Range<u64>,
         time_of: impl Fn(u64) -> Result<u64, Refusal>,
     ) -> Result<u64, Refusal> {
         let wanted = match self {
             Self::Number(number) => return Ok(number),
             Self::Time(wanted) => wanted,
         };
-        let (mut first, mut end) = (first, end);
+        let Range { start: mut first, mut end } = range;
         while first < end {
             let middle = first + (end - first) / 2;
             if time_of(middle)? < wanted { first = middle + 1 } else { end = middle }
@@ -75,7 +77,7 @@ mod tests {
         let times = [10, 20, 20, 30];
         let begins = |text: &str| {
             let time_of = |number: u64| Ok(times[usize::try_from(number).unwrap() - 1]);
-            Beginning::of(text).unwrap().number((1, 5), time_of).unwrap()
+            Beginning::of(text).unwrap().number(1..5, time_of).unwrap()
         };
         assert_eq!((begins("7"), begins("1969-01-01T00:00:00Z")), (7, 1));
         for (text, number) in [

@@ -68,7 +68,7 @@ impl Feeds {
     ) -> Result<Reply, Refusal> {
         let (target, journal) = (registrar::followed(call.target), self.recent.journal());
         let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
-        let next = from.map(|from| from.number((0, there), |entry| time_of(journal, entry)));
+        let next = from.map(|from| from.number(0..there, |entry| time_of(journal, entry)));
         let next = next.transpose()?.unwrap_or(there);
         let times = |entry| Ok(Some(Times { published: time_of(journal, entry)?, erased: None }));
         let history = History { journal, last: there.saturating_sub(1), times: &times };

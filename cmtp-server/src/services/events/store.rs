@@ -89,7 +89,7 @@ impl EventStore {
     /// Resolves `from` to a sequence number, in a channel whose newest event is `last`.
     pub(super) fn begin(&self, channel: &str, last: u64, from: Beginning) -> Result<u64, Refusal> {
         let (view, rows) = (View::durable(self.rows.index()), events(channel));
-        from.number((self.expired(&view, channel)? + 1, last + 1), |sequence| {
+        from.number(self.expired(&view, channel)? + 1..last + 1, |sequence| {
             if let Some(times) = self.times(channel, sequence)? {
                 return Ok(times.published);
             }

@@ -58,14 +58,13 @@ impl Write {
             let detail = format!("the version of 0xSW:{} is {version}, not {expected}", self.key);
             return Err(Refusal::new(Status::VERSION_CONFLICT, detail));
         }
-        let made = (self.key.clone(), version + 1);
-        Ok((Written::new(made, self.value.clone(), (self.ttl, now)), is_new))
+        Ok((Written::new(self.key.clone(), version + 1, self.value.clone(), self.ttl, now), is_new))
     }
 }
 
 impl Put {
     pub(crate) fn read(state: &State, call: &Call<'_>) -> Result<Self, Refusal> {
-        check(call, CONDITION)?;
+        check(call, Some(FieldIndex::IF_STATE_VERSION), "its own is if-state-version")?;
         let write = Write {
             key: key(call.target),
             value: Value::of(call.origin),
@@ -95,10 +94,7 @@ impl Command for Put {
 }
 
 /// Rejects arguments, and conditions other than `known`, which would otherwise be ignored.
-pub(crate) fn check(
-    call: &Call<'_>,
-    (known, hint): (Option<FieldIndex>, &str),
-) -> Result<(), Refusal> {
+pub(crate) fn check(call: &Call<'_>, known: Option<FieldIndex>, hint: &str) -> Result<(), Refusal> {
     if call.args().is_some() {
         // A caller that sends the value as an argument has no body, which would remove the key.
         return Err(Refusal::new(Status::BAD_REQUEST, ARGUMENTS));
@@ -116,6 +112,4 @@ pub(crate) fn check(
     }
 }
 
-const CONDITION: (Option<FieldIndex>, &str) =
-    (Some(FieldIndex::IF_STATE_VERSION), "its own is if-state-version");
 const ARGUMENTS: &str = "State keeps the body of a write and takes no arguments; send the value as the body (cmtp call URL --data VALUE)";

@@ -63,9 +63,11 @@ pub(crate) fn written(piece: &Record) -> Vec<Written> {
 
 impl Written {
     pub(crate) fn new(
-        (key, version): (String, u64),
+        key: String,
+        version: u64,
         value: Option<Value>,
-        (ttl, time): (Option<u64>, u64),
+        ttl: Option<u64>,
+        time: u64,
     ) -> Self {
         let size = value.as_ref().map(|value| value.data.len() as u64);
         Self { key, version, value, made: Made::new(size, ttl, time) }
@@ -89,7 +91,7 @@ fn read_one(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Written> {
     let version = serve.number(FieldIndex::STATE_VERSION)?;
     // [STT-4] Read the serve layer, because older nodes ignored the origin's `ttl`.
     let ttl = number(serve, TTL).unwrap_or_default();
-    Some(Written::new((key(target), version), Value::of(origin), (ttl, serve.time)))
+    Some(Written::new(key(target), version, Value::of(origin), ttl, serve.time))
 }
 
 /// Returns the keys that a successful batch wrote.
@@ -99,7 +101,7 @@ fn read_batch(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Writte
     let written = writes.into_iter().zip(keys).map(|(write, New { version, .. })| {
         let BatchWrite { target, value, content_type, ttl, .. } = write;
         let value = value.map(|data| Value { data, content_type });
-        Written::new((key(&target), version), value, (ttl, serve.time))
+        Written::new(key(&target), version, value, ttl, serve.time)
     });
     Some(written.collect())
 }
