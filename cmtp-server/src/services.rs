@@ -40,15 +40,15 @@ use crate::storage::journal::Follower;
 type BuiltIn = (&'static str, &'static [&'static str], fn(&Shared) -> Handler);
 
 const TABLE: &[BuiltIn] = &[
-    ("echo", &["0xS:echo"], |_| Handler::usual(samples::Echo)),
-    ("time", &["0xS:time"], |_| Handler::usual(samples::Time)),
-    ("ticks", &["0xS:time:ticks"], |_| Handler::usual(samples::Ticks)),
-    ("hello", &[], |_| Handler::usual(samples::Hello)),
-    ("whoami", &["0xS:whoami"], |_| Handler::usual(samples::Whoami)),
+    ("echo", &["0xS:echo"], |_| Handler::generic(samples::Echo)),
+    ("time", &["0xS:time"], |_| Handler::generic(samples::Time)),
+    ("ticks", &["0xS:time:ticks"], |_| Handler::generic(samples::Ticks)),
+    ("hello", &[], |_| Handler::generic(samples::Hello)),
+    ("whoami", &["0xS:whoami"], |_| Handler::generic(samples::Whoami)),
     ("state", &["0xS:*:**", "0xSW:*:**"], |shared| Handler::State(shared.state.clone())),
     ("registrar", REGISTRAR, |shared| Handler::Registrar(shared.registrar.clone())),
     ("log", &["0xI:log:*"], |shared| Handler::Log(Arc::clone(&shared.log))),
-    ("audit", &["0xE:audit"], |shared| Handler::usual(Audit::new(shared.journal.clone()))),
+    ("audit", &["0xE:audit"], |shared| Handler::generic(Audit::new(shared.journal.clone()))),
     ("channels", &["0xE:**", "0xEW:**"], |shared| Handler::Channels(shared.channels.clone())),
     ("assembly", &["0xA:**", "0xAW:**"], |shared| Handler::Assembly(shared.assembly.clone())),
 ];
@@ -84,7 +84,7 @@ impl Local {
 
     /// The service that a route calls so; one of the program's own comes first.
     pub(crate) fn find(&self, name: &str) -> Option<Handler> {
-        let own = self.own.0.get(name).cloned().map(Handler::Usual);
+        let own = self.own.0.get(name).cloned().map(Handler::Generic);
         let mut built_in = TABLE.iter().zip(&self.built_in);
         own.or_else(|| {
             built_in.find(|((built_in, ..), _)| *built_in == name).map(|(_, it)| it.clone())

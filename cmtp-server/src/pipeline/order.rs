@@ -40,10 +40,10 @@ impl Exchange<'_, '_> {
             return self.refuse_dispatch(admitted, refusal).await;
         }
         let standing = standing.with(command.targets());
-        let admitted = Box::new(move |now| standing.check(now));
+        let recheck = Box::new(move |now| standing.check(now));
         let size = self.answer.origin.data().map_or(0, |body| body.len());
         let time = self.answer.now();
-        let deciding = self.pipeline.order.decide(command, admitted, size, time);
+        let deciding = self.pipeline.order.decide(command, recheck, size, time);
         let Ok(decided) = tokio::time::timeout(time_left, deciding).await else {
             let detail = "the node has too many writes before this one";
             let refusal = Refusal::new(Status::DEADLINE_EXCEEDED, detail);
@@ -70,8 +70,8 @@ impl Exchange<'_, '_> {
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         };
         let iam = &self.pipeline.iam;
-        let may = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
-        stray(routes, route, target, may).map_or(Ok(()), Err)
+        let may_call = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
+        stray(routes, route, target, may_call).map_or(Ok(()), Err)
     }
 }
 

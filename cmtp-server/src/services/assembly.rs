@@ -21,10 +21,10 @@ use tokio::sync::watch;
 
 use crate::refusal::Refusal;
 use crate::services::assembly::programs::Programs;
-use crate::services::assembly::queues::{Queues, Turns};
+use crate::services::assembly::queues::{Permits, Queues};
 use crate::services::assembly::run::{Run, refusal};
 pub(crate) use crate::services::assembly::store::replay;
-use crate::services::assembly::store::{Pending, Store};
+use crate::services::assembly::store::{PendingChanges, Store};
 use crate::services::iam::standing::Standing;
 use crate::services::order::{Decided, Order, Undecided, View};
 use crate::services::service::{Call, Reply};
@@ -40,9 +40,9 @@ pub(crate) struct Assembly {
     programs: Programs,
     queues: Queues,
     /// What calls changed that are on their way to the journal, the oldest first.
-    pending: watch::Sender<Vec<Arc<Pending>>>,
+    pending: watch::Sender<Vec<Arc<PendingChanges>>>,
     /// Held so that these stand in the order in which the sequencer gets them.
-    handing_in: Mutex<()>,
+    submit_lock: Mutex<()>,
 }
 
 /// A request that was admitted.
@@ -77,20 +77,20 @@ impl Assembly {
         compiler: Option<&'static str>,
     ) -> Self {
         let store = Store::new(Arc::clone(state.rows().index()), journal);
-        let (queues, pending, handing_in) = Default::default();
-        Self { node, state, store, programs: Programs::new(compiler), queues, pending, handing_in }
+        let (queues, pending, submit_lock) = Default::default();
+        Self { node, state, store, programs: Programs::new(compiler), queues, pending, submit_lock }
     }
 
     /// Runs a query, and charges its response to `room`.
     pub(crate) async fn query(
         self: &Arc<Self>,
-        asked: Arc<Asked>,
-        room: &mut Portion<'_>,
+        invocation: Arc<Asked>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         loop {
-            let reply = self.query_snapshot(&asked, room.account()).await?;
+            let reply = self.query_snapshot(&invocation, budget.account()).await?;
             // [LIM-10] A query has no effect, so one that finds no room is repeated.
-            if let Some(reply) = room.keep(reply.size(), reply).await {
+            if let Some(reply) = budget.keep(reply.size(), reply).await {
                 return Ok(reply);
             }
         }
@@ -99,23 +99,24 @@ impl Assembly {
     /// [CON-12] Answers by what was durable at one moment.
     async fn query_snapshot(
         self: &Arc<Self>,
-        asked: &Arc<Asked>,
+        invocation: &Arc<Asked>,
         account: &Arc<Account>,
     ) -> Result<Reply, Refusal> {
-        let mut held = BTreeSet::new();
-        let address = self.store.address(&asked.request.contract)?;
-        for _ in 0..RUNS {
-            let turns = self.queues.enter(Some(&address), &held, account).await;
-            let changes = |it: &Arc<Pending>| held.iter().any(|of| it.has(&rows::record(of)));
+        let mut locked = BTreeSet::new();
+        let address = self.store.address(&invocation.request.contract)?;
+        for _ in 0..MAX_RUNS {
+            let permits = self.queues.enter(Some(&address), &locked, account).await;
+            let changes =
+                |it: &Arc<PendingChanges>| locked.iter().any(|of| it.has(&rows::record(of)));
             let mut pending = self.pending.subscribe();
             // The sender is ours, and does not end.
             drop(pending.wait_for(|all| !all.iter().any(changes)).await);
-            let (run, _turns) = self.run(asked, Vec::new(), turns).await?;
-            if run.stands(&[], &View::durable(self.state.rows().index())) {
+            let (run, _permits) = self.run(invocation, Vec::new(), permits).await?;
+            if run.is_valid(&[], &View::durable(self.state.rows().index())) {
                 return run.reply();
             }
             // Writes came in between: the next time they wait.
-            held.extend(run.contracts());
+            locked.extend(run.contracts());
         }
         Err(conflict())
     }
@@ -123,21 +124,21 @@ impl Assembly {
     /// [CON-12] Runs a write, and has it decided in the order of all. A refusal on the outside has no place there.
     pub(crate) async fn write(
         self: &Arc<Self>,
-        asked: Arc<Asked>,
+        invocation: Arc<Asked>,
         order: &Order,
         account: &Arc<Account>,
     ) -> Result<Result<Decided, JournalError>, Refusal> {
-        let mut held = BTreeSet::from([self.store.address(&asked.request.contract)?]);
-        for _ in 0..RUNS {
-            let turns = self.queues.enter(None, &held, account).await;
+        let mut locked = BTreeSet::from([self.store.address(&invocation.request.contract)?]);
+        for _ in 0..MAX_RUNS {
+            let permits = self.queues.enter(None, &locked, account).await;
             let pending = self.pending.borrow().clone();
-            let (run, turns) = self.run(&asked, pending, turns).await?;
-            held.extend(run.contracts());
-            let Some(deciding) = run.hand_in(&asked, order) else { continue };
-            drop(turns);
+            let (run, permits) = self.run(&invocation, pending, permits).await?;
+            locked.extend(run.contracts());
+            let Some(deciding) = run.submit(&invocation, order) else { continue };
+            drop(permits);
             match deciding.await {
                 Ok(decided) => return Ok(Ok(decided)),
-                Err(Undecided::Ended) => return Ok(Err(JournalError::Failed)),
+                Err(Undecided::JournalClosed) => return Ok(Err(JournalError::Failed)),
                 Err(Undecided::Stale) => {}
             }
         }
@@ -147,12 +148,13 @@ impl Assembly {
     /// The worker holds the turns, so they last until it finishes even if the caller gives up.
     async fn run(
         self: &Arc<Self>,
-        asked: &Arc<Asked>,
-        pending: Vec<Arc<Pending>>,
-        turns: Turns,
-    ) -> Result<(Run, Turns), Refusal> {
-        let (assembly, asked, node) = (Arc::clone(self), Arc::clone(asked), Handle::current());
-        workers::work(move || (Run::new(assembly, &asked, pending, node), turns)).await
+        invocation: &Arc<Asked>,
+        pending: Vec<Arc<PendingChanges>>,
+        permits: Permits,
+    ) -> Result<(Run, Permits), Refusal> {
+        let (assembly, invocation, node) =
+            (Arc::clone(self), Arc::clone(invocation), Handle::current());
+        workers::work(move || (Run::new(assembly, &invocation, pending, node), permits)).await
     }
 }
 
@@ -161,4 +163,4 @@ fn conflict() -> Refusal {
 }
 
 /// Once, and three times again.
-const RUNS: usize = 4;
+const MAX_RUNS: usize = 4;

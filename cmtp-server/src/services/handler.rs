@@ -23,7 +23,7 @@ use crate::share::pot::Portion;
 #[derive(Clone)]
 pub(crate) enum Handler {
     /// Of which no more has to be known.
-    Usual(Arc<dyn Service>),
+    Generic(Arc<dyn Service>),
     /// Its writes may be done twice without harm: hangups and erasures.
     Repeatable(Arc<dyn Service>),
     /// It tells the node's operator what may be wrong with the journal, and does not wait for it.
@@ -45,8 +45,8 @@ pub(crate) enum Handler {
 }
 
 impl Handler {
-    pub(crate) fn usual(service: impl Service + 'static) -> Self {
-        Self::Usual(Arc::new(service))
+    pub(crate) fn generic(service: impl Service + 'static) -> Self {
+        Self::Generic(Arc::new(service))
     }
 
     pub(crate) const fn is_state(&self) -> bool {
@@ -107,25 +107,25 @@ impl Handler {
         &self,
         call: &Call<'_>,
         standing: Option<&Standing>,
-        room: &mut Portion<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         loop {
             let reply = match (self, standing) {
                 (
-                    Self::Usual(service)
+                    Self::Generic(service)
                     | Self::Repeatable(service)
                     | Self::Operator(service)
                     | Self::Layered(service),
                     _,
                 ) => return service.call(call).await,
                 (Self::Log(log), _) => return log.call(call).await,
-                (Self::Http(http), _) => return Box::pin(http.call(call, room)).await,
-                (Self::State(state), None) => Box::pin(state.read(call, room)).await?,
+                (Self::Http(http), _) => return Box::pin(http.call(call, budget)).await,
+                (Self::State(state), None) => Box::pin(state.read(call, budget)).await?,
                 (Self::State(state), Some(standing)) => {
-                    Box::pin(state.list(call, standing, room)).await?
+                    Box::pin(state.list(call, standing, budget)).await?
                 }
                 (Self::Channels(channels), Some(standing)) => {
-                    channels.read(call, standing, room)?
+                    channels.read(call, standing, budget)?
                 }
                 (Self::Registrar(registrar), _) => registrar.read(call)?,
                 (Self::Channels(_) | Self::Assembly(_), _) => {
@@ -134,7 +134,7 @@ impl Handler {
                 }
             };
             // [LIM-10] These reads have no effect, so one that finds no room is repeated.
-            if let Some(reply) = room.keep(reply.size(), reply).await {
+            if let Some(reply) = budget.keep(reply.size(), reply).await {
                 return Ok(reply);
             }
         }
@@ -175,7 +175,7 @@ impl Handler {
 
     fn service(&self) -> Option<&dyn Service> {
         match self {
-            Self::Usual(service)
+            Self::Generic(service)
             | Self::Repeatable(service)
             | Self::Operator(service)
             | Self::Layered(service) => Some(service.as_ref()),

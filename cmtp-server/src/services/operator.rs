@@ -18,11 +18,11 @@ use crate::services::service::{Call, Reply, Service, arguments, number};
 pub(crate) struct OperatorService {
     keys: CurrentKeys,
     sessions: Arc<Sessions>,
-    status: OnceLock<Look>,
+    status: OnceLock<StatusSource>,
 }
 
 /// Looks how the node is; `None` where it is not there any more.
-type Look = Box<dyn Fn() -> Option<NodeStatus> + Send + Sync>;
+type StatusSource = Box<dyn Fn() -> Option<NodeStatus> + Send + Sync>;
 
 /// How a node is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,11 +68,11 @@ impl OperatorService {
     }
 
     /// The node is whole, and this looks how it is; the first one counts.
-    pub(crate) fn shows(&self, look: impl Fn() -> Option<NodeStatus> + Send + Sync + 'static) {
-        self.status.get_or_init(|| Box::new(look));
+    pub(crate) fn shows(&self, source: impl Fn() -> Option<NodeStatus> + Send + Sync + 'static) {
+        self.status.get_or_init(|| Box::new(source));
     }
 
-    fn answer(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
+    fn respond(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         // [NKY-15] To its root key and its own persona only (else 403).
         if !self.keys.are_of(&call.caller) {
             let detail =
@@ -81,9 +81,9 @@ impl OperatorService {
         }
         match call.target.target() {
             binding::NODE_STATUS => {
-                let status = self.status.get().and_then(|look| look());
-                let gone = || Refusal::new(Status::UNAVAILABLE, "the node is about to start");
-                json(&status.ok_or_else(gone)?)
+                let status = self.status.get().and_then(|source| source());
+                let starting = || Refusal::new(Status::UNAVAILABLE, "the node is about to start");
+                json(&status.ok_or_else(starting)?)
             }
             _ => json(&self.sessions(call)?),
         }
@@ -102,12 +102,12 @@ impl OperatorService {
         };
         let page = self.sessions.page(after, PAGE);
         let next = page.last().filter(|_| page.len() == PAGE);
-        let next = next.map(|(name, kept, _)| vec![kept.ends.to_string(), name.to_string()]);
-        let sessions = page.into_iter().map(|(name, kept, address)| NodeSession {
+        let next = next.map(|(name, session, _)| vec![session.ends.to_string(), name.to_string()]);
+        let sessions = page.into_iter().map(|(name, session, address)| NodeSession {
             grant: name.to_string(),
-            persona: kept.persona.to_string(),
-            begun: kept.begun,
-            ends: kept.ends,
+            persona: session.persona.to_string(),
+            begun: session.begun,
+            ends: session.ends,
             address: address.map(|address| address.to_canonical()),
         });
         Ok(SessionPage { sessions: sessions.collect(), next })
@@ -116,7 +116,7 @@ impl OperatorService {
 
 impl Service for OperatorService {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
-        async { self.answer(call) }.boxed()
+        async { self.respond(call) }.boxed()
     }
 
     fn bus_auth(&self) -> BusAuth {

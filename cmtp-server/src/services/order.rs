@@ -18,10 +18,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::order::batch::{Batch, Handed};
-pub(crate) use crate::services::order::done::{done, key};
+use crate::services::order::batch::{Batch, SlotMessage};
+pub(crate) use crate::services::order::done::{key, successful_write};
 pub(crate) use crate::services::order::setbacks::Setbacks;
-pub(crate) use crate::services::order::view::{View, behind, unreadable};
+pub(crate) use crate::services::order::view::{View, prefix_end, unreadable};
 use crate::services::service::Reply;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::{Draft, Journal, JournalError, Recorded};
@@ -64,7 +64,7 @@ pub(crate) struct Decided {
     pub(crate) time: u64,
     /// Whether it found a value whose `ttl` had run out, although `time` says otherwise.
     pub(crate) was_set_back: bool,
-    pub(crate) place: Place,
+    pub(crate) place: BatchSlot,
 }
 
 /// Why a write was not decided.
@@ -73,29 +73,32 @@ pub(crate) enum Undecided {
     /// By [`Command::is_stale`]; what changed is durable by now.
     Stale,
     /// The journal is closed.
-    Ended,
+    JournalClosed,
 }
 
 /// A place in the commit that a batch becomes. Where it is dropped before anything is journalled under it, the batch is given up.
-pub(crate) struct Place {
+pub(crate) struct BatchSlot {
     number: usize,
     /// Bytes of the command's note and index rows, which the caller is charged for.
     pub(crate) extra_bytes: usize,
-    batch: mpsc::UnboundedSender<(usize, Handed)>,
+    batch: mpsc::UnboundedSender<(usize, SlotMessage)>,
 }
 
-/// Decides writes one after the other.
+/// Former name of [`BatchSlot`], which the pipeline still imports.
+pub(crate) type Place = BatchSlot;
+
+/// The sequencer, which decides writes one at a time.
 pub(crate) struct Order {
-    asked: mpsc::UnboundedSender<Asked>,
-    _deciding: AbortOnDropHandle<()>,
+    queue: mpsc::UnboundedSender<QueuedWrite>,
+    _task: AbortOnDropHandle<()>,
 }
 
 /// Refuses what would not be admitted any more at a time.
-type Admitted = dyn Fn(u64) -> Result<(), Refusal> + Send;
+type AdmissionCheck = dyn Fn(u64) -> Result<(), Refusal> + Send;
 
-struct Asked {
+struct QueuedWrite {
     command: Box<dyn Command>,
-    admitted: Box<Admitted>,
+    recheck: Box<AdmissionCheck>,
     /// Bytes of its body.
     size: usize,
     time: u64,
@@ -105,47 +108,47 @@ struct Asked {
 impl Order {
     /// Starts the sequencer, which also keeps `setbacks` up to date.
     pub(crate) fn new(index: Arc<Index>, journal: &Arc<Journal>, setbacks: Arc<Setbacks>) -> Self {
-        let (asked, waiting) = mpsc::unbounded_channel();
-        let deciding = tokio::spawn(decide(waiting, index, Arc::downgrade(journal), setbacks));
-        Self { asked, _deciding: AbortOnDropHandle::new(deciding) }
+        let (queue, receiver) = mpsc::unbounded_channel();
+        let task = tokio::spawn(decide(receiver, index, Arc::downgrade(journal), setbacks));
+        Self { queue, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Queues a request with a body of `size` bytes, whose last layer has this `time`. In its turn `admitted` says whether it still would be.
     pub(crate) fn decide(
         &self,
         command: Box<dyn Command>,
-        admitted: Box<Admitted>,
+        recheck: Box<AdmissionCheck>,
         size: usize,
         time: u64,
     ) -> impl Future<Output = Result<Decided, Undecided>> + use<> {
         let (decided, deciding) = oneshot::channel();
         // Where nobody takes it, nobody answers.
-        drop(self.asked.send(Asked { command, admitted, size, time, decided }));
-        async { deciding.await.unwrap_or(Err(Undecided::Ended)) }
+        drop(self.queue.send(QueuedWrite { command, recheck, size, time, decided }));
+        async { deciding.await.unwrap_or(Err(Undecided::JournalClosed)) }
     }
 }
 
-impl Place {
+impl BatchSlot {
     /// Journals the answer with those of the whole batch. With [`JournalError::OtherKey`] it is to be sealed anew, and handed in
     /// again.
     pub(crate) async fn record(&self, draft: Draft) -> Result<Recorded, JournalError> {
         let (reply, recorded) = oneshot::channel();
-        let handed = self.batch.send((self.number, Handed::Answer(Box::new(draft), reply)));
-        handed.map_err(|_ended| JournalError::Failed)?;
+        let sent = self.batch.send((self.number, SlotMessage::Response(Box::new(draft), reply)));
+        sent.map_err(|_ended| JournalError::Failed)?;
         recorded.await.unwrap_or(Err(JournalError::Failed))
     }
 }
 
-impl Drop for Place {
+impl Drop for BatchSlot {
     fn drop(&mut self) {
         // Where the batch is journalled nobody listens any more.
-        let _ended = self.batch.send((self.number, Handed::GivenUp));
+        let _ended = self.batch.send((self.number, SlotMessage::GivenUp));
     }
 }
 
 /// Decides what waits, batch after batch, until nobody is left who could ask.
 async fn decide(
-    mut waiting: mpsc::UnboundedReceiver<Asked>,
+    mut queue: mpsc::UnboundedReceiver<QueuedWrite>,
     index: Arc<Index>,
     journal: Weak<Journal>,
     setbacks: Arc<Setbacks>,
@@ -154,7 +157,7 @@ async fn decide(
     setbacks.record(index.next());
     let mut latest = 0;
     loop {
-        let next = timeout(LOOK, waiting.recv()).await;
+        let next = timeout(CLOCK_CHECK_INTERVAL, queue.recv()).await;
         // No batch is in flight, so the index has every write that was dated by the earlier time.
         let now = clock::now();
         if now < std::mem::replace(&mut latest, now) {
@@ -170,15 +173,15 @@ async fn decide(
         let Some(journal) = journal.upgrade() else { return };
         let mut batch = Batch::default();
         let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
-        while let Some(Asked { command, admitted, size, time: asked, decided }) = next {
+        while let Some(QueuedWrite { command, recheck, size, time: requested, decided }) = next {
             bytes += size;
             // [STT-4] Reads use the same clock. [PRC-7] Within one message, time does not go back.
             let now = clock::now();
-            let time = now.max(asked);
+            let time = now.max(requested);
             latest = latest.max(time);
             let view = View::new(&index, batch.changes());
             // [STT-3] It waited since it was admitted.
-            let decision = admitted(now).and_then(|()| command.decide(&view, time));
+            let decision = recheck(now).and_then(|()| command.decide(&view, time));
             let (reply, rows) = match decision {
                 Ok(Decision { reply, rows }) => (Ok(reply), rows),
                 Err(refusal) => (Err(refusal), Vec::new()),
@@ -191,9 +194,10 @@ async fn decide(
                 // Who went away just now gives it up.
                 let _gone = decided.send(Ok(Decided { reply, time, was_set_back, place }));
             }
-            let has_room =
-                batch.len() < BATCH && bytes < BATCH_BYTES && batch.changes().len() < BATCH_ROWS;
-            next = if has_room { waiting.try_recv().ok() } else { None };
+            let has_capacity = batch.len() < MAX_BATCH_WRITES
+                && bytes < MAX_BATCH_BYTES
+                && batch.changes().len() < MAX_BATCH_ROWS;
+            next = if has_capacity { queue.try_recv().ok() } else { None };
         }
         // [STT-1] The next are decided on what is durable.
         batch.journal(&journal).await;
@@ -202,13 +206,13 @@ async fn decide(
 }
 
 /// How often an idle sequencer checks whether the clock was set back.
-const LOOK: Duration = Duration::from_millis(500);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Writes in a batch: as many as a commit has entries.
-const BATCH: usize = 1024;
+const MAX_BATCH_WRITES: usize = 1024;
 /// Rows that they change, behind which no further one is taken: some 10 ms of decisions.
-const BATCH_ROWS: usize = 4 * BATCH;
+const MAX_BATCH_ROWS: usize = 4 * MAX_BATCH_WRITES;
 /// Bytes of bodies behind which no further one is taken, so that a commit stays bounded.
-const BATCH_BYTES: usize = 32 << 20;
+const MAX_BATCH_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -224,7 +228,7 @@ mod tests {
 
     impl Command for Count {
         fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
-            let count = view.first_of(b"c")?.map_or(0, |(_, _, value)| value[0]) + 1;
+            let count = view.first_with_prefix(b"c")?.map_or(0, |(_, _, value)| value[0]) + 1;
             let reply = Reply::ok("", now.to_string());
             let rows = vec![Row { key: b"c".to_vec(), value: Some(vec![count]) }];
             Ok(Decision { reply, rows })
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_counts_once_it_is_durable_and_not_where_another_was_given_up() {
+    async fn a_write_applies_when_durable_unless_its_batch_is_abandoned() {
         // [STT-1] [STT-3] [STT-4]
         let folder = tempfile::tempdir().unwrap();
         let (index, journal) = open(folder.path());
@@ -255,13 +259,13 @@ mod tests {
             || index.range(&b"c"[..]..&b"d"[..], 1).unwrap().pop().map(|(_, it)| it.value[0]);
         let note = || Draft::note(EntryType::OUTCOME, b"done").unwrap();
         let late = 1 << 60;
-        let ask = |time| order.decide(Box::new(Count), Box::new(|_| Ok(())), 0, time);
-        let first = ask(late).await.unwrap();
+        let submit = |time| order.decide(Box::new(Count), Box::new(|_| Ok(())), 0, time);
+        let first = submit(late).await.unwrap();
         assert_eq!((first.time, count()), (late, None));
         first.place.record(note()).await.unwrap();
         assert_eq!(count(), Some(1));
         // Two that are decided together: one goes away, and the other did not happen.
-        let (second, third) = tokio::join!(ask(0), ask(0));
+        let (second, third) = tokio::join!(submit(0), submit(0));
         let (second, third) = (second.unwrap(), third.unwrap());
         assert!(second.time < late, "an earlier write's time does not carry over");
         drop(second);
@@ -269,10 +273,10 @@ mod tests {
         assert_eq!((given_up, count()), (JournalError::GivenUp, Some(1)));
         // Admitted, and revoked while it waited.
         let revoked = || Refusal::new(Status::TOKEN_INVALID, "revoked");
-        let refused = order.decide(Box::new(Count), Box::new(move |_| Err(revoked())), 0, 0);
-        let refused = refused.await.unwrap();
-        assert_eq!(refused.reply.err(), Some(revoked()));
-        refused.place.record(note()).await.unwrap();
+        let rejected = order.decide(Box::new(Count), Box::new(move |_| Err(revoked())), 0, 0);
+        let rejected = rejected.await.unwrap();
+        assert_eq!(rejected.reply.err(), Some(revoked()));
+        rejected.place.record(note()).await.unwrap();
         assert_eq!(count(), Some(1));
     }
 }

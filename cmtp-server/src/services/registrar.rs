@@ -16,11 +16,11 @@ use serde_json::json;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, text};
-use crate::services::order::{View, behind, unreadable};
+use crate::services::order::{View, prefix_end, unreadable};
 pub(crate) use crate::services::registrar::erasure::{NameWrites, drop_hints, erase, hint};
 pub(crate) use crate::services::registrar::lookalikes::index_lookalikes;
 pub(crate) use crate::services::registrar::names::Names;
-use crate::services::registrar::record::names_of;
+use crate::services::registrar::record::owner_prefix;
 pub(crate) use crate::services::registrar::record::{Record, name_write};
 pub(crate) use crate::services::registrar::spelling::followed;
 pub use crate::services::registrar::spelling::registered_form;
@@ -39,7 +39,7 @@ impl Registrar {
     /// What is registered under any spelling of `name`, and in force.
     pub(crate) fn find(&self, name: &str) -> Result<Option<Record>, Refusal> {
         let record = Record::read(&View::durable(&self.0), &registered_form(name))?;
-        Ok(record.filter(|record| record.is_in_force(clock::now())))
+        Ok(record.filter(|record| record.is_active(clock::now())))
     }
 
     /// Answers `0xR:list` with the caller's own names, and `0xR:whois:NAME` with who has one.
@@ -60,20 +60,20 @@ impl Registrar {
     /// A page of the caller's names. Names that it had before count against the page too.
     fn list(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let (view, now) = (View::durable(&self.0), clock::now());
-        let of = names_of(&call.caller);
+        let prefix = owner_prefix(&call.caller);
         let after = text(call.origin, AFTER)?.unwrap_or_default();
-        let from = [&of[..], after.as_bytes(), &[0]].concat();
-        let rows = self.0.range(&from..&behind(of.clone()), LOOKS);
+        let from = [&prefix[..], after.as_bytes(), &[0]].concat();
+        let rows = self.0.range(&from..&prefix_end(prefix.clone()), MAX_SCANNED);
         let rows = rows.map_err(|error| unreadable(&error))?;
         let (mut names, mut last) = (Vec::new(), None);
         for (key, _) in &rows {
-            let name = last.insert(String::from_utf8_lossy(&key[of.len()..]));
+            let name = last.insert(String::from_utf8_lossy(&key[prefix.len()..]));
             let record = Record::read(&view, name)?;
-            let record = record.filter(|it| it.owner == call.caller && it.is_in_force(now));
+            let record = record.filter(|it| it.owner == call.caller && it.is_active(now));
             names.extend(record.as_ref().map(Record::json));
         }
         let mut page = json!({ "names": names });
-        if rows.len() == LOOKS {
+        if rows.len() == MAX_SCANNED {
             page["next"] = json!(last);
         }
         Ok(Reply::ok("application/json", page.to_string()))
@@ -81,4 +81,4 @@ impl Registrar {
 }
 
 /// Names that are examined for one page: about as many as a response has room for.
-const LOOKS: usize = 10_000;
+const MAX_SCANNED: usize = 10_000;

@@ -66,23 +66,34 @@ impl Routes {
                 prefixes,
             })
         };
-        let (usual, mode) = (Duration::from_secs(limits::SERVICE_DEADLINE), config.journal.mode);
+        let (default_timeout, mode) =
+            (Duration::from_secs(limits::SERVICE_DEADLINE), config.journal.mode);
         let sessions = || Handler::Repeatable(local.shared.sessions.clone());
         let log = || Handler::Log(Arc::clone(&local.shared.log));
         let operator = || Handler::Operator(local.shared.operator.clone());
         let eraser = Handler::Repeatable(local.shared.eraser.clone());
         // A large journal takes long to look through; the caller's not-after bounds it.
-        let erasing = Duration::from_secs(limits::NOT_AFTER_MAX);
+        let erase_timeout = Duration::from_secs(limits::NOT_AFTER_MAX);
         // The first, so that no route of the configuration takes them elsewhere: scope and policies are not asked about most of
         // them, which is right for the node's own services alone.
         let mut routes = vec![
-            built_in((binding::SESSION_PATTERN, false), sessions(), usual, JournalMode::WAL)?,
-            built_in((binding::SESSION_PATTERN, true), sessions(), usual, JournalMode::WAL)?,
-            built_in((binding::LOG_CHECKPOINT, false), log(), usual, mode)?,
-            built_in((binding::LOG_PROOF, false), log(), usual, mode)?,
-            built_in((ERASE, true), eraser, erasing, JournalMode::WAL)?,
-            built_in((binding::NODE_STATUS, false), operator(), usual, mode)?,
-            built_in((binding::NODE_SESSIONS, false), operator(), usual, mode)?,
+            built_in(
+                (binding::SESSION_PATTERN, false),
+                sessions(),
+                default_timeout,
+                JournalMode::WAL,
+            )?,
+            built_in(
+                (binding::SESSION_PATTERN, true),
+                sessions(),
+                default_timeout,
+                JournalMode::WAL,
+            )?,
+            built_in((binding::LOG_CHECKPOINT, false), log(), default_timeout, mode)?,
+            built_in((binding::LOG_PROOF, false), log(), default_timeout, mode)?,
+            built_in((ERASE, true), eraser, erase_timeout, JournalMode::WAL)?,
+            built_in((binding::NODE_STATUS, false), operator(), default_timeout, mode)?,
+            built_in((binding::NODE_SESSIONS, false), operator(), default_timeout, mode)?,
         ];
         for route in &config.routes {
             routes.push(Route::open(route, bus, config, local, keys)?);
@@ -90,7 +101,7 @@ impl Routes {
         for (target, service) in local.targets() {
             let (pattern, serves_writes) = read_spelling(target);
             let target = (pattern.as_str(), serves_writes);
-            routes.push(built_in(target, service.clone(), usual, mode)?);
+            routes.push(built_in(target, service.clone(), default_timeout, mode)?);
         }
         Ok(Self(routes))
     }
@@ -135,16 +146,16 @@ impl Route {
                     bus.ok_or_else(|| RouteError::NoBus { target: route.target.to_string() })?;
                 let (bus, body_max) = (bus.for_route(route), config.body_max);
                 let handler = if route.actors.is_empty() {
-                    Handler::usual(nats::Plain::new(bus, route, body_max))
+                    Handler::generic(nats::Plain::new(bus, route, body_max))
                 } else {
                     Handler::Layered(Arc::new(nats::Layered::new(bus, route, body_max, keys)))
                 };
                 (handler, subject.clone().map_or(Subject::OfTarget, Subject::Named))
             }
             Destination::Http(http) => {
-                let wrong = |error| RouteError::Http { target: route.target.to_string(), error };
+                let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
                 let service = HttpService::open(route, http, config.body_max, keys);
-                let service = Arc::new(service.map_err(wrong)?);
+                let service = Arc::new(service.map_err(invalid)?);
                 (Handler::Http(Arc::clone(&service)), Subject::Http(service))
             }
         };

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_caller_is_told_who_it_is() {
+    async fn whoami_returns_the_callers_did() {
         let caller = PublicKey([7; 32]);
         let call = Call {
             caller,

@@ -29,11 +29,11 @@ use crate::services::state::batch::Batch;
 pub(crate) use crate::services::state::checks::{check_not_expected, check_whole};
 use crate::services::state::list::Verb;
 use crate::services::state::rows::Version;
-pub(crate) use crate::services::state::rows::{Held, Rows};
+pub(crate) use crate::services::state::rows::{KeyState, Rows};
 use crate::services::state::values::Values;
 use crate::services::state::write::Put;
 use crate::services::state::written::is_batch;
-pub(crate) use crate::services::state::written::{Writes, Written, written};
+pub(crate) use crate::services::state::written::{RecordedWrite, Written, written};
 use crate::share::pot::Portion;
 use crate::storage::journal::Follower;
 
@@ -55,16 +55,19 @@ impl State {
 
     /// Whether there is a value.
     pub(crate) fn holds(&self, target: &Fqmn) -> bool {
-        let held = self.rows.held(&View::durable(self.rows.index()), &key(target), clock::now());
-        matches!(held, Ok(Held::Value(_)))
+        let state =
+            self.rows.key_state(&View::durable(self.rows.index()), &key(target), clock::now());
+        matches!(state, Ok(KeyState::Value(_)))
     }
 
     /// The bytes of what a key was found to hold.
-    pub(crate) async fn data(&self, key: &str, held: Held) -> Result<Option<Bytes>, Refusal> {
-        let value = match held {
-            Held::Value(version) => self.values.read(version.entry, key.to_owned(), None).await?,
-            Held::Erased(_) => None,
-            Held::Nothing | Held::Removed(_) => return Ok(None),
+    pub(crate) async fn data(&self, key: &str, state: KeyState) -> Result<Option<Bytes>, Refusal> {
+        let value = match state {
+            KeyState::Value(version) => {
+                self.values.read(version.entry, key.to_owned(), None).await?
+            }
+            KeyState::Erased(_) => None,
+            KeyState::Absent | KeyState::Removed(_) => return Ok(None),
         };
         value.map(|it| Some(it.data)).ok_or_else(|| erased(&format!("0xS:{key}")))
     }
@@ -87,10 +90,10 @@ impl State {
         &self,
         call: &Call<'_>,
         standing: &Standing,
-        room: &mut Portion<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         let mut page = list::keys(&self.rows, call, standing)?;
-        inline::add_values(&mut page.keys, &self.values, call, room).await?;
+        inline::add_values(&mut page.keys, &self.values, call, budget).await?;
         Ok(page.reply())
     }
 
@@ -98,7 +101,7 @@ impl State {
     pub(crate) async fn read(
         &self,
         call: &Call<'_>,
-        room: &mut Portion<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         if Verb::of(call.origin)? == Some(Verb::History) {
             return list::history(&self.rows, call);
@@ -109,9 +112,9 @@ impl State {
             None => self.newest(target)?,
         };
         // [LIM-10] Memory is reserved before the value is read into it.
-        room.reserve(usize::try_from(version.made.size.unwrap_or(0)).unwrap_or(usize::MAX)).await;
+        budget.reserve(usize::try_from(version.info.size.unwrap_or(0)).unwrap_or(usize::MAX)).await;
         // [ERA-6] Its keys may be destroyed just now.
-        let value = self.values.read(version.entry, key(target), Some(room.account())).await?;
+        let value = self.values.read(version.entry, key(target), Some(budget.account())).await?;
         let value = value.ok_or_else(|| erased(target.target()))?;
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, version.version)];
         fields.extend(value.content_type.map(|it| Field::bytes(FieldIndex::CONTENT_TYPE, it)));
@@ -119,10 +122,10 @@ impl State {
     }
 
     fn newest(&self, target: &Fqmn) -> Result<Version, Refusal> {
-        match self.rows.held(&View::durable(self.rows.index()), &key(target), clock::now())? {
-            Held::Value(version) => Ok(version),
-            Held::Erased(_) => Err(erased(target.target())),
-            Held::Nothing | Held::Removed(_) => {
+        match self.rows.key_state(&View::durable(self.rows.index()), &key(target), clock::now())? {
+            KeyState::Value(version) => Ok(version),
+            KeyState::Erased(_) => Err(erased(target.target())),
+            KeyState::Absent | KeyState::Removed(_) => {
                 let detail = format!("nothing is kept at {}", target.target());
                 Err(Refusal::new(Status::NOT_FOUND, detail))
             }

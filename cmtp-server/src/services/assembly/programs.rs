@@ -13,17 +13,17 @@ pub(super) struct Programs {
     compiler: Option<&'static str>,
     /// Whether this machine turned out to let no code be made or run.
     is_denied: AtomicBool,
-    recent: Cache<Digest, Program, Bytewise>,
+    recent: Cache<Digest, Program, ByteWeighter>,
     /// So that who asks again, because it took too long, learns why.
-    refused: Cache<Digest, Stop>,
+    rejected: Cache<Digest, Stop>,
 }
 
 #[derive(Clone)]
-struct Bytewise;
+struct ByteWeighter;
 
-impl Weighter<Digest, Program> for Bytewise {
+impl Weighter<Digest, Program> for ByteWeighter {
     fn weight(&self, _: &Digest, program: &Program) -> u64 {
-        (program.size() as u64).clamp(RECENT / PROGRAMS, RECENT / 4)
+        (program.size() as u64).clamp(CACHE_BYTES / MAX_PROGRAMS, CACHE_BYTES / 4)
     }
 }
 
@@ -31,8 +31,8 @@ impl Programs {
     pub(super) fn new(compiler: Option<&'static str>) -> Self {
         let compiler = compiler.filter(|_| native::IS_BUILT);
         // So few are expected that it has one shard, in which the largest has room.
-        let recent = Cache::with_weighter(16, RECENT, Bytewise);
-        Self { compiler, is_denied: AtomicBool::new(false), recent, refused: Cache::new(64) }
+        let recent = Cache::with_weighter(16, CACHE_BYTES, ByteWeighter);
+        Self { compiler, is_denied: AtomicBool::new(false), recent, rejected: Cache::new(64) }
     }
 
     /// Of those who want the same one at a time, one compiles it.
@@ -42,12 +42,12 @@ impl Programs {
         code: &dyn Fn() -> Result<Bytes, Stop>,
         is_new: bool,
     ) -> Result<Program, Stop> {
-        if let Some(stop) = self.refused.get(&digest).filter(|_| is_new) {
+        if let Some(stop) = self.rejected.get(&digest).filter(|_| is_new) {
             return Err(stop);
         }
         self.recent.get_or_insert_with(&digest, || {
             self.load(&code()?, is_new)
-                .inspect_err(|stop| self.refused.insert(digest, stop.clone()))
+                .inspect_err(|stop| self.rejected.insert(digest, stop.clone()))
         })
     }
 
@@ -63,13 +63,13 @@ impl Programs {
                 Ok(interpreted)
             }
             // It was deployed on a faster machine, or where nothing is compiled.
-            Err(_too_hard) if !is_new => Ok(interpreted),
+            Err(_rejected) if !is_new => Ok(interpreted),
             loaded => loaded,
         }
     }
 }
 
 /// Bytes of programs that are kept.
-const RECENT: u64 = 256 << 20;
+const CACHE_BYTES: u64 = 256 << 20;
 /// At most: each may hold a file open.
-const PROGRAMS: u64 = 256;
+const MAX_PROGRAMS: u64 = 256;

@@ -26,9 +26,9 @@ struct QueueId {
 }
 
 /// A worker and a turn at each of a request's contracts. Dropping it lets the next requests in.
-pub(super) struct Turns {
+pub(super) struct Permits {
     _worker: Portion<'static>,
-    _turns: Vec<OwnedSemaphorePermit>,
+    _permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl Queues {
@@ -41,13 +41,14 @@ impl Queues {
         read: Option<&str>,
         written: &BTreeSet<String>,
         account: &Arc<Account>,
-    ) -> Turns {
+    ) -> Permits {
         let written = written.iter().map(|contract| (contract.as_str(), 1));
-        let wanted: Vec<_> = read.map(|it| (it, READERS)).into_iter().chain(written).collect();
-        let mut turns = self.take(&wanted, Some(account.address())).await;
+        let wanted: Vec<_> =
+            read.map(|it| (it, MAX_CONCURRENT_QUERIES)).into_iter().chain(written).collect();
+        let mut permits = self.take(&wanted, Some(account.address())).await;
         let worker = self.workers.place(account).await;
-        turns.extend(self.take(&wanted, None).await);
-        Turns { _worker: worker, _turns: turns }
+        permits.extend(self.take(&wanted, None).await);
+        Permits { _worker: worker, _permits: permits }
     }
 
     async fn take(
@@ -55,14 +56,14 @@ impl Queues {
         wanted: &[(&str, usize)],
         entrance: Option<IpAddr>,
     ) -> Vec<OwnedSemaphorePermit> {
-        let mut turns = Vec::new();
+        let mut permits = Vec::new();
         for &(contract, width) in wanted {
             let id = QueueId { contract: contract.to_owned(), width, entrance };
             let queue = self.queues.get_or_insert_with(id, || Semaphore::new(width));
             // The semaphore is never closed.
-            turns.extend(queue.acquire_owned().await.ok());
+            permits.extend(queue.acquire_owned().await.ok());
         }
-        turns
+        permits
     }
 }
 
@@ -74,7 +75,7 @@ impl Default for Queues {
 }
 
 /// Queries of one contract that run at a time: an eighth of the workers.
-const READERS: usize = 4;
+const MAX_CONCURRENT_QUERIES: usize = 4;
 
 #[cfg(test)]
 mod tests {
@@ -89,13 +90,13 @@ mod tests {
     #[test]
     fn a_long_queue_of_one_address_does_not_delay_another() {
         // [LIM-15]
-        let [busy, modest] = accounts();
+        let [busy, quiet] = accounts();
         let (queues, contract) = (Queues::default(), BTreeSet::from(["0x1".to_owned()]));
         let write = |account| queues.enter(None, &contract, account).boxed();
         let running = write(&busy).now_or_never();
         let mut backlog: Vec<_> = (0..8).map(|_| write(&busy)).collect();
         assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
-        let mut other = write(&modest);
+        let mut other = write(&quiet);
         assert!((&mut other).now_or_never().is_none());
         drop(running);
         assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
@@ -105,13 +106,13 @@ mod tests {
     #[test]
     fn an_address_that_has_its_share_of_workers_blocks_no_contract() {
         // [LIM-15]
-        let ([busy, modest], queues, none) = (accounts(), Queues::default(), BTreeSet::new());
+        let ([busy, quiet], queues, none) = (accounts(), Queues::default(), BTreeSet::new());
         let query = |it: u64| queues.enter(Some(&it.to_string()), &none, &busy).now_or_never();
         let running: Vec<_> = (0..limits::CONTRACT_WORKERS).filter_map(query).collect();
         assert_eq!(running.len() as u64, limits::CONTRACT_WORKERS / 2);
         let shared = BTreeSet::from(["0x1".to_owned()]);
         let mut waiting = queues.enter(None, &shared, &busy).boxed();
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(queues.enter(None, &shared, &modest).now_or_never().is_some());
+        assert!(queues.enter(None, &shared, &quiet).now_or_never().is_some());
     }
 }

@@ -13,8 +13,8 @@ use tokio::runtime::Handle;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::assembly::snapshot::{Seen, Snapshot};
-use crate::services::assembly::store::{Pending, stamp};
+use crate::services::assembly::snapshot::{ReadSet, Snapshot};
+use crate::services::assembly::store::{PendingChanges, stamp};
 use crate::services::assembly::{Asked, Assembly};
 use crate::services::order::{Command, Decided, Decision, Order, Undecided, View};
 use crate::services::service::Reply;
@@ -24,8 +24,8 @@ use crate::storage::journal::Draft;
 pub(super) struct Run {
     assembly: Arc<Assembly>,
     time: u64,
-    seen: Seen,
-    answer: Result<(Vec<Field>, Bytes), Refusal>,
+    reads: ReadSet,
+    response: Result<(Vec<Field>, Bytes), Refusal>,
     changed: Changed,
 }
 
@@ -33,69 +33,73 @@ impl Run {
     /// Runs it on this thread.
     pub(super) fn new(
         assembly: Arc<Assembly>,
-        asked: &Arc<Asked>,
-        pending: Vec<Arc<Pending>>,
+        invocation: &Arc<Asked>,
+        pending: Vec<Arc<PendingChanges>>,
         node: Handle,
     ) -> Self {
-        let (time, Asked { caller, message_id, .. }) = (clock::now().max(asked.time), &**asked);
+        let (time, Asked { caller, message_id, .. }) =
+            (clock::now().max(invocation.time), &**invocation);
         let context =
             Context { node: assembly.node, caller: *caller, message_id: *message_id, time };
         let world = Rc::new(Snapshot {
             assembly: Arc::clone(&assembly),
-            asked: Arc::clone(asked),
+            invocation: Arc::clone(invocation),
             pending,
             node,
             time,
-            seen: Default::default(),
+            reads: Default::default(),
         });
-        let outcome = cmtp_contract::run(world.clone(), &asked.request, context, Allowance::NODE);
-        let (answer, changed) = match outcome.map_err(refusal).and_then(with_entry) {
+        let outcome =
+            cmtp_contract::run(world.clone(), &invocation.request, context, Allowance::NODE);
+        let (response, changed) = match outcome.map_err(refusal).and_then(with_entry) {
             Ok((outcome, changed)) => {
                 let fields = fields(&outcome, time, changed.as_ref().map(|(_, entry)| entry));
                 (Ok((fields, outcome.body)), changed)
             }
             Err(refusal) => (Err(refusal), None),
         };
-        Self { assembly, time, seen: world.seen.take(), answer, changed }
+        Self { assembly, time, reads: world.reads.take(), response, changed }
     }
 
     /// The addresses of the contracts that it saw.
     pub(super) fn contracts(&self) -> impl Iterator<Item = String> {
-        self.seen.rows.keys().filter_map(|key| rows::of_record(key)).map(str::to_owned)
+        self.reads.rows.keys().filter_map(|key| rows::of_record(key)).map(str::to_owned)
     }
 
     /// Whether all that it saw is the same in `view`, with `pending` over that.
-    pub(super) fn stands(&self, pending: &[Arc<Pending>], view: &View<'_>) -> bool {
-        let (Seen { rows, state, .. }, kept) = (&self.seen, self.assembly.state.rows());
+    pub(super) fn is_valid(&self, pending: &[Arc<PendingChanges>], view: &View<'_>) -> bool {
+        let (ReadSet { rows, state, .. }, state_rows) = (&self.reads, self.assembly.state.rows());
         rows.iter().all(|(key, seen)| stamp(pending, view, key) == Ok(*seen))
-            && state.iter().all(|(key, seen)| kept.held(view, key, self.time) == Ok(*seen))
+            && state
+                .iter()
+                .all(|(key, seen)| state_rows.key_state(view, key, self.time) == Ok(*seen))
     }
 
     pub(super) fn reply(&self) -> Result<Reply, Refusal> {
-        let (fields, body) = self.answer.clone()?;
+        let (fields, body) = self.response.clone()?;
         Ok(Reply { fields, body: (!body.is_empty()).then_some(body), ..Reply::empty(Status::OK) })
     }
 
     /// Queues it for the sequencer, and from then on later calls see what it changed. `None` where it is stale already: those
     /// behind it would be, too, and so on without end.
-    pub(super) fn hand_in(
+    pub(super) fn submit(
         self,
-        asked: &Asked,
+        invocation: &Asked,
         order: &Order,
     ) -> Option<impl Future<Output = Result<Decided, Undecided>> + use<>> {
         let assembly = Arc::clone(&self.assembly);
-        let _in_order = assembly.handing_in.lock();
+        let _in_order = assembly.submit_lock.lock();
         let view = View::durable(assembly.state.rows().index());
-        let stands = self.stands(&assembly.pending.borrow(), &view);
-        if !stands {
+        let is_valid = self.is_valid(&assembly.pending.borrow(), &view);
+        if !is_valid {
             return None;
         }
         if let Some((pending, _)) = &self.changed {
             assembly.pending.send_modify(|all| all.push(Arc::clone(pending)));
         }
-        let standing = asked.standing.clone().with(&self.seen.targets);
-        let answer = self.answer.as_ref().map_or(0, |(_, body)| body.len());
-        let size = asked.request.body.len() + answer + self.note().map_or(0, Draft::size);
+        let standing = invocation.standing.clone().with(&self.reads.targets);
+        let response = self.response.as_ref().map_or(0, |(_, body)| body.len());
+        let size = invocation.request.body.len() + response + self.note().map_or(0, Draft::size);
         let time = self.time;
         Some(order.decide(Box::new(self), Box::new(move |now| standing.check(now)), size, time))
     }
@@ -103,7 +107,7 @@ impl Run {
 
 impl Command for Run {
     fn is_stale(&self, view: &View<'_>) -> bool {
-        !self.stands(&[], view)
+        !self.is_valid(&[], view)
     }
 
     fn decide(&self, _view: &View<'_>, _now: u64) -> Result<Decision, Refusal> {
@@ -116,7 +120,7 @@ impl Command for Run {
     }
 
     fn recorded(&self, _entry: u64) {
-        self.changed.iter().for_each(|(pending, _)| self.assembly.store.keep(pending, |_| true));
+        self.changed.iter().for_each(|(pending, _)| self.assembly.store.cache(pending, |_| true));
     }
 }
 
@@ -130,7 +134,7 @@ impl Drop for Run {
 }
 
 /// What a request changed, and its entry.
-type Changed = Option<(Arc<Pending>, Draft)>;
+type Changed = Option<(Arc<PendingChanges>, Draft)>;
 
 /// [CON-13] What a request changed is an entry of its own, salted.
 fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
@@ -141,7 +145,7 @@ fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
     let salted = entropy::fill(&mut changes.salt).ok();
     let entry = salted.and_then(|()| Draft::note(EntryType::CHANGES, &changes.encode()).ok());
     let entry = entry.ok_or_else(|| Refusal::new(Status::INTERNAL_ERROR, "no random numbers"))?;
-    let pending = Arc::new(Pending::new(&entry.seal, changes));
+    let pending = Arc::new(PendingChanges::new(&entry.seal, changes));
     Ok((outcome, Some((pending, Draft { is_urgent: false, ..entry }))))
 }
 

@@ -12,28 +12,28 @@ use cmtp_spec::Status;
 use tokio::runtime::Handle;
 
 use crate::refusal::Refusal;
-use crate::services::assembly::store::{Pending, Stamp};
+use crate::services::assembly::store::{PendingChanges, Stamp};
 use crate::services::assembly::{Asked, Assembly};
 use crate::services::order::View;
-use crate::services::state::Held;
+use crate::services::state::KeyState;
 
 /// What is durable, and over it what was pending when the call began.
 pub(super) struct Snapshot {
     pub(super) assembly: Arc<Assembly>,
-    pub(super) asked: Arc<Asked>,
-    pub(super) pending: Vec<Arc<Pending>>,
+    pub(super) invocation: Arc<Asked>,
+    pub(super) pending: Vec<Arc<PendingChanges>>,
     /// The node's runtime, which reads State.
     pub(super) node: Handle,
     pub(super) time: u64,
-    pub(super) seen: RefCell<Seen>,
+    pub(super) reads: RefCell<ReadSet>,
 }
 
 /// What an outcome rests on.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct ReadSet {
     /// But for storage, for which a contract's record stands.
     pub(super) rows: BTreeMap<Vec<u8>, Option<Stamp>>,
-    pub(super) state: Vec<(String, Held)>,
+    pub(super) state: Vec<(String, KeyState)>,
     pub(super) targets: Vec<Fqmn>,
 }
 
@@ -44,7 +44,7 @@ impl Snapshot {
             let detail = format!("the caller has to be allowed {}, too", target.target());
             return Err(Stop::new(Status::FORBIDDEN, detail));
         }
-        self.seen.borrow_mut().targets.push(target.clone());
+        self.reads.borrow_mut().targets.push(target.clone());
         Ok(())
     }
 }
@@ -55,7 +55,7 @@ impl World for Snapshot {
         let found = pending.map_or_else(|| self.assembly.store.get(key), Ok).map_err(stop)?;
         let (stamp, value) = found.unzip();
         if rows::of_storage(key).is_none() {
-            self.seen.borrow_mut().rows.entry(key.to_vec()).or_insert(stamp);
+            self.reads.borrow_mut().rows.entry(key.to_vec()).or_insert(stamp);
         }
         Ok(value)
     }
@@ -70,22 +70,23 @@ impl World for Snapshot {
 
     fn state(&self, key: &str) -> Result<Option<Bytes>, Stop> {
         let state = &self.assembly.state;
-        let held = state.rows().held(&View::durable(state.rows().index()), key, self.time);
-        let held = held.map_err(stop)?;
-        self.seen.borrow_mut().state.push((key.to_owned(), held));
-        self.node.block_on(state.data(key, held)).map_err(stop)
+        let key_state =
+            state.rows().key_state(&View::durable(state.rows().index()), key, self.time);
+        let key_state = key_state.map_err(stop)?;
+        self.reads.borrow_mut().state.push((key.to_owned(), key_state));
+        self.node.block_on(state.data(key, key_state)).map_err(stop)
     }
 
     fn admit(&self, target: &Fqmn) -> Result<(), Stop> {
-        self.require(target, self.asked.standing.may(target))
+        self.require(target, self.invocation.standing.may(target))
     }
 
     fn admit_alias(&self, target: &Fqmn) -> Result<(), Stop> {
-        self.require(target, self.asked.standing.is_permitted(target))
+        self.require(target, self.invocation.standing.is_permitted(target))
     }
 
     fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
-        if self.asked.standing.may_read_all(pattern) {
+        if self.invocation.standing.may_read_all(pattern) {
             return Ok(());
         }
         let detail = format!(
@@ -99,7 +100,7 @@ impl World for Snapshot {
         digest: Digest,
         code: &dyn Fn() -> Result<Bytes, Stop>,
     ) -> Result<Program, Stop> {
-        self.assembly.programs.get(digest, code, self.asked.request.deploys())
+        self.assembly.programs.get(digest, code, self.invocation.request.deploys())
     }
 }
 

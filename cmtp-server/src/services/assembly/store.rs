@@ -21,22 +21,22 @@ use crate::storage::journal::Follower;
 pub(super) struct Store {
     index: Arc<Index>,
     journal: Follower,
-    recent: Cache<Vec<u8>, (Stamp, Bytes), Bytewise>,
+    recent: Cache<Vec<u8>, (Stamp, Bytes), ByteWeighter>,
 }
 
 /// Says which call wrote a row, before that has an index: the beginning of F of its entry `changes`.
 pub(super) type Stamp = [u8; 16];
 
 /// What one call wrote.
-pub(super) struct Pending {
+pub(super) struct PendingChanges {
     pub(super) stamp: Stamp,
     pub(super) written: BTreeMap<Vec<u8>, Option<Bytes>>,
 }
 
 #[derive(Clone)]
-struct Bytewise;
+struct ByteWeighter;
 
-impl Weighter<Vec<u8>, (Stamp, Bytes)> for Bytewise {
+impl Weighter<Vec<u8>, (Stamp, Bytes)> for ByteWeighter {
     fn weight(&self, key: &Vec<u8>, (_, value): &(Stamp, Bytes)) -> u64 {
         (key.len() + value.len()) as u64 + OVERHEAD
     }
@@ -44,30 +44,34 @@ impl Weighter<Vec<u8>, (Stamp, Bytes)> for Bytewise {
 
 impl Store {
     pub(super) fn new(index: Arc<Index>, journal: Follower) -> Self {
-        Self { index, journal, recent: Cache::with_weighter(VALUES, RECENT, Bytewise) }
+        Self {
+            index,
+            journal,
+            recent: Cache::with_weighter(EXPECTED_VALUES, CACHE_BYTES, ByteWeighter),
+        }
     }
 
     /// The address that a name stands for; anything else as it is.
     pub(super) fn address(&self, named: &str) -> Result<String, Refusal> {
-        let kept = View::durable(&self.index).get(&row(&rows::name(named)))?;
-        let address = kept.as_ref().and_then(|it| it.get(size_of::<Stamp>()..));
+        let stored = View::durable(&self.index).get(&row(&rows::name(named)))?;
+        let address = stored.as_ref().and_then(|it| it.get(size_of::<Stamp>()..));
         Ok(address.map_or(named.into(), String::from_utf8_lossy).into_owned())
     }
 
     /// May wait for the disk.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<(Stamp, Bytes)>, Refusal> {
-        let kept = self.index.get(&row(key)).map_err(|it| unreadable(&it))?;
-        let Some(kept) = kept else { return Ok(None) };
-        if let Some(recent) = self.recent.get(key).filter(|it| kept.value.starts_with(&it.0)) {
+        let stored = self.index.get(&row(key)).map_err(|it| unreadable(&it))?;
+        let Some(stored) = stored else { return Ok(None) };
+        if let Some(recent) = self.recent.get(key).filter(|it| stored.value.starts_with(&it.0)) {
             return Ok(Some(recent));
         }
-        let piece = self.journal.piece(kept.entry).map_err(|it| unreadable(&it))?;
-        let pending = Pending::of(&piece);
+        let piece = self.journal.piece(stored.entry).map_err(|it| unreadable(&it))?;
+        let pending = PendingChanges::of(&piece);
         let found = pending.as_ref().and_then(|it| it.get(key)).flatten();
         // Who scans asks for the others next.
         pending
             .iter()
-            .for_each(|it| self.keep(it, |it| it == key || !self.recent.contains_key(it)));
+            .for_each(|it| self.cache(it, |it| it == key || !self.recent.contains_key(it)));
         // [CON-14] A row that can't be read MUST end the call, and is never nothing.
         found.map(Some).ok_or_else(|| Refusal::new(Status::ERASED, "a contract's row is lost"))
     }
@@ -88,7 +92,7 @@ impl Store {
     }
 
     /// Keeps values that may be asked for soon.
-    pub(super) fn keep(&self, pending: &Pending, is_wanted: impl Fn(&[u8]) -> bool) {
+    pub(super) fn cache(&self, pending: &PendingChanges, is_wanted: impl Fn(&[u8]) -> bool) {
         for (key, value) in pending.written.iter().filter(|(key, _)| is_wanted(key)) {
             match value {
                 Some(value) => self.recent.insert(key.clone(), (pending.stamp, value.clone())),
@@ -98,7 +102,7 @@ impl Store {
     }
 }
 
-impl Pending {
+impl PendingChanges {
     pub(super) fn new(seal: &Digest, changes: Changes) -> Self {
         Self { stamp: std::array::from_fn(|at| seal.0[at]), written: changes.written }
     }
@@ -131,7 +135,7 @@ impl Pending {
 
 /// Which call wrote a row last: one of `pending`, or else as `view` has it.
 pub(super) fn stamp(
-    pending: &[Arc<Pending>],
+    pending: &[Arc<PendingChanges>],
     view: &View<'_>,
     key: &[u8],
 ) -> Result<Option<Stamp>, Refusal> {
@@ -143,7 +147,7 @@ pub(super) fn stamp(
 
 /// What an entry makes of the index when the journal is opened.
 pub(crate) fn replay(piece: &Record) -> Vec<Row> {
-    Pending::of(piece).map(|it| it.rows()).unwrap_or_default()
+    PendingChanges::of(piece).map(|it| it.rows()).unwrap_or_default()
 }
 
 fn row(key: &[u8]) -> Vec<u8> {
@@ -153,8 +157,8 @@ fn row(key: &[u8]) -> Vec<u8> {
 /// First byte of the rows in the index.
 const CONTRACTS: u8 = b'a';
 /// Bytes of values that are kept in memory.
-const RECENT: u64 = 32 << 20;
+const CACHE_BYTES: u64 = 32 << 20;
 /// Values that are expected there.
-const VALUES: usize = 10_000;
+const EXPECTED_VALUES: usize = 10_000;
 /// About what the table has beside key and value.
 const OVERHEAD: u64 = 120;

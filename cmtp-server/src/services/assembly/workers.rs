@@ -21,11 +21,11 @@ static WORKERS: Pool = Pool::new(|threads| {
         .max_blocking_threads(limits::CONTRACT_WORKERS as usize)
         .thread_name("contract")
         .thread_stack_size(cmtp_contract::STACK)
-        .on_thread_start(give_way)
+        .on_thread_start(lower_priority)
 });
 
 /// Callers and journal come first. Compilers inherit it; only Linux has it for a single thread.
-fn give_way() {
+fn lower_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10)
         .map_err(std::io::Error::from)

@@ -26,10 +26,10 @@ impl Audit {
     }
 
     fn lines(&self, args: Option<&str>) -> Result<Segments, Refusal> {
-        let there = self.0.durable();
-        let from = number(&arguments(args)?, 0)?.unwrap_or(there);
-        if from > there {
-            let detail = format!("entry {from} is not there: the next is {there}");
+        let durable = self.0.durable();
+        let from = number(&arguments(args)?, 0)?.unwrap_or(durable);
+        if from > durable {
+            let detail = format!("entry {from} is not there: the next is {durable}");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
         let tail = Tail {
@@ -38,7 +38,7 @@ impl Audit {
             due: from,
             seen: from,
             // The first look waits for nothing.
-            looked: Instant::now().checked_sub(INTERVAL).unwrap_or_else(Instant::now),
+            polled_at: Instant::now().checked_sub(INTERVAL).unwrap_or_else(Instant::now),
         };
         Ok(futures::stream::unfold(tail, Tail::lines).boxed())
     }
@@ -68,14 +68,14 @@ struct Tail {
     due: u64,
     /// Those below it were looked at: what of them is not due are segments of streams like this.
     seen: u64,
-    looked: Instant,
+    polled_at: Instant,
 }
 
 impl Tail {
     /// The next lines; `None` once the journal is closed.
     async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
         while self.next >= self.due {
-            if let Err(error) = self.look().await? {
+            if let Err(error) = self.poll().await? {
                 return Some((Err(unreadable(&error)), self));
             }
         }
@@ -90,17 +90,17 @@ impl Tail {
     }
 
     /// Waits for entries, and finds out whether one of them is worth a segment.
-    async fn look(&mut self) -> Option<io::Result<()>> {
+    async fn poll(&mut self) -> Option<io::Result<()>> {
         self.follower.beyond(self.seen).await?;
         // [AUS-8] Not for more until `audit-interval-ms` after it last did.
-        sleep_until(self.looked + INTERVAL).await;
-        self.looked = Instant::now();
+        sleep_until(self.polled_at + INTERVAL).await;
+        self.polled_at = Instant::now();
         // [AUS-6] Only what is durable.
         let durable = self.follower.durable();
         while self.seen < durable {
             match read(&self.follower, self.seen, durable).await {
                 // [AUS-7] Not for the sake of `segment` entries with opcode 0xE; they go with the next of another kind.
-                Ok(entries) if entries.iter().any(|entry| !is_own(entry)) => {
+                Ok(entries) if entries.iter().any(|entry| !is_event_segment(entry)) => {
                     (self.due, self.seen) = (durable, durable);
                 }
                 Ok(entries) => self.seen += entries.len() as u64,
@@ -120,7 +120,7 @@ async fn read(follower: &Follower, from: u64, end: u64) -> io::Result<Vec<EntryB
 }
 
 /// Whether it is a segment of a stream of events, of which this is one.
-fn is_own(entry: &EntryBytes) -> bool {
+fn is_event_segment(entry: &EntryBytes) -> bool {
     Entry::from_bytes(entry)
         .is_some_and(|it| it.entry_type == EntryType::SEGMENT && it.opcode == Opcode::E)
 }

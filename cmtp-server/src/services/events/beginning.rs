@@ -13,13 +13,13 @@ use crate::storage::journal::Follower;
 
 /// What a field of an origin says of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Beginning {
+pub(crate) enum StartPoint {
     Number(u64),
     /// Microseconds since 1970.
     Time(u64),
 }
 
-impl Beginning {
+impl StartPoint {
     /// Reads the field with this name.
     pub(crate) fn read(origin: &Layer, name: &str) -> Result<Option<Self>, Refusal> {
         let detail = || {
@@ -73,11 +73,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_leads_to_what_came_then_or_later() {
+    fn a_time_resolves_to_the_first_event_at_or_after_it() {
         let times = [10, 20, 20, 30];
         let begins = |text: &str| {
             let time_of = |number: u64| Ok(times[usize::try_from(number).unwrap() - 1]);
-            Beginning::of(text).unwrap().number(1..5, time_of).unwrap()
+            StartPoint::of(text).unwrap().number(1..5, time_of).unwrap()
         };
         assert_eq!((begins("7"), begins("1969-01-01T00:00:00Z")), (7, 1));
         for (text, number) in [
@@ -90,6 +90,6 @@ mod tests {
         ] {
             assert_eq!(begins(text), number, "{text}");
         }
-        assert_eq!((Beginning::of("yesterday"), Beginning::of("")), (None, None));
+        assert_eq!((StartPoint::of("yesterday"), StartPoint::of("")), (None, None));
     }
 }

@@ -13,11 +13,11 @@ use futures::{StreamExt, stream};
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{Beginning, FROM, time_of};
+use crate::services::events::beginning::{FROM, StartPoint, time_of};
 use crate::services::events::changes::change::Write;
 use crate::services::events::changes::router::{Next, Router, Subscription, writes};
 use crate::services::events::lines::SEGMENT;
-use crate::services::events::position::{History, Times};
+use crate::services::events::position::{EventHistory, Times};
 use crate::services::events::recent::Recent;
 use crate::services::fields::text;
 use crate::services::iam::standing::Standing;
@@ -40,7 +40,7 @@ struct Feed {
     target: String,
     wants_erasures: bool,
     standing: Standing,
-    room: Portion<'static>,
+    budget: Portion<'static>,
     /// Writes that may concern the feed, and are not sent yet.
     due: VecDeque<u64>,
     /// The first entry after those.
@@ -64,14 +64,14 @@ impl Feeds {
         &self,
         call: &Call<'_>,
         standing: Standing,
-        room: &Portion<'_>,
+        budget: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
         let (target, journal) = (registrar::followed(call.target), self.recent.journal());
-        let (from, there) = (Beginning::read(call.origin, FROM)?, journal.durable());
-        let next = from.map(|from| from.number(0..there, |entry| time_of(journal, entry)));
-        let next = next.transpose()?.unwrap_or(there);
+        let (from, durable) = (StartPoint::read(call.origin, FROM)?, journal.durable());
+        let next = from.map(|from| from.number(0..durable, |entry| time_of(journal, entry)));
+        let next = next.transpose()?.unwrap_or(durable);
         let times = |entry| Ok(Some(Times { published: time_of(journal, entry)?, erased: None }));
-        let history = History { journal, last: there.saturating_sub(1), times: &times };
+        let history = EventHistory { journal, last: durable.saturating_sub(1), times: &times };
         let start = history.start(call.origin, next)?;
         let wants_erasures = match text(call.origin, NOTIFY)? {
             None => false,
@@ -87,7 +87,7 @@ impl Feeds {
             subscription: self.router.subscribe(&target),
             target,
             standing,
-            room: room.sibling(),
+            budget: budget.sibling(),
             due: VecDeque::new(),
             next,
         };
@@ -99,7 +99,7 @@ impl Feeds {
 impl Feed {
     /// The next line, once there is one.
     async fn line(mut self) -> Result<Option<(Bytes, Self)>, Refusal> {
-        let mut charge = self.room.sibling();
+        let mut charge = self.budget.sibling();
         loop {
             if self.due.is_empty() {
                 charge.clear();
@@ -128,7 +128,7 @@ impl Feed {
                 self.due = entries;
             }
             Next::Unrouted { end } => {
-                let _turn = self.room.account().read_turn.lock().await;
+                let _turn = self.budget.account().read_turn.lock().await;
                 let (entries, next) = writes(self.recent.journal(), self.next..end).await?;
                 (self.due, self.next) = (entries.into(), next);
             }
@@ -139,7 +139,8 @@ impl Feed {
     /// Drops due writes that show the follower nothing, and returns the line of the first that does.
     async fn first_visible(&mut self) -> Result<Option<Bytes>, Refusal> {
         let due = self.due.make_contiguous();
-        let writes = self.recent.read_for(&due[..due.len().min(PAGE)], self.room.account()).await?;
+        let writes =
+            self.recent.read_for(&due[..due.len().min(PAGE)], self.budget.account()).await?;
         // [EVT-3] Each change is authorized when it is sent.
         let Ok(rights) = self.standing.stream_rights(clock::now()) else {
             // Skip nothing. The pipeline ends the stream, unless a new token arrives first.

@@ -9,13 +9,13 @@ use cmtp_spec::{FieldIndex, Status};
 use futures::stream;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{Beginning, FROM};
+use crate::services::events::beginning::{FROM, StartPoint};
 use crate::services::events::changes::Feeds;
-use crate::services::events::groups::{self, Change, Groups};
+use crate::services::events::groups::{self, GroupCommand, Groups};
 use crate::services::events::implied::is_feed;
 use crate::services::events::lines::Event;
 use crate::services::events::options;
-use crate::services::events::position::History;
+use crate::services::events::position::EventHistory;
 use crate::services::events::publication::published;
 use crate::services::events::store::{self, EventStore, PAGE, Signal};
 use crate::services::fields::{GROUP, VERB, text};
@@ -64,7 +64,7 @@ impl Channels {
             return Err(Refusal::new(Status::BAD_REQUEST, detail));
         }
         if let Some(verb) = text(call.origin, VERB)? {
-            return Ok(Box::new(Change::read(&self.groups, call, verb)?));
+            return Ok(Box::new(GroupCommand::read(&self.groups, call, verb)?));
         }
         let channel = key(call.target);
         // [EVT-9] The event would be unreadable.
@@ -80,17 +80,17 @@ impl Channels {
         &self,
         call: &Call<'_>,
         standing: &Standing,
-        room: &Portion<'_>,
+        budget: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
         options::check(call)?;
         if is_feed(call.target) {
-            return self.feeds.follow(call, standing.clone(), room);
+            return self.feeds.follow(call, standing.clone(), budget);
         }
         if let Some(group) = text(call.origin, GROUP)? {
-            return self.groups.read(call, group, room);
+            return self.groups.read(call, group, budget);
         }
         match text(call.origin, VERB)? {
-            None => self.follow(call, room),
+            None => self.follow(call, budget),
             Some("groups") => self.groups.list(call, standing),
             Some(other) => {
                 let detail =
@@ -100,17 +100,19 @@ impl Channels {
         }
     }
 
-    fn follow(&self, call: &Call<'_>, room: &Portion<'_>) -> Result<Reply, Refusal> {
+    fn follow(&self, call: &Call<'_>, budget: &Portion<'_>) -> Result<Reply, Refusal> {
         let channel = key(call.target);
         let last = self.store.last(&View::durable(self.store.rows().index()), &channel)?;
-        let from = Beginning::read(call.origin, FROM)?;
-        let next = from.map_or(Ok(last + 1), |from| self.store.begin(&channel, last, from))?.max(1);
+        let from = StartPoint::read(call.origin, FROM)?;
+        let next = from
+            .map_or(Ok(last + 1), |from| self.store.resolve_start(&channel, last, from))?
+            .max(1);
         let times = |sequence| self.store.times(&channel, sequence);
-        let history = History { journal: self.store.journal(), last, times: &times };
+        let history = EventHistory { journal: self.store.journal(), last, times: &times };
         let start = history.start(call.origin, next)?;
-        let (signal, account) = (self.store.watch(&channel), Arc::clone(room.account()));
+        let (signal, account) = (self.store.watch(&channel), Arc::clone(budget.account()));
         let tail = Tail { store: self.store.clone(), channel, next, signal, account };
-        let lines = self.store.lines().send(stream::try_unfold(tail, Tail::events), room);
+        let lines = self.store.lines().send(stream::try_unfold(tail, Tail::events), budget);
         Ok(start.reply(lines))
     }
 }
@@ -146,9 +148,9 @@ impl Command for Publish {
 }
 
 /// Returns the index rows of a publication or group write during journal replay.
-pub(crate) fn replay(kept: &Rows, piece: &Record) -> Vec<Row> {
+pub(crate) fn replay(state_rows: &Rows, piece: &Record) -> Vec<Row> {
     let event = published(piece).map(|(channel, sequence, _)| store::rows(&channel, sequence));
-    event.unwrap_or_else(|| groups::replay(kept, piece))
+    event.unwrap_or_else(|| groups::replay(state_rows, piece))
 }
 
 /// Reserved name of the channel on which the node streams its journal.

@@ -21,14 +21,14 @@ use serde_json::json;
 
 use crate::refusal::Refusal;
 use crate::services::events::beginning::FROM;
-pub(super) use crate::services::events::groups::change::Change;
+pub(super) use crate::services::events::groups::change::GroupCommand;
 pub(crate) use crate::services::events::groups::expiry::Expiring;
 use crate::services::events::groups::member::Member;
 pub(crate) use crate::services::events::groups::progress::sequence_of;
-use crate::services::events::groups::progress::{Dead, GroupId};
+use crate::services::events::groups::progress::{DeadLetter, GroupId};
 use crate::services::events::groups::registry::Registry;
 pub(crate) use crate::services::events::groups::replay::{
-    erase, erased, remains, replay, replay_erased, replay_expiry, take_over,
+    erase, erased, erasure_summary, replay, replay_erased, replay_expiry, take_over,
 };
 use crate::services::events::lines::Event;
 use crate::services::events::store::EventStore;
@@ -54,12 +54,12 @@ impl Groups {
         &self,
         call: &Call<'_>,
         name: &str,
-        room: &Portion<'_>,
+        budget: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
         let group = GroupId::new(self.store.rows(), &key(call.target), name);
         match text(call.origin, VERB)? {
-            None => self.join(call, group, room),
-            Some("dead") => Ok(self.dead(group, number(call.origin, FROM)?.unwrap_or(0), room)),
+            None => self.join(call, group, budget),
+            Some("dead") => Ok(self.dead(group, number(call.origin, FROM)?.unwrap_or(0), budget)),
             Some(other) => {
                 let detail = format!("a group is read with the verb dead, or none, not {other:?}");
                 Err(Refusal::new(Status::BAD_REQUEST, detail))
@@ -67,18 +67,26 @@ impl Groups {
         }
     }
 
-    fn join(&self, call: &Call<'_>, group: GroupId, room: &Portion<'_>) -> Result<Reply, Refusal> {
-        let at_once = number(call.origin, AT_ONCE)?.unwrap_or(1);
-        let at_once = usize::try_from(at_once).ok().filter(|it| (1..=OUT).contains(it));
-        let detail = || format!("at-once is a number from 1 to {OUT}");
-        let at_once = at_once.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail()))?;
-        let member = Member::join(self, group, at_once, room.account());
-        Ok(Reply::lines(self.store.lines().send(stream::try_unfold(member, Member::events), room)))
+    fn join(
+        &self,
+        call: &Call<'_>,
+        group: GroupId,
+        budget: &Portion<'_>,
+    ) -> Result<Reply, Refusal> {
+        let concurrency = number(call.origin, AT_ONCE)?.unwrap_or(1);
+        let concurrency =
+            usize::try_from(concurrency).ok().filter(|it| (1..=MAX_IN_FLIGHT).contains(it));
+        let detail = || format!("at-once is a number from 1 to {MAX_IN_FLIGHT}");
+        let concurrency = concurrency.ok_or_else(|| Refusal::new(Status::BAD_REQUEST, detail()))?;
+        let member = Member::join(self, group, concurrency, budget.account());
+        Ok(Reply::lines(
+            self.store.lines().send(stream::try_unfold(member, Member::events), budget),
+        ))
     }
 
     /// The dead letters of a group, each with its reason.
-    fn dead(&self, group: GroupId, from: u64, room: &Portion<'_>) -> Reply {
-        let shared = Arc::new((self.clone(), group, Arc::clone(room.account())));
+    fn dead(&self, group: GroupId, from: u64, budget: &Portion<'_>) -> Reply {
+        let shared = Arc::new((self.clone(), group, Arc::clone(budget.account())));
         let letters = stream::try_unfold(from, move |from| {
             let shared = Arc::clone(&shared);
             async move {
@@ -90,13 +98,13 @@ impl Groups {
                 Ok(Some((vec![letter], dead.sequence + 1)))
             }
         });
-        Reply::lines(self.store.lines().send(letters, room))
+        Reply::lines(self.store.lines().send(letters, budget))
     }
 
     async fn dead_letter(
         &self,
         channel: &str,
-        dead: Dead,
+        dead: DeadLetter,
         account: &Arc<Account>,
     ) -> Result<Event, Refusal> {
         let event = self.event(channel, dead.sequence, &mut ReadAhead::new(1), account).await?;
@@ -136,6 +144,6 @@ impl ReadAhead {
 }
 
 /// Events that the members of a group hold at a time, at most.
-const OUT: usize = 1000;
+const MAX_IN_FLIGHT: usize = 1000;
 /// Origin field with the number of events that a member accepts at a time.
 const AT_ONCE: &str = "at-once";

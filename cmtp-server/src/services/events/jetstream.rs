@@ -40,14 +40,14 @@ pub(crate) struct AuditStream {
     settings: AuditSettings,
     metrics: AuditMetrics,
     /// Where it was last, for a stream that was emptied since.
-    last: End,
+    last: StreamEnd,
     /// The first entry of the last message that the server called a duplicate.
     duplicate: Option<u64>,
 }
 
 /// How far the stream goes.
 #[derive(Clone, Copy, Debug, Default)]
-struct End {
+struct StreamEnd {
     /// Of the last message; 0 where there is none.
     sequence: u64,
     /// The entry that comes next.
@@ -72,48 +72,48 @@ impl AuditStream {
             log_origin: log_origin(node, log),
             settings,
             metrics,
-            last: End::default(),
+            last: StreamEnd::default(),
             duplicate: None,
         }
     }
 
     /// Publishes until the journal is closed; what keeps it from that is said once, and tried again.
     pub(crate) async fn run(mut self) {
-        let mut said = None;
+        let mut reported = None;
         loop {
             let mut link = self.link.clone();
             link.mark_unchanged();
             let halt = tokio::select! {
                 // [AUS-3] A node whose connection was lost reads the last message.
                 _changed = link.changed() => Halt::Link,
-                halt = self.follow(&mut said) => halt,
+                halt = self.follow(&mut reported) => halt,
             };
             match halt {
                 Halt::Closed => return,
                 // The first time, the message is usually in the stream and only its acknowledgement was lost.
                 Halt::Duplicate { first } if self.duplicate.replace(first) != Some(first) => {}
                 Halt::Link => {}
-                halt => self.say(&halt, &mut said),
+                halt => self.report(&halt, &mut reported),
             }
             sleep(RETRY).await;
         }
     }
 
-    fn say(&self, halt: &Halt, said: &mut Option<String>) {
+    fn report(&self, halt: &Halt, reported: &mut Option<String>) {
         // Part of it may be what somebody on the bus said.
         let (stream, text) = (self.name.as_str(), printable(&halt.to_string()));
-        if said.as_ref() == Some(&text) {
+        if reported.as_ref() == Some(&text) {
             return;
         }
         match halt {
             Halt::Ahead { .. } | Halt::Foreign { .. } => tracing::error!("stream {stream}: {text}"),
             _ => tracing::warn!("entries wait for the stream {stream}: {text}"),
         }
-        *said = Some(text);
+        *reported = Some(text);
     }
 
     /// Publishes until something is in the way.
-    async fn follow(&mut self, said: &mut Option<String>) -> Halt {
+    async fn follow(&mut self, reported: &mut Option<String>) -> Halt {
         let Some(client) = self.bus.client().await else { return Halt::Link };
         if client.connection_state() != State::Connected {
             return Halt::Link;
@@ -125,7 +125,7 @@ impl AuditStream {
         };
         let name = self.name.clone();
         let mut recovered = |from: u64| {
-            if said.take().is_some() {
+            if reported.take().is_some() {
                 tracing::info!("entries go to the stream {name} again, from {from}");
             }
         };
@@ -138,7 +138,7 @@ impl AuditStream {
             self.last = end;
             let Some(pending) = self.follower.beyond(end.next).await else { return Halt::Closed };
             if pending - end.next < limits::AUDIT_MESSAGE_ENTRIES {
-                sleep(GATHER).await;
+                sleep(BATCH_DELAY).await;
             }
             let first = end.next;
             end = match self.publish(&context, end).await {
@@ -150,7 +150,7 @@ impl AuditStream {
     }
 
     /// [AUS-3] Reads the last message of the subject, to go on behind it.
-    async fn find_end(&self, context: &Context) -> Result<End, Halt> {
+    async fn find_end(&self, context: &Context) -> Result<StreamEnd, Halt> {
         let stream = context.get_stream_no_info(&self.name).await?;
         let last = match stream.get_last_raw_message_by_subject(&self.subject).await {
             Ok(last) => last,
@@ -158,12 +158,12 @@ impl AuditStream {
                 LastRawMessageErrorKind::NoMessageFound => {
                     return self.end_of_emptied(context).await;
                 }
-                LastRawMessageErrorKind::JetStream(why)
-                    if why.error_code() == ErrorCode::STREAM_NOT_FOUND =>
+                LastRawMessageErrorKind::JetStream(cause)
+                    if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
                 {
                     // [AUS-5] Makes the stream where there is none; one that is there stays as it is.
                     context.create_stream(self.config()).await?;
-                    return Ok(End::default());
+                    return Ok(StreamEnd::default());
                 }
                 _ => return Err(error.into()),
             },
@@ -181,20 +181,20 @@ impl AuditStream {
         if self.read(first, count).await? != payload {
             return Err(foreign);
         }
-        Ok(End { sequence, next })
+        Ok(StreamEnd { sequence, next })
     }
 
     /// The end of a stream that discarded all it had: where this node left it, if it was this stream.
-    async fn end_of_emptied(&self, context: &Context) -> Result<End, Halt> {
+    async fn end_of_emptied(&self, context: &Context) -> Result<StreamEnd, Halt> {
         let stream = context.get_stream(&self.name).await?;
         let is_same = stream.cached_info().state.last_sequence >= self.last.sequence;
-        Ok(End { sequence: 0, next: if is_same { self.last.next } else { 0 } })
+        Ok(StreamEnd { sequence: 0, next: if is_same { self.last.next } else { 0 } })
     }
 
     /// Publishes the next message, behind `end`, and says where the stream ends then.
-    async fn publish(&self, context: &Context, end: End) -> Result<End, Halt> {
+    async fn publish(&self, context: &Context, end: StreamEnd) -> Result<StreamEnd, Halt> {
         // [AUS-1] Nothing before it is durable.
-        let entries = self.read(end.next, MESSAGE).await?;
+        let entries = self.read(end.next, MESSAGE_ENTRIES).await?;
         let (first, count) = (end.next, entries.len() as u64);
         // [AUS-2] Every publish carries the four headers.
         let message = PublishMessage::build()
@@ -208,7 +208,7 @@ impl AuditStream {
             return Err(Halt::Duplicate { first });
         }
         self.metrics.published(count);
-        Ok(End { sequence: ack.sequence, next: first + count })
+        Ok(StreamEnd { sequence: ack.sequence, next: first + count })
     }
 
     /// So many entries, or fewer where there are no more yet; one at least.
@@ -249,7 +249,7 @@ fn entries(message: &StreamMessage) -> Option<(u64, Vec<EntryBytes>)> {
     let index = message.headers.get(binding::AUDIT_INDEX_HEADER)?.as_str();
     let first: u64 = index.parse().ok().filter(|first: &u64| first.to_string() == index)?;
     let (entries, rest) = message.payload.as_chunks::<{ Entry::LENGTH }>();
-    let is_whole = rest.is_empty() && (1..=MESSAGE).contains(&entries.len());
+    let is_whole = rest.is_empty() && (1..=MESSAGE_ENTRIES).contains(&entries.len());
     is_whole.then(|| (first, entries.to_vec()))
 }
 
@@ -284,9 +284,9 @@ enum Halt {
     Foreign { sequence: u64 },
 }
 
-const MESSAGE: usize = limits::AUDIT_MESSAGE_ENTRIES as usize;
+const MESSAGE_ENTRIES: usize = limits::AUDIT_MESSAGE_ENTRIES as usize;
 /// Fifty messages a second at most, unless they are full: a message costs the server much more than an entry.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Between two attempts.
 const RETRY: Duration = Duration::from_millis(500);
 /// Seconds.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::clock::text_of;
 
 /// An event that is about to be encoded.
-pub(super) struct Line<'a> {
+pub(super) struct EventLine<'a> {
     pub(super) sequence: u64,
     pub(super) time: u64,
     pub(super) origin: &'a Layer,
@@ -41,7 +41,7 @@ impl Serialize for Base64<'_> {
     }
 }
 
-impl Line<'_> {
+impl EventLine<'_> {
     /// An upper bound of the encoded length.
     pub(super) fn size(&self) -> usize {
         let body = self.origin.data().map_or(0, |body| {
@@ -51,7 +51,7 @@ impl Line<'_> {
         body + fields.into_iter().flatten().map(escaped_len).sum::<usize>() + OTHER_MEMBERS
     }
 
-    /// The line with its line feed. `size` is [`Line::size`].
+    /// The line with its line feed. `size` is [`EventLine::size`].
     pub(super) fn encode(&self, size: usize) -> Bytes {
         let body = self.origin.data();
         let data = body.and_then(|body| as_text(body)).map(|(text, _)| text);
@@ -74,10 +74,10 @@ impl Line<'_> {
 
 /// The line in place of an erased event.
 pub(super) fn erased(sequence: u64, time: u64) -> Bytes {
-    ended(&json!({ "sequence": sequence, "time": text_of(time), "erased": true }))
+    terminated(&json!({ "sequence": sequence, "time": text_of(time), "erased": true }))
 }
 
-pub(super) fn ended(line: &Value) -> Bytes {
+pub(super) fn terminated(line: &Value) -> Bytes {
     format!("{line}\n").into()
 }
 
@@ -129,7 +129,8 @@ mod tests {
         ] {
             let origin = Layer::new(Step::ORIGIN, PublicKey([0xff; 32]), 0, Salt([0; 16]))
                 .with_body(Salt([0; 16]), vec![byte; length]);
-            let line = Line { sequence: u64::MAX, time: 1 << 55, origin: &origin, key: Some("\0") };
+            let line =
+                EventLine { sequence: u64::MAX, time: 1 << 55, origin: &origin, key: Some("\0") };
             let encoded = line.encode(line.size());
             assert!(encoded.len() <= line.size() && line.size() < 2 * large + 300, "{byte}");
             let encoded = with_members(&encoded, &json!({ "tries": 2 })).concat();

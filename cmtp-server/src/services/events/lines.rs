@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::refusal::Refusal;
-use crate::services::events::line::{self, Line};
+use crate::services::events::line::{self, EventLine};
 use crate::services::events::publication::published;
 use crate::services::events::recent::{Decoded, Recent};
 use crate::services::fields::text;
@@ -109,17 +109,17 @@ impl Lines {
     pub(super) fn send(
         self: &Arc<Self>,
         batches: impl Stream<Item = Result<Vec<Event>, Refusal>> + Send + 'static,
-        room: &Portion<'_>,
+        budget: &Portion<'_>,
     ) -> Segments {
-        let shared = (Arc::clone(self), Arc::new(room.sibling()));
+        let shared = (Arc::clone(self), Arc::new(budget.sibling()));
         let events = batches.map_ok(|events| stream::iter(events).map(Ok)).try_flatten();
         let lines = events.and_then(move |Event { sequence, text, more, .. }| {
-            let (lines, room) = shared.clone();
+            let (lines, budget) = shared.clone();
             async move {
                 let line = match text {
                     Text::Short(line) => line,
                     Text::Long { entry, size } => {
-                        Box::pin(lines.long(sequence, entry, size, &room)).await?
+                        Box::pin(lines.long(sequence, entry, size, &budget)).await?
                     }
                 };
                 let parts = more.map(|more| line::with_members(&line, &more));
@@ -135,12 +135,12 @@ impl Lines {
         sequence: u64,
         entry: u64,
         size: usize,
-        room: &Portion<'_>,
+        budget: &Portion<'_>,
     ) -> Result<Bytes, Refusal> {
-        let holder = (room.account().address(), entry);
+        let holder = (budget.account().address(), entry);
         let charge = self.charges.get_or_insert_with(holder, OnceCell::new);
         let reserving = async {
-            let mut charge = room.sibling();
+            let mut charge = budget.sibling();
             charge.reserve(size).await;
             charge
         };
@@ -150,7 +150,7 @@ impl Lines {
         let line = self.sending.get_or_insert_with((entry, journal.erasures()), OnceCell::new);
         let fetching = async {
             let stored = match size <= CACHED {
-                true => self.recent.read_for(&[entry], room.account()).await?.pop(),
+                true => self.recent.read_for(&[entry], budget.account()).await?.pop(),
                 false => {
                     let encoding = Arc::clone(&self.encoding).lock_owned().await;
                     let stored = journal.decode(entry, None, move |piece| {
@@ -198,7 +198,7 @@ impl Stored {
         let Some((_, sequence, origin)) = published(piece) else { return Self::Erased { time } };
         // A key that is not text counts as none, so that it can't stop every follower.
         let key = text(&origin, KEY).ok().flatten();
-        let line = Line { sequence, time, origin: &origin, key };
+        let line = EventLine { sequence, time, origin: &origin, key };
         let (size, key) = (line.size(), key.map(|key| Digest::of(key.as_bytes())));
         Self::Event { key, size, line: (size <= max).then(|| line.encode(size)) }
     }

@@ -12,7 +12,7 @@ use crate::services::service::{Reply, Segments};
 use crate::storage::journal::Follower;
 
 /// The numbered events of a channel, or the entries of the journal.
-pub(super) struct History<'a> {
+pub(super) struct EventHistory<'a> {
     pub(super) journal: &'a Follower,
     /// The newest number.
     pub(super) last: u64,
@@ -28,20 +28,20 @@ pub(super) struct Times {
 }
 
 /// The fields of a serve layer that say where its stream starts.
-pub(super) struct Start(Vec<Field>);
+pub(super) struct StartFields(Vec<Field>);
 
 /// The value of the field `previous`: the last event that a follower has passed.
-struct Position {
+struct ResumePosition {
     sequence: u64,
     time: Option<u64>,
 }
 
-impl History<'_> {
+impl EventHistory<'_> {
     /// Checks a request for a stream that starts at `next`.
-    pub(super) fn start(&self, origin: &Layer, next: u64) -> Result<Start, Refusal> {
+    pub(super) fn start(&self, origin: &Layer, next: u64) -> Result<StartFields, Refusal> {
         let before = next.saturating_sub(1);
         match text(origin, PREVIOUS)? {
-            Some(previous) => self.check(&Position::parse(previous)?)?,
+            Some(previous) => self.check(&ResumePosition::parse(previous)?)?,
             // [EVT-7] Only a restore begins a new log. On other nodes a follower may wait for a future number.
             None if before > self.last && self.journal.log() > 0 => return Err(self.lacks(before)),
             None => {}
@@ -52,11 +52,11 @@ impl History<'_> {
         let previous = time.map_or_else(|| sequence.to_string(), |it| format!("{sequence} {it}"));
         let first =
             text(origin, FROM)?.is_none().then(|| Field::number(FieldIndex::SEQUENCE, next));
-        Ok(Start(first.into_iter().chain(Field::new(PREVIOUS, previous).ok()).collect()))
+        Ok(StartFields(first.into_iter().chain(Field::new(PREVIOUS, previous).ok()).collect()))
     }
 
     /// [EVT-6] The event MUST exist, with the same time.
-    fn check(&self, &Position { sequence, time }: &Position) -> Result<(), Refusal> {
+    fn check(&self, &ResumePosition { sequence, time }: &ResumePosition) -> Result<(), Refusal> {
         if sequence > self.last {
             return Err(self.lacks(sequence));
         }
@@ -74,7 +74,7 @@ impl History<'_> {
     }
 }
 
-impl Start {
+impl StartFields {
     pub(super) fn reply(self, lines: Segments) -> Reply {
         let mut reply = Reply::lines(lines);
         reply.fields.extend(self.0);
@@ -82,7 +82,7 @@ impl Start {
     }
 }
 
-impl Position {
+impl ResumePosition {
     fn parse(text: &str) -> Result<Self, Refusal> {
         let micros = |time: &str| time.parse::<Timestamp>().ok()?.as_microsecond().try_into().ok();
         let position = || match text.split_once(' ') {

@@ -7,11 +7,11 @@ use cmtp_codec::journal::{Erasure, Record};
 use tokio::sync::watch;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{self, Beginning};
+use crate::services::events::beginning::{self, StartPoint};
 use crate::services::events::lines::{Event, Lines};
 use crate::services::events::position::Times;
 use crate::services::events::publication::published;
-use crate::services::order::{View, behind, unreadable};
+use crate::services::order::{View, prefix_end, unreadable};
 use crate::services::state::Rows;
 use crate::share::pot::Account;
 use crate::storage::index::Row;
@@ -68,7 +68,7 @@ impl EventStore {
     /// Returns the sequence number of the newest event, or 0 if there is none.
     pub(super) fn last(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
         let last = view.get(&newest(channel))?.and_then(|last| last.try_into().ok());
-        let erased = self.rows.erased(view, &erased_in(channel))?.unwrap_or_default();
+        let erased = self.rows.erased(view, &erased_key(channel))?.unwrap_or_default();
         if let Some(last) = last {
             return Ok(u64::from_be_bytes(last).max(erased));
         }
@@ -83,11 +83,16 @@ impl EventStore {
 
     /// [RET-4] Returns the sequence number up to which all events have expired.
     pub(super) fn expired(&self, view: &View<'_>, channel: &str) -> Result<u64, Refusal> {
-        Ok(self.rows.erased(view, &expired_in(channel))?.unwrap_or_default())
+        Ok(self.rows.erased(view, &expired_key(channel))?.unwrap_or_default())
     }
 
     /// Resolves `from` to a sequence number, in a channel whose newest event is `last`.
-    pub(super) fn begin(&self, channel: &str, last: u64, from: Beginning) -> Result<u64, Refusal> {
+    pub(super) fn resolve_start(
+        &self,
+        channel: &str,
+        last: u64,
+        from: StartPoint,
+    ) -> Result<u64, Refusal> {
         let (view, rows) = (View::durable(self.rows.index()), events(channel));
         from.number(self.expired(&view, channel)? + 1..last + 1, |sequence| {
             if let Some(times) = self.times(channel, sequence)? {
@@ -95,7 +100,7 @@ impl EventStore {
             }
             // An event that left no trace counts with the time of the next one.
             let from = [&rows[..], &sequence.to_be_bytes()].concat();
-            let found = view.first(&from..&behind(rows.clone()))?;
+            let found = view.first(&from..&prefix_end(rows.clone()))?;
             let entry = found.and_then(|(_, entry, _)| entry);
             entry.map_or(Ok(u64::MAX), |entry| beginning::time_of(&self.journal, entry))
         })
@@ -105,11 +110,12 @@ impl EventStore {
     pub(super) fn times(&self, channel: &str, sequence: u64) -> Result<Option<Times>, Refusal> {
         let view = View::durable(self.rows.index());
         let time_of = |entry| beginning::time_of(&self.journal, entry);
-        let row = view.first_of(&[&events(channel)[..], &sequence.to_be_bytes()].concat())?;
+        let row =
+            view.first_with_prefix(&[&events(channel)[..], &sequence.to_be_bytes()].concat())?;
         if let Some((_, Some(entry), _)) = row {
             return Ok(Some(Times { published: time_of(entry)?, erased: None }));
         }
-        let Some(note) = self.rows.erasure(&view, &erased_in(channel), sequence)? else {
+        let Some(note) = self.rows.erasure(&view, &erased_key(channel), sequence)? else {
             return Ok(None);
         };
         let note = self.journal.piece(note).map_err(|error| unreadable(&error))?;
@@ -133,20 +139,20 @@ impl EventStore {
         let found = self
             .rows
             .index()
-            .range(&from..&behind(rows), max.min(PAGE))
+            .range(&from..&prefix_end(rows), max.min(PAGE))
             .map_err(|error| unreadable(&error))?;
-        let numbered = found
-            .iter()
-            .filter_map(|(row, kept)| Some((u64::from_be_bytes(*row.last_chunk()?), kept.entry)));
+        let numbered = found.iter().filter_map(|(row, stored)| {
+            Some((u64::from_be_bytes(*row.last_chunk()?), stored.entry))
+        });
         let found: Vec<_> = numbered.collect();
         // [EVT-1] An erased event still occupies its sequence number.
         let end = match found.first() {
             Some(&(sequence, _)) => sequence,
-            None => self.rows.erased(&view, &erased_in(channel))?.map_or(0, |erased| erased + 1),
+            None => self.rows.erased(&view, &erased_key(channel))?.map_or(0, |erased| erased + 1),
         };
         let first = if next < end { next.max(self.expired(&view, channel)? + 1) } else { next };
         for sequence in first..end {
-            if let Some(entry) = self.rows.erasure(&view, &erased_in(channel), sequence)? {
+            if let Some(entry) = self.rows.erasure(&view, &erased_key(channel), sequence)? {
                 let journal = self.journal.clone();
                 let time = move |note: &Record| published_at(&journal, note);
                 let time = self.journal.decode(entry, Some(account), time).await;
@@ -179,13 +185,13 @@ pub(super) fn rows(channel: &str, sequence: u64) -> Vec<Row> {
 /// remove it from the index.
 pub(crate) fn erase(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
-    Some(((rows.hash(&erased_in(&channel)), sequence), removed(rows, &channel, sequence)))
+    Some(((rows.hash(&erased_key(&channel)), sequence), removed(rows, &channel, sequence)))
 }
 
 /// Like [`erase`], for an expired event.
 pub(crate) fn expire(rows: &Rows, piece: &Record) -> Option<((Digest, u64), Vec<Row>)> {
     let (channel, sequence, _) = published(piece)?;
-    Some(((rows.hash(&expired_in(&channel)), sequence), removed(rows, &channel, sequence)))
+    Some(((rows.hash(&expired_key(&channel)), sequence), removed(rows, &channel, sequence)))
 }
 
 /// Returns the changes that remove an event from the index.
@@ -201,12 +207,12 @@ fn removed(rows: &Rows, channel: &str, sequence: u64) -> Vec<Row> {
 
 /// Returns the State key that tracks a channel's erased events. No key of a value contains a zero
 /// byte, so the two cannot collide.
-fn erased_in(channel: &str) -> String {
+fn erased_key(channel: &str) -> String {
     format!("{channel}\0")
 }
 
 /// Like [`erased_key`], for expired events.
-fn expired_in(channel: &str) -> String {
+fn expired_key(channel: &str) -> String {
     format!("{channel}\0\0")
 }
 

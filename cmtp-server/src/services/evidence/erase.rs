@@ -32,10 +32,10 @@ use crate::storage::writes::{self, Writes};
 ///
 /// It is the service `0xIW:erase` of a running node.
 pub(crate) struct Eraser {
-    shared: Arc<Shared>,
+    inner: Arc<EraserInner>,
 }
 
-struct Shared {
+struct EraserInner {
     node: PublicKey,
     journal: Arc<Journal>,
     writes: Arc<Writes>,
@@ -43,7 +43,7 @@ struct Shared {
     /// `None` where no node runs.
     sessions: Option<Arc<Sessions>>,
     /// Held by whoever erases, so that nothing is noted twice.
-    turn: Mutex<()>,
+    lock: Mutex<()>,
 }
 
 /// What was erased.
@@ -68,8 +68,8 @@ impl Eraser {
         (journal, writes, state): (Arc<Journal>, Arc<Writes>, State),
         sessions: Option<Arc<Sessions>>,
     ) -> Self {
-        let turn = Mutex::default();
-        Self { shared: Arc::new(Shared { node, journal, writes, state, sessions, turn }) }
+        let lock = Mutex::default();
+        Self { inner: Arc::new(EraserInner { node, journal, writes, state, sessions, lock }) }
     }
 
     /// Erases messages, with one result for each name. Fails as a whole if the journal or the index fails.
@@ -78,21 +78,21 @@ impl Eraser {
         names: Vec<Named>,
         degree: Degree,
     ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
-        Arc::clone(&self.shared).erase(names, degree).await
+        Arc::clone(&self.inner).erase(names, degree).await
     }
 
     /// [ERA-2] Finishes erasures that a crash interrupted after their notes were written.
     pub(crate) async fn erase_again(&self, erased: &[Pending]) {
         for degree in [Degree::Redact, Degree::Forget] {
             let pending: Vec<_> = erased.iter().filter(|it| it.degree == degree).collect();
-            pending.iter().for_each(|it| self.shared.forget(&it.pieces));
-            match self.shared.destroy(pending.iter().flat_map(|it| &it.pieces), degree).await {
+            pending.iter().for_each(|it| self.inner.forget(&it.pieces));
+            match self.inner.destroy(pending.iter().flat_map(|it| &it.pieces), degree).await {
                 Ok(pieces) => {
                     if !pieces.is_empty() {
                         tracing::warn!(?pieces, "an erasure was finished that a crash cut");
                     }
                     let notes = pending.iter().map(|it| it.noted);
-                    Pending::done(self.shared.state.rows().index(), notes);
+                    Pending::done(self.inner.state.rows().index(), notes);
                 }
                 Err(error) => {
                     tracing::error!(%error, messages = pending.len(), "what was erased is still there");
@@ -105,7 +105,7 @@ impl Eraser {
 }
 
 /// A message whose erasure note is durable.
-struct Noted {
+struct NotedMessage {
     message: Found,
     /// The entry of the note.
     note: u64,
@@ -114,26 +114,26 @@ struct Noted {
 }
 
 /// Why a message has no erasure note.
-enum Unnoted {
+enum NoteError {
     /// This name rests on the message.
     Name(String),
     Journal(JournalError),
 }
 
-impl Shared {
+impl EraserInner {
     async fn erase(
         self: Arc<Self>,
         names: Vec<Named>,
         degree: Degree,
     ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
-        let _turn = self.turn.lock().await;
-        let shared = Arc::clone(&self);
-        let noting = blocking(&self.journal, move |_| shared.note_all(&names, degree));
+        let _guard = self.lock.lock().await;
+        let inner = Arc::clone(&self);
+        let noting = blocking(&self.journal, move |_| inner.note_all(&names, degree));
         let noted = noting.await.map_err(FindError::Io)??;
         // [ERA-1] The entry is durable before a key is destroyed.
         let pieces = noted.iter().flatten().flat_map(|it| &it.message.pieces);
         let destroyed = self.destroy(pieces, degree).await?;
-        let finish = |Noted { message, note, is_new }| {
+        let finish = |NotedMessage { message, note, is_new }| {
             let Found { pieces, last, noted } = message;
             let done = noted.iter().filter(|(_, noted)| *noted <= degree).map(|(index, _)| *index);
             Pending::done(self.state.rows().index(), done.chain(is_new.then_some(note)));
@@ -170,7 +170,7 @@ impl Shared {
         &self,
         names: &[Named],
         degree: Degree,
-    ) -> Result<Vec<Result<Noted, EraseError>>, EraseError> {
+    ) -> Result<Vec<Result<NotedMessage, EraseError>>, EraseError> {
         let found = self.journal.find_messages(names).map_err(FindError::Io)?;
         let old_note =
             |found: &Found| found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0);
@@ -181,10 +181,10 @@ impl Shared {
         let noted = found.into_iter().map(|found| {
             let message = found?;
             match (old_note(&message), notes.get(&message.first())) {
-                (Some(note), _) => Ok(Noted { message, note, is_new: false }),
-                (None, Some(Ok(note))) => Ok(Noted { message, note: *note, is_new: true }),
-                (None, Some(Err(Unnoted::Name(name)))) => Err(EraseError::Name(name.clone())),
-                (None, Some(Err(Unnoted::Journal(error)))) => Err(EraseError::Journal(*error)),
+                (Some(note), _) => Ok(NotedMessage { message, note, is_new: false }),
+                (None, Some(Ok(note))) => Ok(NotedMessage { message, note: *note, is_new: true }),
+                (None, Some(Err(NoteError::Name(name)))) => Err(EraseError::Name(name.clone())),
+                (None, Some(Err(NoteError::Journal(error)))) => Err(EraseError::Journal(*error)),
                 (None, None) => Err(EraseError::Journal(JournalError::Failed)),
             }
         });
@@ -198,7 +198,7 @@ impl Shared {
         &self,
         messages: &BTreeMap<u64, &Found>,
         degree: Degree,
-    ) -> Result<HashMap<u64, Result<u64, Unnoted>>, EraseError> {
+    ) -> Result<HashMap<u64, Result<u64, NoteError>>, EraseError> {
         let has_names = messages.values().any(|it| it.last.opcode == Opcode::RW);
         let names = has_names.then(|| NameWrites::read(&self.journal)).transpose();
         let mut names = names.map_err(FindError::Io)?.unwrap_or_default();
@@ -206,8 +206,8 @@ impl Shared {
         for firsts in firsts.chunks(NOTES_PER_COMMIT) {
             let mut drafts = Vec::new();
             let read = self.journal.each_piece(firsts, |first, piece| {
-                if let Some(name) = self.resting_name(&piece) {
-                    notes.insert(first, Err(Unnoted::Name(name)));
+                if let Some(name) = self.dependent_name(&piece) {
+                    notes.insert(first, Err(NoteError::Name(name)));
                 } else if let Some(found) = messages.get(&first) {
                     drafts.push((first, self.draft(found, &piece, &mut names, degree)));
                 }
@@ -223,21 +223,21 @@ impl Shared {
                     keys.into_iter().for_each(|key| self.state.forget(first, key));
                     Ok(recorded.index)
                 });
-                notes.insert(first, note.map_err(Unnoted::Journal));
+                notes.insert(first, note.map_err(NoteError::Journal));
             }
         }
         Ok(notes)
     }
 
     /// [NAM-5] The name that its owner would lose with this message.
-    fn resting_name(&self, piece: &Record) -> Option<String> {
+    fn dependent_name(&self, piece: &Record) -> Option<String> {
         let written = registrar::name_write(piece)?;
         let view = View::durable(self.state.rows().index());
-        let rests = match registrar::Record::read(&view, &written.name) {
-            Ok(kept) => written.is_taken(clock::now()) && kept.as_ref() == Some(&written),
+        let depends = match registrar::Record::read(&view, &written.name) {
+            Ok(stored) => written.is_taken(clock::now()) && stored.as_ref() == Some(&written),
             Err(_unreadable) => true,
         };
-        rests.then_some(written.name)
+        depends.then_some(written.name)
     }
 
     /// Removes from the index what an erased write made whose content is still there.
@@ -265,7 +265,7 @@ impl Shared {
         let mut erasure = Erasure { pieces: found.pieces.clone(), ..Erasure::default() };
         erasure.void = names.prepare_erasure(rows.index(), found.first(), piece);
         let id = found.last.message_id;
-        if let Some((caller, origin)) = known_write(found, piece) {
+        if let Some((caller, origin)) = claimed_write(found, piece) {
             erasure.write = Some(self.writes.hashes(&caller, &id, &origin));
         }
         // [ERA-6] Of each key that it wrote.
@@ -273,7 +273,7 @@ impl Shared {
         let event = store::erase(rows, piece);
         let (taken, removed) = event.map_or_else(Default::default, |(it, rows)| (Some(it), rows));
         erasure.state.extend(taken);
-        erasure.group = groups::remains(rows, piece);
+        erasure.group = groups::erasure_summary(rows, piece);
         let draft = Draft::erasure(degree, &found.last, erasure.to_text().as_bytes());
         let mut draft = draft.map_err(|_crypto| JournalError::Failed)?;
         draft.rows.extend(Rows::replay_erasure(&erasure));
@@ -284,7 +284,7 @@ impl Shared {
 }
 
 /// Caller and L_0 of a write that claims its id, while that may be sent again.
-fn known_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
+fn claimed_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
     let is_free = found.last.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
     let claims = found.last.entry_type == EntryType::OUTCOME && !is_free;
     let may_be_sent = writes::expiry(&found.last.message_id) >= clock::now();
@@ -403,42 +403,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_noted_is_destroyed_at_the_next_start_though_its_keys_stand_in_a_log() {
+    async fn a_restart_finishes_an_erasure_whose_keys_are_still_in_a_log_file() {
         // [ERA-1] [ERA-2] [ERA-3]
         let folder = tempfile::tempdir().unwrap();
         let Opened { eraser, .. } = open(folder.path());
-        let shared = &eraser.shared;
+        let inner = &eraser.inner;
         let seal = Digest([9; 32]);
         let note = Draft::note(EntryType::EXCHANGE, &[]).unwrap();
         let hidden = hide(b"cores", b"content", &seal).unwrap();
         let keys = hidden.keys.0;
         let draft = Draft { seal, hidden, opcode: Opcode::S, message_id: [3; 16], ..note };
-        shared.journal.record(draft).await.unwrap();
+        inner.journal.record(draft).await.unwrap();
         // Here the node dies: it is noted, and no key is destroyed.
-        let noting = Arc::clone(shared);
+        let noting = Arc::clone(inner);
         let noted = tokio::task::spawn_blocking(move || {
             noting.note_all(&[Named::Id([3; 16])], Degree::Redact).unwrap().remove(0).unwrap()
         });
         assert_eq!(noted.await.unwrap().note, 1);
-        shared.journal.close();
-        let is_there = |part: &[u8]| {
+        inner.journal.close();
+        let is_on_disk = |part: &[u8]| {
             let files = fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path());
             let has = |bytes: Vec<u8>| bytes.windows(part.len()).any(|window| window == part);
             files.map(|path| fs::read(path).unwrap()).any(has)
         };
-        assert!(is_there(&keys[..32]));
+        assert!(is_on_disk(&keys[..32]));
         let Opened { eraser, erased } = open(folder.path());
         assert_eq!(erased, [Pending { noted: 1, pieces: vec![0], degree: Degree::Redact }]);
         eraser.erase_again(&erased).await;
-        assert!(!is_there(&keys[..32]) && is_there(&keys[32..]));
-        let piece = eraser.shared.journal.piece(0).unwrap();
+        assert!(!is_on_disk(&keys[..32]) && is_on_disk(&keys[32..]));
+        let piece = eraser.inner.journal.piece(0).unwrap();
         assert_eq!(piece.hidden.content(&seal), None);
         assert_eq!(piece.hidden.cores(&seal).unwrap(), "cores");
         // Nothing is left to do, and no log is ended for it.
-        assert!(eraser.shared.journal.with_keys(&[0], Degree::Redact).unwrap().is_empty());
-        assert_eq!(Pending::all(eraser.shared.state.rows().index()).unwrap(), []);
+        assert!(eraser.inner.journal.with_keys(&[0], Degree::Redact).unwrap().is_empty());
+        assert_eq!(Pending::all(eraser.inner.state.rows().index()).unwrap(), []);
         let found =
-            eraser.shared.journal.find_messages(&[Named::Seal(seal)]).unwrap().remove(0).unwrap();
+            eraser.inner.journal.find_messages(&[Named::Seal(seal)]).unwrap().remove(0).unwrap();
         assert_eq!(found.noted, [(1, Degree::Redact)]);
     }
 }

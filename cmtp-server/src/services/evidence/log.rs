@@ -29,7 +29,7 @@ impl Service for LogService {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async move {
             let target = call.target.target().to_string();
-            let text = match target.rsplit_once(':').map(|(_, what)| what) {
+            let text = match target.rsplit_once(':').map(|(_, name)| name) {
                 Some("checkpoint") => self.checkpoint(call).await?,
                 Some("proof") => self.proof(call).await?,
                 _ => {
@@ -55,12 +55,12 @@ impl LogService {
         let covered = self.log.checkpoint().size;
         // What is not there is refused at once.
         wanted.is_some_and(|(_, index, _)| {
-            (covered + 1..=self.journal.written()).contains(&self.least(index))
+            (covered + 1..=self.journal.written()).contains(&self.min_size(index))
         })
     }
 
     /// How many entries a checkpoint must have to be over the one at `index`, or over all that there are where none is named.
-    fn least(&self, index: Option<u64>) -> u64 {
+    fn min_size(&self, index: Option<u64>) -> u64 {
         index.map_or_else(|| self.journal.written(), |index| index.saturating_add(1))
     }
 
@@ -97,13 +97,13 @@ impl LogService {
             Refusal::new(Status::BAD_REQUEST, detail)
         })?;
         // All that was answered when this was asked for has been written by now.
-        let (least, written) = (self.least(index), self.journal.written());
+        let (min_size, written) = (self.min_size(index), self.journal.written());
         // [LOG-8] What is not there is not waited for.
-        if least > written {
+        if min_size > written {
             let detail = format!("the journal has {written} entries, and none with that index");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
-        let covering = self.log.beyond(least.saturating_sub(1));
+        let covering = self.log.beyond(min_size.saturating_sub(1));
         let Ok(Some(tree)) = tokio::time::timeout(call.time_left, covering).await else {
             let detail = "no checkpoint is over this entry yet; ask again";
             return Err(Refusal::new(Status::NOT_FOUND, detail));
@@ -115,8 +115,8 @@ impl LogService {
         let entries = self.journal.clone();
         let entry = move || entries.entries(index, 1).map_err(LogError::from);
         let entry = blocking(entry).await?;
-        let is_it = |bytes| Entry::from_bytes(bytes).is_some_and(|entry| entry.seal == seal);
-        if !entry.first().is_some_and(is_it) {
+        let has_seal = |bytes| Entry::from_bytes(bytes).is_some_and(|entry| entry.seal == seal);
+        if !entry.first().is_some_and(has_seal) {
             let detail = format!("entry {index} has another F");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }

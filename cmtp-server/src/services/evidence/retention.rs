@@ -30,7 +30,7 @@ pub(crate) struct Retention {
     journal: Arc<Journal>,
     log: Arc<Log>,
     /// For the next checkpoint.
-    patience: Duration,
+    checkpoint_timeout: Duration,
     state: State,
     /// Files in which nothing is left to expire.
     swept: HashSet<u64>,
@@ -50,7 +50,13 @@ impl Retention {
         (log, interval): (Arc<Log>, Duration),
         state: State,
     ) -> Self {
-        Self { journal, log, patience: 2 * interval + LOOK, state, swept: HashSet::new() }
+        Self {
+            journal,
+            log,
+            checkpoint_timeout: 2 * interval + POLL_INTERVAL,
+            state,
+            swept: HashSet::new(),
+        }
     }
 
     /// Sweeps at once, then each hour and when the settings change; ends never.
@@ -61,24 +67,24 @@ impl Retention {
         loop {
             let (Rules { settings, clock_wait }, reading) = (rules(), read_clocks());
             // [RET-6] One wrong reading of the clock must not destroy anything.
-            let (now, begun) = (steady.advance(reading, clock_wait), reading.monotonic);
+            let (now, started) = (steady.advance(reading, clock_wait), reading.monotonic);
             let is_on = settings != RetentionSettings::default();
             // An ordinary start lags by about `clock_wait`.
             let is_far = reading.wall - now > micros(clock_wait).saturating_add(HOUR);
-            warn((is_on && is_far).then(|| jumped(reading.wall - now, clock_wait)));
+            warn((is_on && is_far).then(|| clock_jump_warning(reading.wall - now, clock_wait)));
             let is_due = last.is_none_or(|(by, at)| by != settings || now.abs_diff(at) >= HOUR);
             if is_due && is_on {
                 match self.sweep(settings, now).await {
                     Ok(()) => last = Some((settings, now)),
                     Err(error) => {
                         tracing::warn!(%error, "messages can't expire; tried again");
-                        sleep(AGAIN.max(begun.elapsed())).await;
+                        sleep(RETRY_DELAY.max(started.elapsed())).await;
                         continue;
                     }
                 }
             }
             // However much stays that has to be looked at again, callers have the disk half of the time.
-            sleep(LOOK.max(begun.elapsed())).await;
+            sleep(POLL_INTERVAL.max(started.elapsed())).await;
         }
     }
 
@@ -86,7 +92,8 @@ impl Retention {
     async fn start_clock(&self, wait: Duration) -> SteadyClock {
         let now = read_clocks();
         let before = now.wall.saturating_sub(micros(wait));
-        let entry = self.aside(move |journal| Ok(journal.follow().last_until(before)?)).await;
+        let entry =
+            self.run_blocking(move |journal| Ok(journal.follow().last_until(before)?)).await;
         // If the journal can't be read, nothing expires until `wait` has passed.
         SteadyClock::new(entry.map_or(0, |entry| entry.map_or(before, |it| it.time)), now)
     }
@@ -94,19 +101,21 @@ impl Retention {
     async fn sweep(&mut self, settings: RetentionSettings, now: u64) -> Result<(), RetentionError> {
         let mut sweep = Sweep::new(self.state.clone(), settings, now);
         let until = sweep.until();
-        let mut files = self.aside(move |journal| Ok(journal.files_until(until)?)).await?;
+        let mut files = self.run_blocking(move |journal| Ok(journal.files_until(until)?)).await?;
         files.retain(|first| !self.swept.contains(first));
         for first in files {
             let is_log = !self.journal.is_moved(first);
             // On a full disk the files before a log make the room that its move takes.
-            if is_log || sweep.has_much() {
+            if is_log || sweep.is_note_full() {
                 self.expire(sweep.take()).await?;
             }
             if is_log {
                 // [ERA-3] A quiet node may write to one log for years.
                 self.journal.have_moved(first).await?;
             }
-            sweep = self.aside(move |journal| sweep.read(journal, first).map(|()| sweep)).await?;
+            sweep = self
+                .run_blocking(move |journal| sweep.read(journal, first).map(|()| sweep))
+                .await?;
         }
         self.expire(sweep.take()).await?;
         self.swept.extend(sweep.swept);
@@ -122,25 +131,26 @@ impl Retention {
         let locked = loop {
             match self.journal.lock_records()? {
                 Some(locked) => break locked,
-                None => sleep(LOOK).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         };
         if !pieces.is_empty() {
-            let kept = self.state.rows().clone();
-            let losses =
-                self.aside(move |_| events.losses(&kept).map_err(RetentionError::Index)).await?;
+            let state_rows = self.state.rows().clone();
+            let losses = self
+                .run_blocking(move |_| events.losses(&state_rows).map_err(RetentionError::Index))
+                .await?;
             rows.extend(Rows::replay_expiry(&expiry));
             let note = Draft::note(EntryType::EXPIRED, expiry.to_string().as_bytes());
             let note = note.map_err(|_crypto| JournalError::Failed)?;
             // [RET-1] The entry MUST be durable before a key is destroyed.
             let noted = self.journal.record(Draft { rows, ..note }).await?.index;
             // An archive ends at the checkpoint, and has to say why keys are missing. On a full disk none comes.
-            let _late = timeout(self.patience, self.log.beyond(noted)).await;
+            let _late = timeout(self.checkpoint_timeout, self.log.beyond(noted)).await;
             tracing::info!(entries = pieces.len(), noted, "messages expire");
             losses.iter().for_each(|loss| loss.warn());
         }
         let index = Arc::clone(self.state.rows().index());
-        self.aside(move |journal| {
+        self.run_blocking(move |journal| {
             let _locked = locked;
             if !pieces.is_empty() {
                 destroy_keys(journal, &index, &pieces, Degree::Forget)?;
@@ -151,7 +161,7 @@ impl Retention {
     }
 
     /// Has another thread wait for the disk.
-    async fn aside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Journal) -> Result<T, RetentionError> + Send + 'static,
     ) -> Result<T, RetentionError> {
@@ -164,7 +174,7 @@ fn read_clocks() -> Reading {
 }
 
 /// The warning for a wall clock that is `ahead` microseconds ahead of retention.
-fn jumped(ahead: u64, wait: Duration) -> String {
+fn clock_jump_warning(ahead: u64, wait: Duration) -> String {
     format!(
         "the clock jumped ahead by about {}, or the node was down for that long; retention follows once the clock has run steadily \
          for {} (retention.clock-wait), so correct it now if it is wrong",
@@ -189,5 +199,5 @@ enum RetentionError {
 /// Microseconds.
 const HOUR: u64 = 3_600_000_000;
 /// Between two looks at clock, settings and lock.
-const LOOK: Duration = Duration::from_millis(500);
-const AGAIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ use cmtp_codec::{Fqmn, Layer, Link};
 use cmtp_spec::{EntryType, Opcode, Status, Step};
 
 /// Origin and serve layer of a write with this opcode that was done; `None` where the piece is anything else, or was erased.
-pub(crate) fn done(piece: &Record, opcode: Opcode) -> Option<(Layer, Layer)> {
+pub(crate) fn successful_write(piece: &Record, opcode: Opcode) -> Option<(Layer, Layer)> {
     let entry = &piece.entry;
     let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
     if !is_done || entry.opcode != opcode {

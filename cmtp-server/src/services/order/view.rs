@@ -11,26 +11,26 @@ use crate::refusal::Refusal;
 use crate::storage::index::Index;
 
 /// Rows that a batch is about to change; `None` removes one.
-pub(crate) type Pending = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+pub(crate) type PendingRows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Rows as they are for the next write.
 pub(crate) struct View<'a> {
     index: &'a Index,
-    pending: &'a Pending,
+    pending: &'a PendingRows,
     was_set_back: AtomicBool,
 }
 
 /// A row that was found: its key, the entry that made it where that is durable, and what it says.
-pub(crate) type Found = (Vec<u8>, Option<u64>, Vec<u8>);
+pub(crate) type FoundRow = (Vec<u8>, Option<u64>, Vec<u8>);
 
 impl<'a> View<'a> {
-    pub(crate) const fn new(index: &'a Index, pending: &'a Pending) -> Self {
+    pub(crate) const fn new(index: &'a Index, pending: &'a PendingRows) -> Self {
         Self { index, pending, was_set_back: AtomicBool::new(false) }
     }
 
     /// What is durable.
     pub(crate) const fn durable(index: &'a Index) -> Self {
-        Self::new(index, const { &Pending::new() })
+        Self::new(index, const { &PendingRows::new() })
     }
 
     /// Records that a value was taken for expired because the clock was set back after its write.
@@ -48,31 +48,36 @@ impl<'a> View<'a> {
         if let Some(changed) = self.pending.get(key) {
             return Ok(changed.clone());
         }
-        let kept = self.index.get(key).map_err(|error| unreadable(&error))?;
-        Ok(kept.map(|kept| kept.value))
+        let stored = self.index.get(key).map_err(|error| unreadable(&error))?;
+        Ok(stored.map(|stored| stored.value))
     }
 
     /// The first row whose key begins so.
-    pub(crate) fn first_of(&self, beginning: &[u8]) -> Result<Option<Found>, Refusal> {
-        self.first(beginning..&behind(beginning.to_vec()))
+    pub(crate) fn first_with_prefix(&self, prefix: &[u8]) -> Result<Option<FoundRow>, Refusal> {
+        self.first(prefix..&prefix_end(prefix.to_vec()))
     }
 
     /// The first row whose key is in `keys`.
-    pub(crate) fn first(&self, keys: Range<&[u8]>) -> Result<Option<Found>, Refusal> {
+    pub(crate) fn first(&self, keys: Range<&[u8]>) -> Result<Option<FoundRow>, Refusal> {
         if keys.is_empty() {
             return Ok(None);
         }
         let mut from = keys.start.to_vec();
         loop {
-            let kept = self.index.range(&from..keys.end, 1).map_err(|error| unreadable(&error))?;
-            let kept =
-                kept.into_iter().next().map(|(key, kept)| (key, Some(kept.entry), kept.value));
+            let stored =
+                self.index.range(&from..keys.end, 1).map_err(|error| unreadable(&error))?;
+            let stored = stored
+                .into_iter()
+                .next()
+                .map(|(key, stored)| (key, Some(stored.entry), stored.value));
             let mut pending = self
                 .pending
                 .range::<[u8], _>((Bound::Included(&from[..]), Bound::Excluded(keys.end)));
-            match (kept, pending.next()) {
-                (kept, None) => return Ok(kept),
-                (Some(kept), Some((changed, _))) if kept.0 < *changed => return Ok(Some(kept)),
+            match (stored, pending.next()) {
+                (stored, None) => return Ok(stored),
+                (Some(stored), Some((changed, _))) if stored.0 < *changed => {
+                    return Ok(Some(stored));
+                }
                 (_, Some((changed, Some(value)))) => {
                     return Ok(Some((changed.clone(), None, value.clone())));
                 }
@@ -86,14 +91,14 @@ impl<'a> View<'a> {
 }
 
 /// What follows all keys that begin so.
-pub(crate) fn behind(mut beginning: Vec<u8>) -> Vec<u8> {
-    while let Some(last) = beginning.pop() {
+pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
+    while let Some(last) = prefix.pop() {
         if last < u8::MAX {
-            beginning.push(last + 1);
+            prefix.push(last + 1);
             break;
         }
     }
-    beginning
+    prefix
 }
 
 /// The node's own fault, which it logs and doesn't tell.
@@ -109,12 +114,12 @@ mod tests {
     use crate::storage::index::Row;
 
     #[test]
-    fn what_a_batch_changes_covers_what_is_durable() {
+    fn pending_rows_shadow_durable_rows() {
         let index = Index::default();
         let row = |key: &[u8]| (7, Row { key: key.to_vec(), value: Some(b"old".to_vec()) });
         index.merge([row(b"a"), row(b"c"), row(b"d")], 8);
         let pending =
-            Pending::from([(b"a".to_vec(), None), (b"c".to_vec(), Some(b"new".to_vec()))]);
+            PendingRows::from([(b"a".to_vec(), None), (b"c".to_vec(), Some(b"new".to_vec()))]);
         let view = View::new(&index, &pending);
         let first = |from: &[u8], to: &[u8]| view.first(from..to).unwrap();
         assert_eq!(first(b"a", b"z"), Some((b"c".to_vec(), None, b"new".to_vec())));

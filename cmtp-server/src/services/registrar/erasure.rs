@@ -65,8 +65,8 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let keys: Option<Vec<Vec<u8>>> =
         index.get(&hint)?.and_then(|it| serde_json::from_slice(&it.value).ok());
     let mut rows = vec![Row { key: hint, value: None }];
-    let mut visit = |key: Vec<u8>, kept: Kept| {
-        if erasure.pieces.contains(&kept.entry) || erasure.void.contains(&kept.entry) {
+    let mut visit = |key: Vec<u8>, stored: Kept| {
+        if erasure.pieces.contains(&stored.entry) || erasure.void.contains(&stored.entry) {
             if let Some(name) = key.strip_prefix(&[NAMES]) {
                 let key = skeleton::key(&String::from_utf8_lossy(name));
                 rows.push(Row { key, value: None });
@@ -76,15 +76,15 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     };
     if let Some(keys) = keys {
         for key in keys {
-            if let Some(kept) = index.get(&key)? {
-                visit(key, kept);
+            if let Some(stored) = index.get(&key)? {
+                visit(key, stored);
             }
         }
     } else {
         // The erased write can't be read any more, and the index file may still have its rows.
         for row in index.all(NAMES).chain(index.all(OWNERS)) {
-            let (key, kept) = row?;
-            visit(key, kept);
+            let (key, stored) = row?;
+            visit(key, stored);
         }
     }
     Ok(rows)

@@ -5,7 +5,7 @@ use std::io;
 use unicode_security::UNICODE_VERSION;
 
 use crate::refusal::Refusal;
-use crate::services::order::{View, behind};
+use crate::services::order::{View, prefix_end};
 use crate::services::registrar::record::{NAMES, Record};
 use crate::services::registrar::skeleton::{SKELETONS, prefix};
 use crate::storage::index::{Index, Row};
@@ -13,7 +13,7 @@ use crate::storage::index::{Index, Row};
 /// Returns a name that is taken and looks like `name`.
 pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<String>, Refusal> {
     let prefix = prefix(name);
-    let (mut from, end) = (prefix.clone(), behind(prefix.clone()));
+    let (mut from, end) = (prefix.clone(), prefix_end(prefix.clone()));
     // Only expired names are skipped, and a skeleton gains at most one of those a year.
     while let Some((key, ..)) = view.first(&from..&end)? {
         let other = Record::read(view, &String::from_utf8_lossy(&key[prefix.len()..]))?;
@@ -29,16 +29,16 @@ pub(super) fn find(view: &View<'_>, name: &str, now: u64) -> Result<Option<Strin
 pub(crate) fn index_lookalikes(index: &Index) -> io::Result<()> {
     let (major, minor, patch) = UNICODE_VERSION;
     let version = format!("{major}.{minor}.{patch}").into_bytes();
-    if index.get(VERSION)?.is_some_and(|kept| kept.value == version) {
+    if index.get(VERSION)?.is_some_and(|stored| stored.value == version) {
         return Ok(());
     }
     for stale in index.all(SKELETONS) {
         index.change([Row { key: stale?.0, value: None }]);
     }
     for name in index.all(NAMES) {
-        let (_, kept) = name?;
+        let (_, stored) = name?;
         index.merge(
-            Record::parse(&kept.value).map(|it| (kept.entry, it.skeleton_row())),
+            Record::parse(&stored.value).map(|it| (stored.entry, it.skeleton_row())),
             index.next(),
         );
     }
@@ -62,7 +62,7 @@ mod tests {
     use crate::services::registrar::{erase, record, skeleton};
 
     #[test]
-    fn old_names_get_skeletons_that_go_with_their_erasure() {
+    fn old_names_get_skeletons_and_erasure_removes_them() {
         // [NAM-7]
         let name = Record {
             name: "paypal.mcom".to_owned(),

@@ -26,7 +26,7 @@ impl Names {
 
     /// Returns the configured names and their targets.
     pub(crate) fn configured(&self) -> impl Iterator<Item = (&str, &Fqmn)> {
-        self.configured.iter().map(|(name, stands_for)| (name.as_str(), stands_for))
+        self.configured.iter().map(|(name, maps_to)| (name.as_str(), maps_to))
     }
 
     /// Returns a configured name that looks like `name`.
@@ -91,8 +91,8 @@ impl Names {
         let not_found = |detail: String| Refusal::new(Status::NOT_FOUND, detail);
         let missing = || not_found(format!("this node knows no name {name}; {SPELLING}"));
         // [NAM-4] Configured names take precedence.
-        let stands_for = match self.configured.get(&name) {
-            Some(stands_for) => stands_for.clone(),
+        let maps_to = match self.configured.get(&name) {
+            Some(maps_to) => maps_to.clone(),
             None => self.registered.find(&name)?.and_then(|it| it.target).ok_or_else(missing)?,
         };
         // [PRC-9] A node MUST NOT resolve the same name twice, nor more than `resolve-max` times.
@@ -101,7 +101,7 @@ impl Names {
             return Err(Refusal::new(Status::LOOP_DETECTED, detail));
         }
         let tail: Vec<&str> = tail.iter().map(String::as_str).collect();
-        let resolved = stands_for
+        let resolved = maps_to
             .extended(&tail)
             .map_err(|error| not_found(format!("what {name} stands for is no target: {error}")))?;
         // [PRC-8] If the origin's target is a read, the result MUST also be a read (405).

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::clock::on_calendar;
 use crate::refusal::Refusal;
-use crate::services::order::{View, done};
+use crate::services::order::{View, successful_write};
 use crate::services::registrar::skeleton;
 use crate::services::service::Reply;
 use crate::storage::index::Row;
@@ -31,7 +31,7 @@ pub(crate) struct Record {
 
 /// The JSON form of a [`Record`].
 #[derive(Deserialize, Serialize)]
-struct Written {
+struct RecordJson {
     name: String,
     owner: String,
     target: Option<String>,
@@ -47,7 +47,7 @@ impl Record {
     }
 
     pub(crate) fn parse(value: &[u8]) -> Option<Self> {
-        let Written { name, owner, target, since, by, until } =
+        let RecordJson { name, owner, target, since, by, until } =
             serde_json::from_slice(value).ok()?;
         let micros =
             |text: String| u64::try_from(text.parse::<Timestamp>().ok()?.as_microsecond()).ok();
@@ -62,7 +62,7 @@ impl Record {
     }
 
     /// Whether the name resolves.
-    pub(crate) const fn is_in_force(&self, now: u64) -> bool {
+    pub(crate) const fn is_active(&self, now: u64) -> bool {
         self.target.is_some() && now < self.until
     }
 
@@ -73,7 +73,7 @@ impl Record {
 
     pub(crate) fn json(&self) -> Value {
         let time = |at: u64| on_calendar(at).unwrap_or(Timestamp::MAX).to_string();
-        json!(Written {
+        json!(RecordJson {
             name: self.name.clone(),
             owner: self.owner.to_string(),
             target: self.target.as_ref().map(|it| it.target().to_owned()),
@@ -91,7 +91,7 @@ impl Record {
     /// former owners are not removed.
     pub(crate) fn rows(&self) -> Vec<Row> {
         let name = Row { key: row(&self.name), value: Some(self.value()) };
-        let key = [&names_of(&self.owner)[..], self.name.as_bytes()].concat();
+        let key = [&owner_prefix(&self.owner)[..], self.name.as_bytes()].concat();
         vec![name, Row { key, value: Some(Vec::new()) }, self.skeleton_row()]
     }
 
@@ -109,7 +109,7 @@ impl Record {
 
 /// Decodes the record that a journaled Registrar write produced. The response contains all of it.
 pub(crate) fn name_write(piece: &journal::Record) -> Option<Record> {
-    let (_, serve) = done(piece, Opcode::RW)?;
+    let (_, serve) = successful_write(piece, Opcode::RW)?;
     Record::parse(serve.data()?)
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn row(name: &str) -> Vec<u8> {
 }
 
 /// Returns the prefix of the rows that list an owner's names.
-pub(crate) fn names_of(owner: &PublicKey) -> Vec<u8> {
+pub(crate) fn owner_prefix(owner: &PublicKey) -> Vec<u8> {
     [&[OWNERS], &owner.0[..]].concat()
 }
 

@@ -52,8 +52,8 @@ pub(super) fn check(name: &str) -> Result<(), String> {
         return Err("it has no dot".to_owned());
     }
     if !name.split('.').all(is_label) {
-        let why = "between dots stand small letters, digits and hyphens (other letters as xn--…; cmtp name does that)";
-        return Err(why.to_owned());
+        let reason = "between dots stand small letters, digits and hyphens (other letters as xn--…; cmtp name does that)";
+        return Err(reason.to_owned());
     }
     Ok(())
 }
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_a_domain_name_as_the_wire_has_it() {
+    fn a_name_must_be_a_lower_case_ascii_domain_name() {
         // [NAM-6]
         for good in ["helloworld.mcom", "a.b", "xn--mnchen-3ya.mcom", "1-2.x"] {
             assert_eq!(check(good), Ok(()), "{good}");
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_has_the_letters_of_one_script() {
+    fn a_label_must_not_mix_scripts() {
         // [NAM-7] As people write them; clients make A-labels of them.
         let checked = |text: &str| check_letters(&idna::domain_to_ascii(text).unwrap_or_default());
         for good in

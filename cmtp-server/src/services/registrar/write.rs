@@ -13,16 +13,16 @@ use crate::services::registrar::spelling::{check, check_letters};
 use crate::services::service::Call;
 
 /// A write that registers, transfers, renews or releases a name.
-struct Change {
+struct NameCommand {
     name: String,
-    wanted: Wanted,
+    action: Action,
     caller: PublicKey,
     message: Uuid,
     /// A name in the node's configuration that looks like this one.
     configured_lookalike: Option<String>,
 }
 
-enum Wanted {
+enum Action {
     /// Registers the name and maps it to this target.
     Register(Fqmn),
     /// Transfers the name to this owner.
@@ -35,20 +35,20 @@ impl Names {
     /// Parses a write to the Registrar.
     pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         self.check_write(call.target)?;
-        Ok(Box::new(Change::read(call, self)?))
+        Ok(Box::new(NameCommand::read(call, self)?))
     }
 }
 
-impl Change {
+impl NameCommand {
     /// Parses `0xRW:VERB:NAME…`.
     fn read(call: &Call<'_>, names: &Names) -> Result<Self, Refusal> {
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
         let usage = || bad(USAGE.to_owned());
         let mut parts = call.target.target().splitn(4, ':').skip(1);
         let (verb, name, rest) = (parts.next(), parts.next().ok_or_else(usage)?, parts.next());
-        let wanted = match (verb, rest) {
+        let action = match (verb, rest) {
             (Some("register"), Some(target)) => {
-                check(name).map_err(|why| unfit(name, &why))?;
+                check(name).map_err(|reason| invalid_name(name, &reason))?;
                 let target = Fqmn::parse_target(target).map_err(|error| bad(error.to_string()))?;
                 if target.is_write() {
                     return Err(bad(format!(
@@ -56,20 +56,20 @@ impl Change {
                         target.target()
                     )));
                 }
-                Wanted::Register(target)
+                Action::Register(target)
             }
             (Some("transfer"), Some(to)) => {
                 let to = format!("did:key:{}", to.trim_start_matches("did:key:"));
-                Wanted::Transfer(to.parse().map_err(|_not_a_did| bad(format!("{to} is no DID")))?)
+                Action::Transfer(to.parse().map_err(|_not_a_did| bad(format!("{to} is no DID")))?)
             }
-            (Some("renew"), None) => Wanted::Renew,
-            (Some("release"), None) => Wanted::Release,
+            (Some("renew"), None) => Action::Renew,
+            (Some("release"), None) => Action::Release,
             _ => return Err(usage()),
         };
         let message = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
         Ok(Self {
             name: name.to_owned(),
-            wanted,
+            action,
             caller: call.caller,
             message: Uuid::from_bytes(message),
             configured_lookalike: names.configured_lookalike(name).map(str::to_owned),
@@ -78,17 +78,17 @@ impl Change {
 
     /// [NAM-7] Rejects a free name that people would confuse with one that is in use.
     fn check_distinct(&self, view: &View<'_>, now: u64) -> Result<(), Refusal> {
-        check_letters(&self.name).map_err(|why| unfit(&self.name, &why))?;
+        check_letters(&self.name).map_err(|reason| invalid_name(&self.name, &reason))?;
         let other = match (&self.configured_lookalike, lookalikes::find(view, &self.name, now)?) {
             (Some(name), _) => format!("{name}, a name of this node's operator"),
             (None, Some(name)) => format!("the registered name {name}"),
             (None, None) => return Ok(()),
         };
-        Err(unfit(&self.name, &format!("it looks like {other}; choose another")))
+        Err(invalid_name(&self.name, &format!("it looks like {other}; choose another")))
     }
 
     /// Returns the current record if the caller owns the name, including during the grace period.
-    fn own(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
+    fn require_owner(&self, before: Option<Record>, now: u64) -> Result<Record, Refusal> {
         let before = before.filter(|it| it.is_taken(now)).ok_or_else(|| {
             Refusal::new(Status::NOT_FOUND, format!("nobody has the name {}", self.name))
         })?;
@@ -96,12 +96,12 @@ impl Change {
     }
 }
 
-impl Command for Change {
+impl Command for NameCommand {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
         let before = Record::read(view, &self.name)?;
         let until = now.saturating_add(PERIOD);
-        let (status, after) = match &self.wanted {
-            Wanted::Register(target) => match before.filter(|it| it.is_taken(now)) {
+        let (status, after) = match &self.action {
+            Action::Register(target) => match before.filter(|it| it.is_taken(now)) {
                 // [NAM-1] First come, first served.
                 Some(before) if before.owner != self.caller => return Err(taken(&before)),
                 Some(before) => {
@@ -115,19 +115,21 @@ impl Command for Change {
                     (Status::CREATED, Record { name, owner, target, since: now, by, until })
                 }
             },
-            Wanted::Transfer(to) => {
-                let before = self.own(before, now)?;
+            Action::Transfer(to) => {
+                let before = self.require_owner(before, now)?;
                 (Status::OK, Record { owner: *to, since: now, by: self.message, ..before })
             }
-            Wanted::Renew => (Status::OK, Record { until, ..self.own(before, now)? }),
-            Wanted::Release => (Status::OK, Record { target: None, ..self.own(before, now)? }),
+            Action::Renew => (Status::OK, Record { until, ..self.require_owner(before, now)? }),
+            Action::Release => {
+                (Status::OK, Record { target: None, ..self.require_owner(before, now)? })
+            }
         };
         Ok(Decision { reply: after.reply(status), rows: after.rows() })
     }
 }
 
-fn unfit(name: &str, why: &str) -> Refusal {
-    Refusal::new(Status::BAD_REQUEST, format!("{name} can't be a name: {why}"))
+fn invalid_name(name: &str, reason: &str) -> Refusal {
+    Refusal::new(Status::BAD_REQUEST, format!("{name} can't be a name: {reason}"))
 }
 
 /// [NAM-2] Returns the error that tells a caller who owns the name, since when, and by which
@@ -151,9 +153,9 @@ mod tests {
 
     /// Returns whether the registration succeeds.
     fn register(index: &Index, name: &str, caller: u8, now: u64) -> bool {
-        let change = Change {
+        let change = NameCommand {
             name: name.to_owned(),
-            wanted: Wanted::Register(Fqmn::parse_target("0xS:echo").unwrap()),
+            action: Action::Register(Fqmn::parse_target("0xS:echo").unwrap()),
             caller: NodeKeys::from_seed(&[caller; 32]).unwrap().public(),
             message: Uuid::nil(),
             configured_lookalike: None,
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_its_owners_for_a_while_behind_its_end() {
+    fn an_expired_name_is_reserved_for_its_owner_during_the_grace_period() {
         // [NAM-3]
         let index = Index::default();
         let register = |caller, now| register(&index, "a.mcom", caller, now);

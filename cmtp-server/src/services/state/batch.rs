@@ -15,7 +15,7 @@ use crate::services::state::rows::Rows;
 use crate::services::state::values::Values;
 use crate::services::state::version::{TTL, Value};
 use crate::services::state::write::{Write, check};
-use crate::services::state::written::{BATCH, Done, New};
+use crate::services::state::written::{BATCH, BatchResponse, KeyVersion};
 
 /// A set of writes that succeed or fail together.
 pub(crate) struct Batch {
@@ -33,8 +33,9 @@ impl Batch {
             return Err(bad("each value of a batch has a ttl of its own"));
         }
         let body = call.origin.data().map_or(&[][..], |body| body);
-        if body.len() > BYTES {
-            let detail = format!("a batch has at most {BYTES} bytes, and this one {}", body.len());
+        if body.len() > MAX_BODY_BYTES {
+            let detail =
+                format!("a batch has at most {MAX_BODY_BYTES} bytes, and this one {}", body.len());
             return Err(Refusal::new(Status::BODY_TOO_LARGE, detail));
         }
         let parsed = batch::parse(call.target, body).map_err(|error| bad(error.to_string()))?;
@@ -55,9 +56,9 @@ impl Command for Batch {
             })?;
             rows.push(Rows::written(&written));
             let target = format!("{}:{}", Opcode::S, written.key);
-            keys.push(New { target, version: written.version });
+            keys.push(KeyVersion { target, version: written.version });
         }
-        let body = serde_json::to_string(&Done { keys }).unwrap_or_default();
+        let body = serde_json::to_string(&BatchResponse { keys }).unwrap_or_default();
         let mut reply = Reply::ok("application/json", body);
         // [STT-8] This field lets readers of the journal tell a batch from a single write.
         reply.fields.extend(Field::new(VERB, BATCH));
@@ -71,7 +72,7 @@ impl Command for Batch {
     fn recorded(&self, entry: u64) {
         for Write { key, value, .. } in &self.writes {
             if let Some(value) = value {
-                self.values.keep(entry, key.clone(), value.clone());
+                self.values.insert(entry, key.clone(), value.clone());
             }
         }
     }
@@ -90,4 +91,4 @@ fn bad(detail: impl Into<String>) -> Refusal {
 }
 
 /// Maximum body size of a batch in bytes. Reading one key makes the node read the whole body.
-const BYTES: usize = 4 << 20;
+const MAX_BODY_BYTES: usize = 4 << 20;

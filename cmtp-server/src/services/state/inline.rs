@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::refusal::Refusal;
 use crate::services::fields::text;
 use crate::services::service::Call;
-use crate::services::state::list::{Inline, Line};
+use crate::services::state::list::{Inline, ListRow};
 use crate::services::state::values::Values;
 use crate::share::pot::Portion;
 
@@ -27,10 +27,10 @@ impl Inline {
 /// [EVT-10] Adds values to the rows if the request includes them, within the size, memory and time
 /// limits.
 pub(super) async fn add_values(
-    lines: &mut [Line],
+    rows: &mut [ListRow],
     values: &Values,
     call: &Call<'_>,
-    room: &mut Portion<'_>,
+    budget: &mut Portion<'_>,
 ) -> Result<(), Refusal> {
     match text(call.origin, INCLUDE)? {
         None => return Ok(()),
@@ -42,19 +42,19 @@ pub(super) async fn add_values(
     }
     // [LIM-10] The rows stay in memory while values are read. If the budget is exhausted, the
     // caller has to fetch the values separately.
-    if room.take(lines.iter().map(|line| line.target.len() as u64 + ROW_BYTES).sum()).is_err() {
+    if budget.take(rows.iter().map(|row| row.target.len() as u64 + ROW_BYTES).sum()).is_err() {
         return Ok(());
     }
     let (mut left, deadline) = (PAGE_BYTES, Instant::now() + PAGE_TIME);
-    for line in lines {
-        let Some(size) = line.size.filter(|size| *size <= left.min(VALUE_BYTES)) else { continue };
-        if Instant::now() > deadline || room.take(2 * size).is_err() {
+    for row in rows {
+        let Some(size) = row.size.filter(|size| *size <= left.min(VALUE_BYTES)) else { continue };
+        if Instant::now() > deadline || budget.take(2 * size).is_err() {
             break;
         }
         left -= size;
-        let key = line.target.split_once(':').map_or("", |(_, key)| key).to_owned();
-        let value = values.read(line.entry, key, Some(room.account())).await?;
-        line.value = value.map(|value| Inline::new(&value.data));
+        let key = row.target.split_once(':').map_or("", |(_, key)| key).to_owned();
+        let value = values.read(row.entry, key, Some(budget.account())).await?;
+        row.value = value.map(|value| Inline::new(&value.data));
     }
     Ok(())
 }

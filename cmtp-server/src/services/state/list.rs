@@ -8,10 +8,10 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, VERB, number, text};
 use crate::services::iam::standing::Standing;
-use crate::services::order::{View, behind, key};
+use crate::services::order::{View, key, prefix_end};
 use crate::services::service::{Call, Reply};
 use crate::services::state::cursor;
-use crate::services::state::rows::{Held, Rows, Version, key_of, rows_of};
+use crate::services::state::rows::{KeyState, Rows, Version, key_of, key_prefix};
 
 /// The verb of a State read that requests a listing instead of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +25,14 @@ pub(crate) enum Verb {
 /// A page of rows.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Page {
-    pub(super) keys: Vec<Line>,
+    pub(super) keys: Vec<ListRow>,
     /// The value of the `after` field that fetches the next page, or `None` on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Line {
+pub(super) struct ListRow {
     pub(super) target: String,
     version: u64,
     time: Option<String>,
@@ -73,27 +73,27 @@ impl Verb {
 /// Returns a page of the keys below the target that the caller may read.
 pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Page, Refusal> {
     let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
-    let below = rows_of(&format!("{}:", key(call.target)));
+    let below = key_prefix(&format!("{}:", key(call.target)));
     let below = below.strip_suffix(&[0]).unwrap_or(&below);
-    let end = behind(below.to_vec());
+    let end = prefix_end(below.to_vec());
     let after = text(call.origin, AFTER)?.unwrap_or(call.target.target());
     let mut last = cursor::position(rows, call, after)?;
     let mut page = Page::default();
     // Hidden and removed keys cost as much as listed ones.
-    for _ in 0..LOOKS {
-        let from = behind(rows_of(&last));
+    for _ in 0..MAX_SCANNED {
+        let from = prefix_end(key_prefix(&last));
         let row = view.first(from.as_slice().max(below)..&end)?;
         let Some(key) = row.and_then(|(row, ..)| key_of(&row)) else { return Ok(page) };
         let target = format!("{}:{key}", Opcode::S);
         // [STT-5] Each key is authorized as if it were the target.
-        if let Held::Value(version) = rows.held(&view, &key, now)?
+        if let KeyState::Value(version) = rows.key_state(&view, &key, now)?
             && Fqmn::parse_target(&target).is_ok_and(|it| standing.may(&it))
         {
             if page.keys.len() == limit {
                 page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());
                 return Ok(page);
             }
-            page.keys.push(Line::new(target, version));
+            page.keys.push(ListRow::new(target, version));
         }
         last = key;
     }
@@ -114,7 +114,8 @@ pub(super) fn history(rows: &Rows, call: &Call<'_>) -> Result<Reply, Refusal> {
     let is_all = found.len() <= limit;
     found.truncate(limit);
     page.next = found.last().filter(|_| !is_all).map(|it| it.version.to_string());
-    page.keys = found.into_iter().map(|it| Line::new(format!("{}:{key}", Opcode::S), it)).collect();
+    page.keys =
+        found.into_iter().map(|it| ListRow::new(format!("{}:{key}", Opcode::S), it)).collect();
     Ok(page.reply())
 }
 
@@ -132,14 +133,14 @@ impl Page {
     }
 }
 
-impl Line {
-    fn new(target: String, Version { version, entry, made }: Version) -> Self {
-        let expires = made.expires.and_then(clock::text_of);
+impl ListRow {
+    fn new(target: String, Version { version, entry, info }: Version) -> Self {
+        let expires = info.expires.and_then(clock::text_of);
         Self {
             target,
             version,
-            time: clock::text_of(made.time),
-            size: made.size,
+            time: clock::text_of(info.time),
+            size: info.size,
             expires,
             value: None,
             entry,
@@ -152,4 +153,4 @@ const LIMIT: &str = "limit";
 /// Maximum number of rows in a page.
 const PAGE: u64 = 1000;
 /// Maximum number of keys examined for one page.
-const LOOKS: usize = 10_000;
+const MAX_SCANNED: usize = 10_000;

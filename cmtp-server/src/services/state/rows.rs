@@ -11,8 +11,8 @@ use cmtp_spec::Status;
 use crate::node_keys::{NodeKeys, keyed_hash};
 use crate::refusal::Refusal;
 use crate::services::fields::number;
-use crate::services::order::{Setbacks, View, behind};
-use crate::services::state::version::{Made, TTL};
+use crate::services::order::{Setbacks, View, prefix_end};
+use crate::services::state::version::{TTL, VersionInfo};
 use crate::services::state::written::{Written, written};
 use crate::storage::index::{Index, Row};
 
@@ -27,9 +27,9 @@ pub(crate) struct Rows {
 
 /// The current state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Held {
+pub(crate) enum KeyState {
     /// The key was never written.
-    Nothing,
+    Absent,
     Value(Version),
     /// This version was a removal, or its value has expired.
     Removed(u64),
@@ -43,7 +43,7 @@ pub(crate) struct Version {
     pub(crate) version: u64,
     /// The journal entry that contains the value, or 0 until the write is durable.
     pub(crate) entry: u64,
-    pub(crate) made: Made,
+    pub(crate) info: VersionInfo,
 }
 
 impl Rows {
@@ -69,7 +69,7 @@ impl Rows {
     /// [STT-4] Whether a version is a value whose `ttl` has not run out. Both reads and writes use
     /// this check.
     pub(super) fn is_live(&self, view: &View<'_>, version: &Version, now: u64) -> bool {
-        let Made { size, time, expires } = version.made;
+        let VersionInfo { size, time, expires } = version.info;
         let Some(expires) = expires else { return size.is_some() };
         if size.is_none() || now >= expires {
             return false;
@@ -84,16 +84,21 @@ impl Rows {
     }
 
     /// Returns the state of `key` at `now`.
-    pub(crate) fn held(&self, view: &View<'_>, key: &str, now: u64) -> Result<Held, Refusal> {
-        let newest = view.first_of(&rows_of(key))?;
+    pub(crate) fn key_state(
+        &self,
+        view: &View<'_>,
+        key: &str,
+        now: u64,
+    ) -> Result<KeyState, Refusal> {
+        let newest = view.first_with_prefix(&key_prefix(key))?;
         let newest = newest.and_then(|(row, entry, value)| Version::read(&row, entry, &value));
-        Ok(match (self.gone(view, key)?, newest) {
-            (Some((version, held)), newest) if newest.is_none_or(|it| it.version <= version) => {
-                held
+        Ok(match (self.tombstone(view, key)?, newest) {
+            (Some((version, state)), newest) if newest.is_none_or(|it| it.version <= version) => {
+                state
             }
-            (_, Some(version)) if self.is_live(view, &version, now) => Held::Value(version),
-            (_, Some(Version { version, .. })) => Held::Removed(version),
-            (_, None) => Held::Nothing,
+            (_, Some(version)) if self.is_live(view, &version, now) => KeyState::Value(version),
+            (_, Some(Version { version, .. })) => KeyState::Removed(version),
+            (_, None) => KeyState::Absent,
         })
     }
 
@@ -105,36 +110,40 @@ impl Rows {
         before: Option<u64>,
         max: usize,
     ) -> Result<Vec<Version>, Refusal> {
-        let (all, mut found) = (rows_of(key), Vec::new());
-        let end = behind(all.clone());
+        let (all, mut found) = (key_prefix(key), Vec::new());
+        let end = prefix_end(all.clone());
         let mut from =
-            before.map_or_else(|| all.clone(), |it| behind(with_version(all.clone(), it)));
+            before.map_or_else(|| all.clone(), |it| prefix_end(with_version(all.clone(), it)));
         while found.len() < max
             && let Some((row, entry, value)) = view.first(&from..&end)?
         {
             found.extend(Version::read(&row, entry, &value));
-            from = behind(row);
+            from = prefix_end(row);
         }
         Ok(found)
     }
 
     /// Returns the newest version of `key` whose write was erased, or expired as the last write.
     pub(crate) fn erased(&self, view: &View<'_>, key: &str) -> Result<Option<u64>, Refusal> {
-        Ok(self.gone(view, key)?.map(|(version, _)| version))
+        Ok(self.tombstone(view, key)?.map(|(version, _)| version))
     }
 
     /// Like [`Self::erased`], but also returns the resulting state of the key.
-    fn gone(&self, view: &View<'_>, key: &str) -> Result<Option<(u64, Held)>, Refusal> {
+    fn tombstone(&self, view: &View<'_>, key: &str) -> Result<Option<(u64, KeyState)>, Refusal> {
         // Most nodes never erase anything, so avoid computing the hash.
-        if view.first_of(&[ERASED])?.is_none() {
+        if view.first_with_prefix(&[ERASED])?.is_none() {
             return Ok(None);
         }
-        let newest = view.first_of(&erased(&self.hash(key)))?;
+        let newest = view.first_with_prefix(&erased(&self.hash(key)))?;
         Ok(newest.and_then(|(row, _, value)| {
             let version = version_of(&row)?;
             Some((
                 version,
-                if value == EXPIRED { Held::Removed(version) } else { Held::Erased(version) },
+                if value == EXPIRED {
+                    KeyState::Removed(version)
+                } else {
+                    KeyState::Erased(version)
+                },
             ))
         }))
     }
@@ -146,7 +155,7 @@ impl Rows {
         key: &str,
         version: u64,
     ) -> Result<Option<u64>, Refusal> {
-        let row = view.first_of(&with_version(erased(&self.hash(key)), version))?;
+        let row = view.first_with_prefix(&with_version(erased(&self.hash(key)), version))?;
         Ok(row.and_then(|(_, entry, _)| entry))
     }
 
@@ -156,11 +165,11 @@ impl Rows {
     }
 
     /// Returns the index row for a write.
-    pub(crate) fn written(Written { key, version, made, .. }: &Written) -> Row {
-        let Made { size, time, expires } = made;
+    pub(crate) fn written(Written { key, version, info, .. }: &Written) -> Row {
+        let VersionInfo { size, time, expires } = info;
         let numbers = [*time, size.unwrap_or(REMOVED), expires.unwrap_or(NEVER)];
         let value = numbers.map(u64::to_be_bytes).concat();
-        Row { key: with_version(rows_of(key), *version), value: Some(value) }
+        Row { key: with_version(key_prefix(key), *version), value: Some(value) }
     }
 
     /// Returns the index rows of an entry during journal replay.
@@ -183,25 +192,25 @@ impl Rows {
 
     /// Returns the change that removes an erased write, and with it the key name, from the index.
     pub(crate) fn erase(Written { key, version, .. }: &Written) -> Row {
-        Row { key: with_version(rows_of(key), *version), value: None }
+        Row { key: with_version(key_prefix(key), *version), value: None }
     }
 }
 
 impl Version {
     fn read(row: &[u8], entry: Option<u64>, value: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(u64::from_be_bytes(*value.get(8 * at..)?.first_chunk()?));
-        let made = Made {
+        let info = VersionInfo {
             time: number(0)?,
             size: number(1).filter(|size| *size != REMOVED),
             expires: number(2).filter(|expires| *expires != NEVER),
         };
-        Some(Self { version: version_of(row)?, entry: entry.unwrap_or_default(), made })
+        Some(Self { version: version_of(row)?, entry: entry.unwrap_or_default(), info })
     }
 }
 
 /// Returns the row prefix of all versions of `key`. Keys contain no zero byte, so no prefix matches
 /// the rows of another key.
-pub(crate) fn rows_of(key: &str) -> Vec<u8> {
+pub(crate) fn key_prefix(key: &str) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 10);
     row.push(VERSIONS);
     row.extend(key.as_bytes());

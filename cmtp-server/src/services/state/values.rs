@@ -16,17 +16,17 @@ use crate::storage::journal::Follower;
 /// Reads values from the journal entries that wrote them, through a cache.
 pub(crate) struct Values {
     journal: Follower,
-    recent: Cache<Place, Value, Bytewise>,
+    recent: Cache<CacheKey, Value, ByteWeighter>,
 }
 
 /// A journal entry and one key that it wrote. A batch writes several keys.
-type Place = (u64, String);
+type CacheKey = (u64, String);
 
 #[derive(Clone)]
-struct Bytewise;
+struct ByteWeighter;
 
-impl Weighter<Place, Value> for Bytewise {
-    fn weight(&self, (_, key): &Place, value: &Value) -> u64 {
+impl Weighter<CacheKey, Value> for ByteWeighter {
+    fn weight(&self, (_, key): &CacheKey, value: &Value) -> u64 {
         let content_type = value.content_type.as_ref().map_or(0, Bytes::len);
         (key.len() + value.data.len() + content_type) as u64 + OVERHEAD
     }
@@ -34,7 +34,7 @@ impl Weighter<Place, Value> for Bytewise {
 
 impl Values {
     pub(crate) fn new(journal: Follower) -> Self {
-        Self { journal, recent: Cache::with_weighter(VALUES, RECENT, Bytewise) }
+        Self { journal, recent: Cache::with_weighter(EXPECTED_VALUES, CACHE_BYTES, ByteWeighter) }
     }
 
     /// Returns the value that `entry` wrote to `key`, or `None` if it was erased.
@@ -44,8 +44,8 @@ impl Values {
         key: String,
         reader: Option<&Arc<Account>>,
     ) -> Result<Option<Value>, Refusal> {
-        let place = (entry, key);
-        if let Some(value) = self.recent.get(&place) {
+        let cache_key = (entry, key);
+        if let Some(value) = self.recent.get(&cache_key) {
             return Ok(Some(value));
         }
         let all = self
@@ -57,16 +57,16 @@ impl Values {
         // A caller that reads one key of a batch is likely to read the others next.
         for Written { key, value, .. } in all {
             let Some(value) = value else { continue };
-            if key == place.1 {
+            if key == cache_key.1 {
                 wanted = Some(value.clone());
             }
-            self.keep(entry, key, value);
+            self.insert(entry, key, value);
         }
         Ok(wanted)
     }
 
     /// Caches a value that is likely to be read soon.
-    pub(crate) fn keep(&self, entry: u64, key: String, value: Value) {
+    pub(crate) fn insert(&self, entry: u64, key: String, value: Value) {
         self.recent.insert((entry, key), value);
     }
 
@@ -76,8 +76,8 @@ impl Values {
 }
 
 /// Capacity of the cache in bytes.
-const RECENT: u64 = 32 << 20;
+const CACHE_BYTES: u64 = 32 << 20;
 /// Estimated number of cached values.
-const VALUES: usize = 10_000;
+const EXPECTED_VALUES: usize = 10_000;
 /// Approximate overhead per cached value, in bytes.
 const OVERHEAD: u64 = 100;

@@ -13,7 +13,7 @@ pub(crate) struct Value {
 
 /// Metadata of one version of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Made {
+pub(crate) struct VersionInfo {
     /// Size of the value in bytes, or `None` for a removal.
     pub(crate) size: Option<u64>,
     /// Time of the write, in microseconds since 1970.
@@ -31,7 +31,7 @@ impl Value {
     }
 }
 
-impl Made {
+impl VersionInfo {
     /// Describes a write of `size` bytes at `time` that expires after `ttl` seconds. A write
     /// without a size is a removal.
     pub(crate) fn new(size: Option<u64>, ttl: Option<u64>, time: u64) -> Self {

@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::services::order::{Command, Decision, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
-use crate::services::state::rows::{Held, Rows, ttl};
+use crate::services::state::rows::{KeyState, Rows, ttl};
 use crate::services::state::values::Values;
 use crate::services::state::version::{TTL, Value};
 use crate::services::state::written::Written;
@@ -39,12 +39,12 @@ impl Write {
         view: &View<'_>,
         now: u64,
     ) -> Result<(Written, bool), Refusal> {
-        let (version, is_new) = match rows.held(view, &self.key, now)? {
-            Held::Nothing => (0, true),
-            Held::Value(before) => (before.version, false),
+        let (version, is_new) = match rows.key_state(view, &self.key, now)? {
+            KeyState::Absent => (0, true),
+            KeyState::Value(before) => (before.version, false),
             // [ERA-6] Version numbers continue, so a reader of the erased version cannot mistake
             // the next one for it.
-            Held::Removed(version) | Held::Erased(version) => (version, true),
+            KeyState::Removed(version) | KeyState::Erased(version) => (version, true),
         };
         if is_new && self.value.is_none() {
             let detail = format!("nothing is kept at 0xSW:{}", self.key);
@@ -88,7 +88,7 @@ impl Command for Put {
     fn recorded(&self, entry: u64) {
         let Write { key, value, .. } = &self.write;
         if let Some(value) = value {
-            self.values.keep(entry, key.clone(), value.clone());
+            self.values.insert(entry, key.clone(), value.clone());
         }
     }
 }

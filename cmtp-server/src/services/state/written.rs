@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
 use crate::services::fields::{VERB, number, text};
-use crate::services::order::{done, key};
-use crate::services::state::version::{Made, TTL, Value};
+use crate::services::order::{key, successful_write};
+use crate::services::state::version::{TTL, Value, VersionInfo};
 
 /// The result of a write to one key.
 pub(crate) struct Written {
@@ -18,31 +18,31 @@ pub(crate) struct Written {
     pub(crate) version: u64,
     /// `None` for a removal.
     pub(crate) value: Option<Value>,
-    pub(crate) made: Made,
+    pub(crate) info: VersionInfo,
 }
 
 /// The keys that one journal entry wrote.
-pub(crate) enum Writes {
+pub(crate) enum RecordedWrite {
     One(Written),
     Batch(Vec<Written>),
 }
 
 /// The response body of a batch.
 #[derive(Deserialize, Serialize)]
-pub(super) struct Done {
-    pub(super) keys: Vec<New>,
+pub(super) struct BatchResponse {
+    pub(super) keys: Vec<KeyVersion>,
 }
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct New {
+pub(super) struct KeyVersion {
     pub(super) target: String,
     pub(super) version: u64,
 }
 
-impl Writes {
+impl RecordedWrite {
     /// Decodes a State write. Returns `None` if `piece` is anything else, or was erased.
     pub(crate) fn read(piece: &Record) -> Option<Self> {
-        let (origin, serve) = done(piece, Opcode::SW)?;
+        let (origin, serve) = successful_write(piece, Opcode::SW)?;
         let target = Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?;
         // [STT-8] Check the serve layer, because older nodes ignored the origin's `verb`.
         match is_batch(&serve) {
@@ -54,9 +54,9 @@ impl Writes {
 
 /// Returns the keys that `piece` wrote: none if it is not a State write, or was erased.
 pub(crate) fn written(piece: &Record) -> Vec<Written> {
-    match Writes::read(piece) {
-        Some(Writes::One(written)) => vec![written],
-        Some(Writes::Batch(written)) => written,
+    match RecordedWrite::read(piece) {
+        Some(RecordedWrite::One(written)) => vec![written],
+        Some(RecordedWrite::Batch(written)) => written,
         None => Vec::new(),
     }
 }
@@ -70,7 +70,7 @@ impl Written {
         time: u64,
     ) -> Self {
         let size = value.as_ref().map(|value| value.data.len() as u64);
-        Self { key, version, value, made: Made::new(size, ttl, time) }
+        Self { key, version, value, info: VersionInfo::new(size, ttl, time) }
     }
 }
 
@@ -97,8 +97,8 @@ fn read_one(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Written> {
 /// Returns the keys that a successful batch wrote.
 fn read_batch(target: &Fqmn, origin: &Layer, serve: &Layer) -> Option<Vec<Written>> {
     let writes = batch::parse_recorded(target, origin.data()?).ok()?;
-    let Done { keys } = serde_json::from_slice(serve.data()?).ok()?;
-    let written = writes.into_iter().zip(keys).map(|(write, New { version, .. })| {
+    let BatchResponse { keys } = serde_json::from_slice(serve.data()?).ok()?;
+    let written = writes.into_iter().zip(keys).map(|(write, KeyVersion { version, .. })| {
         let BatchWrite { target, value, content_type, ttl, .. } = write;
         let value = value.map(|data| Value { data, content_type });
         Written::new(key(&target), version, value, ttl, serve.time)

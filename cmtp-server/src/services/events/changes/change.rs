@@ -13,7 +13,7 @@ use crate::services::events::line;
 use crate::services::events::recent::Decoded;
 use crate::services::iam::standing::StreamRights;
 use crate::services::registrar;
-use crate::services::state::{Writes, Written};
+use crate::services::state::{RecordedWrite, Written};
 
 /// The changes of one journal entry, without their values.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ pub(super) struct Write {
 struct Change {
     target: String,
     /// The other members of its JSON object.
-    about: Value,
+    details: Value,
 }
 
 impl Write {
@@ -59,15 +59,17 @@ impl Write {
         };
         line["sequence"] = json!(entry);
         line["time"] = json!(text_of(self.time));
-        Some(line::ended(&line))
+        Some(line::terminated(&line))
     }
 }
 
 impl Decoded for Write {
     fn decode(piece: &Record) -> Self {
-        let (is_batch, changes) = match Writes::read(piece) {
-            Some(Writes::One(written)) => (false, vec![Change::of_key(&written)]),
-            Some(Writes::Batch(written)) => (true, written.iter().map(Change::of_key).collect()),
+        let (is_batch, changes) = match RecordedWrite::read(piece) {
+            Some(RecordedWrite::One(written)) => (false, vec![Change::of_key(&written)]),
+            Some(RecordedWrite::Batch(written)) => {
+                (true, written.iter().map(Change::of_key).collect())
+            }
             None => (false, registrar::name_write(piece).iter().map(Change::of_name).collect()),
         };
         let is_erased = is_erasure(&piece.entry)
@@ -76,25 +78,25 @@ impl Decoded for Write {
     }
 
     fn weight(&self) -> usize {
-        self.targets().map(|target| target.len() + ABOUT).sum()
+        self.targets().map(|target| target.len() + DETAILS_BYTES).sum()
     }
 }
 
 impl Change {
     fn of_key(written: &Written) -> Self {
-        let mut about = json!({ "version": written.version, "size": written.made.size });
-        if let Some(expires) = written.made.expires.and_then(text_of) {
-            about["expires"] = json!(expires);
+        let mut details = json!({ "version": written.version, "size": written.info.size });
+        if let Some(expires) = written.info.expires.and_then(text_of) {
+            details["expires"] = json!(expires);
         }
-        Self { target: format!("{}:{}", Opcode::S, written.key), about }
+        Self { target: format!("{}:{}", Opcode::S, written.key), details }
     }
 
     fn of_name(record: &registrar::Record) -> Self {
-        Self { target: format!("{}:{}", Opcode::R, record.name), about: record.json() }
+        Self { target: format!("{}:{}", Opcode::R, record.name), details: record.json() }
     }
 
     fn json(&self) -> Value {
-        let mut json = self.about.clone();
+        let mut json = self.details.clone();
         json["changed"] = json!(self.target);
         json
     }
@@ -107,4 +109,4 @@ pub(super) fn is_erasure(entry: &Entry) -> bool {
 }
 
 /// Bytes of a change's JSON object in memory, about.
-const ABOUT: usize = 512;
+const DETAILS_BYTES: usize = 512;

@@ -4,24 +4,24 @@ use cmtp_codec::journal::Record;
 use cmtp_spec::{Opcode, Status};
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::Beginning;
-use crate::services::events::groups::effect::{Extent, Said};
+use crate::services::events::beginning::StartPoint;
+use crate::services::events::groups::effect::{Extent, GroupAction};
 use crate::services::events::groups::progress::GroupId;
-use crate::services::events::groups::{Groups, OUT};
+use crate::services::events::groups::{Groups, MAX_IN_FLIGHT};
 use crate::services::fields::{number, text};
-use crate::services::order::{Command, Decision, View, done};
+use crate::services::order::{Command, Decision, View, successful_write};
 use crate::services::service::{Call, Reply};
 
 /// What a member says of events, or where the group is to go on.
-pub(in crate::services::events) struct Change {
+pub(in crate::services::events) struct GroupCommand {
     groups: Groups,
     group: GroupId,
-    said: Said,
+    action: GroupAction,
     /// The highest event that the group's members had got when the write arrived.
     delivered: u64,
 }
 
-impl Change {
+impl GroupCommand {
     /// Reads a write with the field `verb`.
     pub(in crate::services::events) fn read(
         groups: &Groups,
@@ -37,22 +37,23 @@ impl Change {
                 bad("events are numbers and ranges, such as 3,5-9: at least one and at most 1000")
             })
         };
-        let said = match verb {
-            "ack" => Said::Ack(events()?),
-            "nack" => Said::Nack(events()?, number(call.origin, DELAY)?.unwrap_or_default()),
-            "bury" => Said::Bury(events()?),
-            "start" => Said::Start(events()?),
+        let action = match verb {
+            "ack" => GroupAction::Ack(events()?),
+            "nack" => GroupAction::Nack(events()?, number(call.origin, DELAY)?.unwrap_or_default()),
+            "bury" => GroupAction::Bury(events()?),
+            "start" => GroupAction::Start(events()?),
             "seek" => {
-                let to = Beginning::read(call.origin, TO)?.filter(|to| *to != Beginning::Number(0));
+                let to =
+                    StartPoint::read(call.origin, TO)?.filter(|to| *to != StartPoint::Number(0));
                 let to =
                     to.ok_or_else(|| bad("to says which event comes next: its number, or a time"))?;
                 let last = groups
                     .store
                     .last(&View::durable(groups.store.rows().index()), &group.channel)?;
-                Said::Seek(groups.store.begin(&group.channel, last, to)?)
+                GroupAction::Seek(groups.store.resolve_start(&group.channel, last, to)?)
             }
             "remove" => match groups.registry.members(&group) {
-                0 => Said::Remove,
+                0 => GroupAction::Remove,
                 // [GRP-11] A member would create the group again, and start from the first event.
                 members => {
                     let detail = format!("the group has members ({members}); stop them first");
@@ -64,30 +65,32 @@ impl Change {
             }
         };
         let delivered = groups.registry.claims(&group, |claims| claims.delivered);
-        Ok(Self { groups: groups.clone(), group, said, delivered })
+        Ok(Self { groups: groups.clone(), group, action, delivered })
     }
 }
 
-impl Command for Change {
+impl Command for GroupCommand {
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal> {
         let last = self.groups.store.last(view, &self.group.channel)?;
         let expired = self.groups.store.expired(view, &self.group.channel)?;
-        let made = self.said.make(
+        let effect = self.action.effect(
             &self.group,
             view,
             Extent { expired, last, delivered: self.delivered },
         )?;
-        let delay = if let Said::Nack(_, delay) = self.said { delay } else { 0 };
-        let rows = self.group.changed(&made, not_before(now, delay));
-        let body = serde_json::to_string(&made).unwrap_or_default();
+        let delay = if let GroupAction::Nack(_, delay) = self.action { delay } else { 0 };
+        let rows = self.group.changed(&effect, not_before(now, delay));
+        let body = serde_json::to_string(&effect).unwrap_or_default();
         Ok(Decision { reply: Reply::ok("application/json", body), rows })
     }
 
     fn recorded(&self, _entry: u64) {
-        self.groups.registry.claims(&self.group, |claims| match &self.said {
-            Said::Ack(events) | Said::Nack(events, _) | Said::Bury(events) => claims.settle(events),
-            Said::Start(events) => claims.start(events),
-            Said::Seek(_) | Said::Remove => claims.seek(),
+        self.groups.registry.claims(&self.group, |claims| match &self.action {
+            GroupAction::Ack(events) | GroupAction::Nack(events, _) | GroupAction::Bury(events) => {
+                claims.settle(events)
+            }
+            GroupAction::Start(events) => claims.start(events),
+            GroupAction::Seek(_) | GroupAction::Remove => claims.seek(),
         });
         self.groups.store.changed(&self.group.channel);
     }
@@ -95,7 +98,7 @@ impl Command for Change {
 
 /// Why an event was buried.
 pub(super) fn reason(piece: &Record) -> Option<String> {
-    let (origin, _) = done(piece, Opcode::EW)?;
+    let (origin, _) = successful_write(piece, Opcode::EW)?;
     text(&origin, REASON).ok().flatten().map(str::to_owned)
 }
 
@@ -109,7 +112,7 @@ fn numbers(text: &str) -> Option<Vec<u64>> {
     for part in text.split(',') {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
         let (from, to) = (from.trim().parse::<u64>().ok()?, to.trim().parse::<u64>().ok()?);
-        if from == 0 || from > to || to - from >= (OUT - found.len()) as u64 {
+        if from == 0 || from > to || to - from >= (MAX_IN_FLIGHT - found.len()) as u64 {
             return None;
         }
         found.extend(from..=to);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use crate::services::events::groups::OUT;
+use crate::services::events::groups::MAX_IN_FLIGHT;
 
 /// The claims of one group.
 #[derive(Default)]
@@ -20,9 +20,9 @@ pub(super) struct Claims {
 
 /// A member, and the number of events that it may hold.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seat {
+pub(super) struct Membership {
     member: u64,
-    at_once: usize,
+    concurrency: usize,
 }
 
 /// The deliveries of an event that ended without a response.
@@ -48,14 +48,14 @@ struct Claim {
 }
 
 impl Claims {
-    pub(super) const fn join(&mut self, at_once: usize) -> Seat {
+    pub(super) const fn join(&mut self, concurrency: usize) -> Membership {
         self.joined += 1;
-        Seat { member: self.joined, at_once }
+        Membership { member: self.joined, concurrency }
     }
 
     /// [GRP-3] Frees the events of a member.
-    pub(super) fn leave(&mut self, seat: Seat) {
-        for (sequence, claim) in self.held.extract_if(.., |_, it| it.member == seat.member) {
+    pub(super) fn leave(&mut self, membership: Membership) {
+        for (sequence, claim) in self.held.extract_if(.., |_, it| it.member == membership.member) {
             // [GRP-8]
             let lost = self.lost.entry(sequence).or_default();
             lost.count = lost.count.saturating_add(1);
@@ -64,13 +64,20 @@ impl Claims {
     }
 
     /// How many more events a member may get.
-    pub(super) fn free(&self, seat: Seat) -> usize {
-        let own = self.current().filter(|it| it.member == seat.member).count();
-        seat.at_once.saturating_sub(own).min(OUT.saturating_sub(self.out()))
+    pub(super) fn free(&self, membership: Membership) -> usize {
+        let own = self.current().filter(|it| it.member == membership.member).count();
+        membership
+            .concurrency
+            .saturating_sub(own)
+            .min(MAX_IN_FLIGHT.saturating_sub(self.in_flight()))
     }
 
     /// Claims an event for a member. Returns `None` if it is held, or has changed since [`Claims::take_changes`].
-    pub(super) fn claim(&mut self, Seat { member, .. }: Seat, sequence: u64) -> Option<Lost> {
+    pub(super) fn claim(
+        &mut self,
+        Membership { member, .. }: Membership,
+        sequence: u64,
+    ) -> Option<Lost> {
         let is_held = |claim: &Claim| !claim.is_before_seek || claim.member != member;
         if self.held.get(&sequence).is_some_and(is_held) || self.changes.contains(sequence) {
             return None;
@@ -96,7 +103,7 @@ impl Claims {
         if let Changes::Events(changed) = &mut self.changes {
             changed.extend(events);
             // Members can't settle this many between two reads of the queue.
-            if changed.len() > 2 * OUT {
+            if changed.len() > 2 * MAX_IN_FLIGHT {
                 self.changes = Changes::All;
             }
         }
@@ -120,7 +127,7 @@ impl Claims {
     }
 
     /// How many events the members hold.
-    pub(super) fn out(&self) -> usize {
+    pub(super) fn in_flight(&self) -> usize {
         self.current().count()
     }
 
@@ -172,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn a_settled_event_is_not_claimed_until_the_queue_knows() {
+    fn a_settled_event_cannot_be_claimed_until_the_queue_is_updated() {
         let mut claims = Claims::default();
-        let seat = claims.join(1);
+        let membership = claims.join(1);
         claims.settle(&[1]);
-        assert_eq!(claims.claim(seat, 1), None);
+        assert_eq!(claims.claim(membership, 1), None);
         assert_eq!(claims.take_changes(), Changes::Events([1].into()));
-        assert_eq!(claims.claim(seat, 1), NEW);
+        assert_eq!(claims.claim(membership, 1), NEW);
     }
 
     #[test]

@@ -9,10 +9,10 @@ use crate::clock::{self, micros};
 use crate::refusal::Refusal;
 use crate::services::events::beginning::time_of;
 use crate::services::events::groups::change::DELAY;
-use crate::services::events::groups::progress::{GroupId, WAITING, Waiting};
+use crate::services::events::groups::progress::{GroupId, UnfinishedEvent, WAITING};
 use crate::services::events::store::EventStore;
 use crate::services::fields::number;
-use crate::services::order::{done, unreadable};
+use crate::services::order::{successful_write, unreadable};
 
 /// The time of the queues, in microseconds of the monotonic clock.
 pub(super) fn now() -> u64 {
@@ -24,7 +24,7 @@ pub(super) fn now() -> u64 {
 pub(super) fn convert(
     store: &EventStore,
     group: &GroupId,
-    events: &mut [Waiting],
+    events: &mut [UnfinishedEvent],
 ) -> Result<(), Refusal> {
     let (wall, now) = (clock::now(), now());
     // The events of one write are usually neighbours.
@@ -61,7 +61,7 @@ fn longest_wait(
     }
     // Entry times never decrease, so after a setback they are later than their writes. They serve only if the request is erased.
     let requested = || {
-        let (origin, _) = done(&store.journal().piece(entry).ok()?, Opcode::EW)?;
+        let (origin, _) = successful_write(&store.journal().piece(entry).ok()?, Opcode::EW)?;
         Some(micros(Duration::from_secs(number(&origin, DELAY).ok()??)))
     };
     let delay = requested().unwrap_or_else(|| not_before.saturating_sub(recorded));

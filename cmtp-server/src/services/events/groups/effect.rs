@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
-use crate::services::events::groups::OUT;
-use crate::services::events::groups::expiry::Lapse;
+use crate::services::events::groups::MAX_IN_FLIGHT;
+use crate::services::events::groups::expiry::ExpiredRuns;
 use crate::services::events::groups::progress::{
-    ALL, Counts, DEAD, GroupId, Made, SKIPPED, WAITING, first_of,
+    ALL, Counts, DEAD, GroupEffect, GroupId, SKIPPED, WAITING, run_start,
 };
 use crate::services::order::View;
 
 /// A write to a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum GroupAction {
     /// They are done.
     Ack(Vec<u64>),
     /// They are to be given again, after so many seconds.
@@ -44,19 +44,19 @@ pub(super) struct Extent {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventState {
     /// Unfinished, and handed back this often.
-    Waiting(u32),
+    Unfinished(u32),
     Dead,
     Done,
 }
 
-impl Said {
+impl GroupAction {
     /// The write's effect on a group.
-    pub(super) fn make(
+    pub(super) fn effect(
         &self,
         group: &GroupId,
         view: &View<'_>,
         Extent { expired, last, delivered }: Extent,
-    ) -> Result<Made, Refusal> {
+    ) -> Result<GroupEffect, Refusal> {
         let progress = group.progress(view, expired)?;
         let mut counts = progress.counts.map_or_else(|| group.count(view), Ok)?;
         let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);
@@ -69,35 +69,35 @@ impl Said {
             Self::Start(_) => &[][..],
             Self::Ack(events) | Self::Nack(events, _) | Self::Bury(events) => events,
         };
-        if let Some(unborn) = events.iter().find(|it| **it > last) {
-            return Err(bad(format!("event {unborn} is not published yet")));
+        if let Some(unpublished) = events.iter().find(|it| **it > last) {
+            return Err(bad(format!("event {unpublished} is not published yet")));
         }
         // [GRP-2] An event this far ahead was delivered before a seek, and is to be delivered again.
         let before = progress.position;
-        let near = before + OUT as u64;
+        let near = before + MAX_IN_FLIGHT as u64;
         let events = &events[..events.partition_point(|it| *it <= near.max(delivered))];
         let position = before.max(events.last().copied().unwrap_or_default());
         let acknowledged = if matches!(self, Self::Ack(_)) { events } else { &[] };
-        let lapse = Lapse::find(group, view, &progress, expired)?;
-        let mut made = Made { position, ..lapse.record(&mut counts, acknowledged) };
+        let expired_runs = ExpiredRuns::find(group, view, &progress, expired)?;
+        let mut effect = GroupEffect { position, ..expired_runs.record(&mut counts, acknowledged) };
         // [GRP-7] The events that the position passes stay unfinished. One run stores them all.
-        made.waiting.extend((before + 1..=position.min(near)).map(|sequence| (sequence, 0)));
-        made.skipped.extend((position > before).then_some((position, Some(before + 1))));
+        effect.waiting.extend((before + 1..=position.min(near)).map(|sequence| (sequence, 0)));
+        effect.skipped.extend((position > before).then_some((position, Some(before + 1))));
         counts.waiting += position - before;
         // After a seek, the position passes dead letters again, which makes them ordinary events.
         let mut revived = BTreeSet::new();
         group.each(view, DEAD, before + 1..=position, |sequence, _| revived.extend([sequence]))?;
         counts.dead = counts.dead.saturating_sub(revived.len() as u64);
         for &sequence in events {
-            made.waiting.remove(&sequence);
+            effect.waiting.remove(&sequence);
             let has_no_row = sequence > before && !revived.remove(&sequence);
             let state = match sequence > expired {
-                true => take(group, view, &mut made, sequence)?,
+                true => take(group, view, &mut effect, sequence)?,
                 false => dead_or_done(group, view, sequence)?,
             };
             let tries = match state {
                 EventState::Done => continue,
-                EventState::Waiting(tries) => {
+                EventState::Unfinished(tries) => {
                     counts.waiting = counts.waiting.saturating_sub(1);
                     Some(tries.saturating_add(1))
                 }
@@ -109,41 +109,41 @@ impl Said {
             match self {
                 Self::Nack(..) => {
                     // A dead letter begins anew.
-                    made.waiting.insert(sequence, tries.unwrap_or(0));
+                    effect.waiting.insert(sequence, tries.unwrap_or(0));
                     counts.waiting += 1;
                 }
                 Self::Bury(_) => {
-                    made.dead.insert(sequence, tries.unwrap_or(1));
+                    effect.dead.insert(sequence, tries.unwrap_or(1));
                     counts.dead += 1;
                 }
-                _ => made.finished.extend((!has_no_row).then_some(sequence)),
+                _ => effect.finished.extend((!has_no_row).then_some(sequence)),
             }
         }
         // An event outside the runs gets a row of its own, which replaces the dead letter's.
         for sequence in revived {
-            take(group, view, &mut made, sequence)?;
-            made.waiting.insert(sequence, 0);
+            take(group, view, &mut effect, sequence)?;
+            effect.waiting.insert(sequence, 0);
         }
         // Runs after the old position had no rows to remove.
-        made.skipped.retain(|last, first| first.is_some() || *last <= before);
-        made.finished.sort_unstable();
-        Ok(Made { counts: Some(counts), ..made })
+        effect.skipped.retain(|last, first| first.is_some() || *last <= before);
+        effect.finished.sort_unstable();
+        Ok(GroupEffect { counts: Some(counts), ..effect })
     }
 }
 
 /// Moves a group to the event `to`, and forgets its unfinished events.
-fn seek(group: &GroupId, view: &View<'_>, to: u64, counts: Counts) -> Result<Made, Refusal> {
+fn seek(group: &GroupId, view: &View<'_>, to: u64, counts: Counts) -> Result<GroupEffect, Refusal> {
     let counts = Some(Counts { dead: counts.dead, ..Counts::default() });
-    let mut made = Made { position: to - 1, counts, ..Made::default() };
-    group.each(view, WAITING, ALL, |sequence, _| made.finished.push(sequence))?;
+    let mut effect = GroupEffect { position: to - 1, counts, ..GroupEffect::default() };
+    group.each(view, WAITING, ALL, |sequence, _| effect.finished.push(sequence))?;
     group.each(view, SKIPPED, ALL, |last, value| {
         // [GRP-7] The events of a run have no rows, so replay does not need them named.
-        let room = NAMED_MAX.saturating_sub(made.finished.len());
-        made.finished.extend((first_of(value, last)..=last).take(room));
-        made.skipped.insert(last, None);
+        let remaining = MAX_LISTED_EVENTS.saturating_sub(effect.finished.len());
+        effect.finished.extend((run_start(value, last)..=last).take(remaining));
+        effect.skipped.insert(last, None);
     })?;
-    made.finished.sort_unstable();
-    Ok(made)
+    effect.finished.sort_unstable();
+    Ok(effect)
 }
 
 /// [GRP-11] Deletes a group. If it has too many dead letters for one write, this only discards the first of them.
@@ -152,45 +152,48 @@ fn remove(
     view: &View<'_>,
     position: Option<u64>,
     counts: Counts,
-) -> Result<Made, Refusal> {
+) -> Result<GroupEffect, Refusal> {
     let detail = || format!("the channel {} has no group {}", group.channel, group.name);
     let position = position.ok_or_else(|| Refusal::new(Status::NOT_FOUND, detail()))?;
     let mut dead = Vec::new();
     while let Some(letter) = group.next_dead(view, dead.last().map_or(0, |last| last + 1))? {
-        if dead.len() == NAMED_MAX {
-            let left = counts.dead.saturating_sub(NAMED_MAX as u64);
+        if dead.len() == MAX_LISTED_EVENTS {
+            let left = counts.dead.saturating_sub(MAX_LISTED_EVENTS as u64);
             let counts = Some(Counts { dead: left, ..counts });
-            return Ok(Made { position, finished: dead, counts, ..Made::default() });
+            return Ok(GroupEffect { position, finished: dead, counts, ..GroupEffect::default() });
         }
         dead.push(letter);
     }
-    let mut made = Made { removed: true, ..seek(group, view, 1, Counts::default())? };
-    made.finished.append(&mut dead);
-    made.finished.sort_unstable();
-    made.finished.dedup();
-    Ok(made)
+    let mut effect = GroupEffect { removed: true, ..seek(group, view, 1, Counts::default())? };
+    effect.finished.append(&mut dead);
+    effect.finished.sort_unstable();
+    effect.finished.dedup();
+    Ok(effect)
 }
 
 /// The state of an event. If it is in a skipped run, this takes it out. Each event may be taken only once.
 fn take(
     group: &GroupId,
     view: &View<'_>,
-    made: &mut Made,
+    effect: &mut GroupEffect,
     sequence: u64,
 ) -> Result<EventState, Refusal> {
     // This write's own change of a run comes before the stored run.
-    let changed = made.skipped.range(sequence..).find_map(|(last, first)| Some(((*first)?, *last)));
+    let changed =
+        effect.skipped.range(sequence..).find_map(|(last, first)| Some(((*first)?, *last)));
     let run = match changed.filter(|(first, _)| *first <= sequence) {
         Some(run) => Some(run),
         None => group.run_of(view, sequence)?,
     };
     if let Some((first, last)) = run {
-        made.skipped.insert(last, (sequence < last).then_some(sequence + 1));
-        made.skipped.extend((first < sequence).then(|| (sequence - 1, Some(first))));
-        return Ok(EventState::Waiting(0));
+        effect.skipped.insert(last, (sequence < last).then_some(sequence + 1));
+        effect.skipped.extend((first < sequence).then(|| (sequence - 1, Some(first))));
+        return Ok(EventState::Unfinished(0));
     }
     if let Some(row) = view.get(&group.row(WAITING, sequence))? {
-        return Ok(EventState::Waiting(row.first_chunk().map_or(0, |it| u32::from_be_bytes(*it))));
+        return Ok(EventState::Unfinished(
+            row.first_chunk().map_or(0, |it| u32::from_be_bytes(*it)),
+        ));
     }
     dead_or_done(group, view, sequence)
 }
@@ -201,7 +204,7 @@ fn dead_or_done(group: &GroupId, view: &View<'_>, sequence: u64) -> Result<Event
 }
 
 /// Skipped events, or dead letters, that one response names at most.
-const NAMED_MAX: usize = 10 * OUT;
+const MAX_LISTED_EVENTS: usize = 10 * MAX_IN_FLIGHT;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -219,53 +222,60 @@ mod tests {
     }
 
     /// Applies a write as a replay does, from its response.
-    fn write(index: &Index, said: &Said, extent: Extent) -> Made {
+    fn write(index: &Index, action: &GroupAction, extent: Extent) -> GroupEffect {
         let group = GroupId::nameless(Digest::ZERO);
-        let made = said.make(&group, &View::durable(index), extent).unwrap();
-        let made = serde_json::from_str(&serde_json::to_string(&made).unwrap()).unwrap();
-        index.merge(group.changed(&made, 0).into_iter().map(|row| (0, row)), 1);
-        made
+        let effect = action.effect(&group, &View::durable(index), extent).unwrap();
+        let effect = serde_json::from_str(&serde_json::to_string(&effect).unwrap()).unwrap();
+        index.merge(group.changed(&effect, 0).into_iter().map(|row| (0, row)), 1);
+        effect
     }
 
     #[test]
-    fn a_group_knows_what_is_left_to_do() {
+    fn a_group_tracks_its_unfinished_events() {
         // [GRP-2]
         let (index, last) = (Index::default(), 5_000);
-        let place = GroupId::nameless(Digest::ZERO);
-        let say = |said: Said| {
-            let made = said.make(&place, &View::durable(&index), until(last)).unwrap();
-            let rows = place.changed(&made, 7);
+        let group = GroupId::nameless(Digest::ZERO);
+        let apply = |action: GroupAction| {
+            let effect = action.effect(&group, &View::durable(&index), until(last)).unwrap();
+            let rows = group.changed(&effect, 7);
             index.merge(rows.into_iter().map(|row| (0, row)), 1);
-            let left = place.unfinished(&index, 1..=last, 4).unwrap();
+            let left = group.unfinished(&index, 1..=last, 4).unwrap();
             left.iter().map(|it| (it.sequence, it.tries)).collect::<Vec<_>>()
         };
-        assert_eq!(say(Said::Ack(vec![1, 3])), [(2, 0), (4, 0), (5, 0), (6, 0)]);
-        assert_eq!(say(Said::Nack(vec![2, 4], 0)), [(2, 1), (4, 1), (5, 0), (6, 0)]);
-        assert_eq!(say(Said::Bury(vec![2])), [(4, 1), (5, 0), (6, 0), (7, 0)]);
+        assert_eq!(apply(GroupAction::Ack(vec![1, 3])), [(2, 0), (4, 0), (5, 0), (6, 0)]);
+        assert_eq!(apply(GroupAction::Nack(vec![2, 4], 0)), [(2, 1), (4, 1), (5, 0), (6, 0)]);
+        assert_eq!(apply(GroupAction::Bury(vec![2])), [(4, 1), (5, 0), (6, 0), (7, 0)]);
         // What is done stays done, whatever comes late.
-        assert_eq!(say(Said::Nack(vec![1], 0)), [(4, 1), (5, 0), (6, 0), (7, 0)]);
-        assert_eq!(place.dead(&index, 0, 9).unwrap().len(), 1);
-        assert_eq!(say(Said::Nack(vec![2], 0)), [(2, 0), (4, 1), (5, 0), (6, 0)]);
-        assert_eq!(say(Said::Seek(3_000)), [(3_000, 0), (3_001, 0), (3_002, 0), (3_003, 0)]);
+        assert_eq!(apply(GroupAction::Nack(vec![1], 0)), [(4, 1), (5, 0), (6, 0), (7, 0)]);
+        assert_eq!(group.dead(&index, 0, 9).unwrap().len(), 1);
+        assert_eq!(apply(GroupAction::Nack(vec![2], 0)), [(2, 0), (4, 1), (5, 0), (6, 0)]);
+        assert_eq!(
+            apply(GroupAction::Seek(3_000)),
+            [(3_000, 0), (3_001, 0), (3_002, 0), (3_003, 0)]
+        );
         // Whoever was at work when the group was set back says what became of that, too.
-        assert_eq!(say(Said::Seek(1)), [(1, 0), (2, 0), (3, 0), (4, 0)]);
-        assert_eq!(say(Said::Ack(vec![1, 3_000])), [(2, 0), (3, 0), (4, 0), (5, 0)]);
-        let unborn = Said::Ack(vec![5_001]).make(&place, &View::durable(&index), until(last));
-        assert!(unborn.unwrap_err().detail.contains("not published yet"));
+        assert_eq!(apply(GroupAction::Seek(1)), [(1, 0), (2, 0), (3, 0), (4, 0)]);
+        assert_eq!(apply(GroupAction::Ack(vec![1, 3_000])), [(2, 0), (3, 0), (4, 0), (5, 0)]);
+        let unpublished =
+            GroupAction::Ack(vec![5_001]).effect(&group, &View::durable(&index), until(last));
+        assert!(unpublished.unwrap_err().detail.contains("not published yet"));
     }
 
     #[test]
     fn a_long_skip_takes_one_row_and_a_short_response() {
         // [GRP-2] [GRP-7]
         let (index, group) = (Index::default(), GroupId::nameless(Digest::ZERO));
-        let far = Said::Ack(vec![1_000_000]);
+        let far = GroupAction::Ack(vec![1_000_000]);
         assert_eq!(write(&index, &far, until(1_000_000)).position, 0);
-        let made = write(&index, &far, Extent { delivered: 1_000_000, ..until(1_000_000) });
-        assert_eq!((made.waiting.len(), made.counts.unwrap().waiting), (1_000, 999_999));
-        assert_eq!(group.changed(&made, 0).len(), 2);
+        let effect = write(&index, &far, Extent { delivered: 1_000_000, ..until(1_000_000) });
+        assert_eq!((effect.waiting.len(), effect.counts.unwrap().waiting), (1_000, 999_999));
+        assert_eq!(group.changed(&effect, 0).len(), 2);
         let left = group.unfinished(&index, 999_999..=1_000_000, 9).unwrap();
         assert_eq!(left.iter().map(|it| it.sequence).collect::<Vec<_>>(), [999_999]);
-        assert_eq!(write(&index, &Said::Seek(1), until(1_000_000)).finished.len(), NAMED_MAX);
+        assert_eq!(
+            write(&index, &GroupAction::Seek(1), until(1_000_000)).finished.len(),
+            MAX_LISTED_EVENTS
+        );
         assert_eq!(group.count(&View::durable(&index)).unwrap(), Counts::default());
     }
 
@@ -273,23 +283,24 @@ mod tests {
     fn the_next_write_records_expired_events_once() {
         // [GRP-10]
         let (index, group) = (Index::default(), GroupId::nameless(Digest::ZERO));
-        write(&index, &Said::Nack(vec![1], 0), until(20));
-        write(&index, &Said::Bury(vec![2]), until(20));
-        write(&index, &Said::Ack(vec![4, 9]), until(20));
+        write(&index, &GroupAction::Nack(vec![1], 0), until(20));
+        write(&index, &GroupAction::Bury(vec![2]), until(20));
+        write(&index, &GroupAction::Ack(vec![4, 9]), until(20));
         // 1, 3, 5 and 6 expire, but a member had 3 and finishes it.
-        let made = write(&index, &Said::Ack(vec![3, 8]), Extent { expired: 6, ..until(20) });
-        assert_eq!(made.expired, Some(Expired { count: 3, first: 1, last: 6 }));
-        assert_eq!(made.counts, Some(Counts { waiting: 1, dead: 1, expired: 3 }));
+        let effect =
+            write(&index, &GroupAction::Ack(vec![3, 8]), Extent { expired: 6, ..until(20) });
+        assert_eq!(effect.expired, Some(Expired { count: 3, first: 1, last: 6 }));
+        assert_eq!(effect.counts, Some(Counts { waiting: 1, dead: 1, expired: 3 }));
         assert_eq!(group.count(&View::durable(&index)).unwrap().waiting, 1);
         let later = Extent { expired: 12, ..until(20) };
-        let made = write(&index, &Said::Ack(vec![13]), later);
-        assert_eq!(made.expired, Some(Expired { count: 4, first: 7, last: 12 }));
-        let made = write(&index, &Said::Ack(vec![2]), later);
+        let effect = write(&index, &GroupAction::Ack(vec![13]), later);
+        assert_eq!(effect.expired, Some(Expired { count: 4, first: 7, last: 12 }));
+        let effect = write(&index, &GroupAction::Ack(vec![2]), later);
         assert_eq!(
-            (made.expired, made.counts),
+            (effect.expired, effect.counts),
             (None, Some(Counts { expired: 7, waiting: 0, dead: 0 }))
         );
-        assert_eq!(write(&index, &Said::Seek(14), later).counts, Some(Counts::default()));
+        assert_eq!(write(&index, &GroupAction::Seek(14), later).counts, Some(Counts::default()));
     }
 
     #[test]
@@ -298,10 +309,10 @@ mod tests {
         let index = Index::default();
         for thousand in 0..11 {
             let events = (1..=1000).map(|event| thousand * 1000 + event).collect();
-            write(&index, &Said::Bury(events), until(20_000));
+            write(&index, &GroupAction::Bury(events), until(20_000));
         }
-        write(&index, &Said::Nack(vec![11_005], 0), until(20_000));
-        let steps = [(); 2].map(|()| write(&index, &Said::Remove, until(20_000)).removed);
+        write(&index, &GroupAction::Nack(vec![11_005], 0), until(20_000));
+        let steps = [(); 2].map(|()| write(&index, &GroupAction::Remove, until(20_000)).removed);
         assert_eq!((steps, index.all(GROUPS).count()), ([false, true], 0));
     }
 
@@ -319,20 +330,20 @@ mod tests {
             let mut events: Vec<u64> = (0..=random(5)).map(|_| 1 + random(last)).collect();
             events.sort_unstable();
             events.dedup();
-            let said = match random(13) {
-                0 => Said::Seek(1 + random(last / 2)),
-                1..4 => Said::Nack(events.clone(), 0),
-                4..6 => Said::Bury(events.clone()),
-                _ => Said::Ack(events.clone()),
+            let action = match random(13) {
+                0 => GroupAction::Seek(1 + random(last / 2)),
+                1..4 => GroupAction::Nack(events.clone(), 0),
+                4..6 => GroupAction::Bury(events.clone()),
+                _ => GroupAction::Ack(events.clone()),
             };
             let view = View::durable(&index);
-            let mut made = said.make(&group, &view, until(last)).unwrap();
+            let mut effect = action.effect(&group, &view, until(last)).unwrap();
             if round < 50 {
-                (made.skipped, made.counts) = (BTreeMap::new(), None);
+                (effect.skipped, effect.counts) = (BTreeMap::new(), None);
             }
-            let made = serde_json::from_str(&serde_json::to_string(&made).unwrap()).unwrap();
-            index.merge(group.changed(&made, 0).into_iter().map(|row| (0, row)), 1);
-            if let Said::Seek(to) = said {
+            let effect = serde_json::from_str(&serde_json::to_string(&effect).unwrap()).unwrap();
+            index.merge(group.changed(&effect, 0).into_iter().map(|row| (0, row)), 1);
+            if let GroupAction::Seek(to) = action {
                 (position, events) = (to - 1, Vec::new());
                 waiting.clear();
             }
@@ -343,18 +354,18 @@ mod tests {
             }
             for event in events {
                 let tries = waiting.remove(&event).map(|tries| tries + 1);
-                match (&said, tries.is_some() | dead.remove(&event).is_some()) {
-                    (Said::Nack(..), true) => waiting.insert(event, tries.unwrap_or(0)),
-                    (Said::Bury(_), true) => dead.insert(event, tries.unwrap_or(1)),
+                match (&action, tries.is_some() | dead.remove(&event).is_some()) {
+                    (GroupAction::Nack(..), true) => waiting.insert(event, tries.unwrap_or(0)),
+                    (GroupAction::Bury(_), true) => dead.insert(event, tries.unwrap_or(1)),
                     _ => None,
                 };
             }
-            let left = group.unfinished(&index, 1..=position, OUT).unwrap();
+            let left = group.unfinished(&index, 1..=position, MAX_IN_FLIGHT).unwrap();
             let left: BTreeMap<_, _> = left.iter().map(|it| (it.sequence, it.tries)).collect();
-            let letters = group.dead(&index, 0, OUT).unwrap();
+            let letters = group.dead(&index, 0, MAX_IN_FLIGHT).unwrap();
             let letters: BTreeMap<_, _> =
                 letters.iter().map(|it| (it.sequence, it.tries)).collect();
-            assert_eq!((&left, &letters), (&waiting, &dead), "round {round}: {said:?}");
+            assert_eq!((&left, &letters), (&waiting, &dead), "round {round}: {action:?}");
             let counts =
                 Counts { waiting: waiting.len() as u64, dead: dead.len() as u64, expired: 0 };
             assert_eq!(group.count(&view).unwrap(), counts);

@@ -7,7 +7,7 @@ use cmtp_codec::journal::Record;
 
 use crate::refusal::Refusal;
 use crate::services::events::groups::progress::{
-    Counts, Expired, GroupId, Made, Progress, SKIPPED, WAITING, first_of,
+    Counts, Expired, GroupEffect, GroupId, Progress, SKIPPED, WAITING, run_start,
 };
 use crate::services::events::publication::published;
 use crate::services::order::View;
@@ -15,7 +15,7 @@ use crate::services::state::Rows;
 
 /// The unfinished events of a group that expired since its last write. The next write records them.
 #[derive(Default)]
-pub(super) struct Lapse {
+pub(super) struct ExpiredRuns {
     /// Ascending.
     events: Vec<RangeInclusive<u64>>,
     /// How many of them the group's `waiting` count includes.
@@ -25,35 +25,35 @@ pub(super) struct Lapse {
     skipped: BTreeMap<u64, Option<u64>>,
 }
 
-impl Lapse {
+impl ExpiredRuns {
     pub(super) fn find(
         group: &GroupId,
         view: &View<'_>,
         progress: &Progress,
         expired: u64,
     ) -> Result<Self, Refusal> {
-        let mut lapse = Self::default();
+        let mut expired_runs = Self::default();
         // A new group begins with the first event that is left.
-        let Some(stored) = progress.stored.filter(|_| expired > 0) else { return Ok(lapse) };
+        let Some(stored) = progress.stored.filter(|_| expired > 0) else { return Ok(expired_runs) };
         if progress.counts.is_none_or(|counts| counts.waiting > 0) {
             group.each(view, WAITING, 0..=expired, |sequence, _| {
-                lapse.events.push(sequence..=sequence);
-                lapse.finished.push(sequence);
+                expired_runs.events.push(sequence..=sequence);
+                expired_runs.finished.push(sequence);
             })?;
             group.each(view, SKIPPED, 0..=expired, |last, value| {
-                lapse.events.push(first_of(value, last)..=last);
-                lapse.skipped.insert(last, None);
+                expired_runs.events.push(run_start(value, last)..=last);
+                expired_runs.skipped.insert(last, None);
             })?;
             if let Some((first, last)) = group.run_of(view, expired)?.filter(|run| run.1 > expired)
             {
-                lapse.events.push(first..=expired);
-                lapse.skipped.insert(last, Some(expired + 1));
+                expired_runs.events.push(first..=expired);
+                expired_runs.skipped.insert(last, Some(expired + 1));
             }
-            lapse.events.sort_unstable_by_key(|run| *run.start());
-            lapse.waiting = lapse.count();
+            expired_runs.events.sort_unstable_by_key(|run| *run.start());
+            expired_runs.waiting = expired_runs.count();
         }
-        lapse.events.extend((stored < expired).then_some(stored + 1..=expired));
-        Ok(lapse)
+        expired_runs.events.extend((stored < expired).then_some(stored + 1..=expired));
+        Ok(expired_runs)
     }
 
     /// How many rows were read to find it.
@@ -68,13 +68,18 @@ impl Lapse {
     }
 
     /// [GRP-10] The start of a write that records these events. Those that it acknowledges were delivered in time, and don't count.
-    pub(super) fn record(self, counts: &mut Counts, acknowledged: &[u64]) -> Made {
+    pub(super) fn record(self, counts: &mut Counts, acknowledged: &[u64]) -> GroupEffect {
         let done = acknowledged.iter().filter(|it| self.contains(**it)).count() as u64;
         *counts = self.counts(*counts);
         counts.expired -= done;
         let expired = self.summary().map(|it| Expired { count: it.count - done, ..it });
         let expired = expired.filter(|it| it.count > 0);
-        Made { finished: self.finished, skipped: self.skipped, expired, ..Made::default() }
+        GroupEffect {
+            finished: self.finished,
+            skipped: self.skipped,
+            expired,
+            ..GroupEffect::default()
+        }
     }
 
     fn summary(&self) -> Option<Expired> {
@@ -116,13 +121,13 @@ impl Expiring {
         for (channel, events) in &self.0 {
             for group in GroupId::page(rows, channel, None, usize::MAX)? {
                 let progress = group.progress(&view, *events.end())?;
-                let mut lapse = Lapse::find(&group, &view, &progress, *events.end())?;
+                let mut expired_runs = ExpiredRuns::find(&group, &view, &progress, *events.end())?;
                 // An earlier sweep has reported the older ones.
-                lapse.events.retain(|run| run.end() >= events.start());
-                if let Some(run) = lapse.events.first_mut() {
+                expired_runs.events.retain(|run| run.end() >= events.start());
+                if let Some(run) = expired_runs.events.first_mut() {
                     *run = *run.start().max(events.start())..=*run.end();
                 }
-                losses.extend(lapse.summary().map(|expired| Loss { group, expired }));
+                losses.extend(expired_runs.summary().map(|expired| Loss { group, expired }));
             }
         }
         Ok(losses)

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::refusal::Refusal;
 use crate::services::events::groups::Groups;
-use crate::services::events::groups::expiry::Lapse;
+use crate::services::events::groups::expiry::ExpiredRuns;
 use crate::services::events::groups::progress::GroupId;
 use crate::services::fields::{AFTER, text};
 use crate::services::iam::standing::Standing;
@@ -25,18 +25,18 @@ impl Groups {
         let (last, expired) =
             (self.store.last(&view, &channel)?, self.store.expired(&view, &channel)?);
         let groups = self.groups_after(&channel, text(call.origin, AFTER)?)?;
-        let (mut listed, mut looks, mut next) = (Vec::new(), 0, None);
+        let (mut listed, mut scanned, mut next) = (Vec::new(), 0, None);
         for (number, group) in groups.iter().enumerate() {
             let target = Fqmn::parse_target(&format!("{}:{channel}:{}", Opcode::E, group.name));
             if !target.is_ok_and(|target| standing.is_forbidden(&target)) {
                 let progress = group.progress(&view, expired)?;
                 let counts = match progress.counts {
                     Some(counts) => counts,
-                    None => group.count(&view).inspect(|it| looks += it.waiting + it.dead)?,
+                    None => group.count(&view).inspect(|it| scanned += it.waiting + it.dead)?,
                 };
-                let lapse = Lapse::find(group, &view, &progress, expired)?;
-                looks += lapse.rows();
-                let counts = lapse.counts(counts);
+                let expired_runs = ExpiredRuns::find(group, &view, &progress, expired)?;
+                scanned += expired_runs.rows();
+                let counts = expired_runs.counts(counts);
                 let mut json = json!({
                     "group": group.name,
                     "left": last.saturating_sub(progress.position) + counts.waiting,
@@ -45,14 +45,14 @@ impl Groups {
                     "members": self.registry.members(group),
                 });
                 self.registry.claims(group, |claims| {
-                    json["out"] = json!(claims.out());
+                    json["out"] = json!(claims.in_flight());
                     if let Some(event) = claims.blocked_by {
                         json["blocked_by"] = json!(event);
                     }
                 });
                 listed.push((&group.name, json));
             }
-            if number + 1 == LISTED || looks >= LOOKS {
+            if number + 1 == PAGE_GROUPS || scanned >= MAX_SCANNED {
                 next = Some(group.cursor());
                 break;
             }
@@ -68,7 +68,7 @@ impl Groups {
 
     /// At least a page of the groups that have stored progress or members, in the order of their cursors.
     fn groups_after(&self, channel: &str, after: Option<&str>) -> Result<Vec<GroupId>, Refusal> {
-        let mut groups = GroupId::page(self.store.rows(), channel, after, LISTED)?;
+        let mut groups = GroupId::page(self.store.rows(), channel, after, PAGE_GROUPS)?;
         let active = self.registry.active(&GroupId::new(self.store.rows(), channel, ""));
         groups.extend(active.into_iter().filter(|it| after.is_none_or(|at| *it.cursor() > *at)));
         groups.sort_by_key(|group| group.hash);
@@ -78,6 +78,6 @@ impl Groups {
 }
 
 /// Groups in a page of the list, at most.
-const LISTED: usize = 1000;
+const PAGE_GROUPS: usize = 1000;
 /// Rows after which a page ends. Rows are read only if the group's last write has no counts, or events expired since.
-const LOOKS: u64 = 10_000;
+const MAX_SCANNED: u64 = 10_000;

@@ -7,8 +7,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use crate::refusal::Refusal;
-use crate::services::events::groups::claims::{Claims, Lost, Seat};
-use crate::services::events::groups::progress::{GroupId, Waiting};
+use crate::services::events::groups::claims::{Claims, Lost, Membership};
+use crate::services::events::groups::progress::{GroupId, UnfinishedEvent};
 use crate::services::events::groups::registry::SharedQueue;
 use crate::services::events::groups::{Groups, ReadAhead, delay};
 use crate::services::events::lines::{Event, SEGMENT};
@@ -20,60 +20,60 @@ use crate::share::pot::Account;
 pub(super) struct Member {
     groups: Groups,
     group: GroupId,
-    seat: Seat,
+    membership: Membership,
     queue: SharedQueue,
     signal: Signal,
     account: Arc<Account>,
     /// When it may look again.
-    rested: Instant,
+    next_poll: Instant,
 }
 
 /// The result of one look at the queue.
 #[derive(Default)]
-struct Taken {
+struct Polled {
     events: Vec<Event>,
     /// When to look again, even if nothing changes.
-    again_in: Option<Duration>,
+    retry_in: Option<Duration>,
 }
 
 impl Member {
     pub(super) fn join(
         groups: &Groups,
         group: GroupId,
-        at_once: usize,
+        concurrency: usize,
         account: &Arc<Account>,
     ) -> Self {
-        let (seat, queue) = groups.registry.join(&group, at_once);
+        let (membership, queue) = groups.registry.join(&group, concurrency);
         let (signal, account) = (groups.store.watch(&group.channel), Arc::clone(account));
-        let rested = Instant::now();
-        Self { groups: groups.clone(), group, seat, queue, signal, account, rested }
+        let next_poll = Instant::now();
+        Self { groups: groups.clone(), group, membership, queue, signal, account, next_poll }
     }
 
     /// The next events that nobody else has, once there are some.
     pub(super) async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {
             // Each publication wakes all members: one that looks through much does so less often.
-            sleep_until(self.rested).await;
+            sleep_until(self.next_poll).await;
             self.signal.changes.mark_unchanged();
-            let begun = Instant::now();
-            let Taken { events, again_in } = self.take().await?;
-            self.rested = Instant::now() + (begun.elapsed() * REST).min(REST_MAX);
+            let started = Instant::now();
+            let Polled { events, retry_in } = self.poll().await?;
+            self.next_poll = Instant::now() + (started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE);
             if !events.is_empty() {
                 return Ok(Some((events, self)));
             }
             // The signal owns its sender, so this ends with news or with the delay.
             let changed = self.signal.changes.changed();
-            let _either = tokio::time::timeout(again_in.unwrap_or(Duration::MAX), changed).await;
+            let _either = tokio::time::timeout(retry_in.unwrap_or(Duration::MAX), changed).await;
         }
     }
 
     /// Claims as many events as the member has room for. The queue grows only when it has no more to offer.
-    async fn take(&self) -> Result<Taken, Refusal> {
+    async fn poll(&self) -> Result<Polled, Refusal> {
         let mut queue = self.queue.lock().await;
-        let free = self.claims(|claims| claims.free(self.seat));
-        let mut taken = Taken::default();
+        let free = self.claims(|claims| claims.free(self.membership));
+        let mut polled = Polled::default();
         if free == 0 {
-            return Ok(taken);
+            return Ok(polled);
         }
         let (channel, index) = (&self.group.channel, self.groups.store.rows().index());
         let last = self.groups.store.last(&View::durable(index), channel)?;
@@ -88,18 +88,18 @@ impl Member {
         let (mut ahead, mut unread) = (ReadAhead::new(free), Vec::new().into_iter());
         let (mut offered, mut bytes, mut read, mut blocked_by) = (0, 0, 0, None);
         let now = delay::now();
-        while taken.events.len() < free && bytes < SEGMENT {
-            if let Some(waiting) = queue.next_ready(offered, now) {
-                offered = waiting.sequence;
-                if let Some(lost) = self.claims(|claims| claims.claim(self.seat, offered)) {
-                    let event = delivery(self.event(offered, &mut ahead).await?, waiting, lost);
+        while polled.events.len() < free && bytes < SEGMENT {
+            if let Some(pending) = queue.next_ready(offered, now) {
+                offered = pending.sequence;
+                if let Some(lost) = self.claims(|claims| claims.claim(self.membership, offered)) {
+                    let event = delivery(self.event(offered, &mut ahead).await?, pending, lost);
                     bytes += event.size();
-                    taken.events.push(event);
+                    polled.events.push(event);
                 }
                 continue;
             }
-            if read == READS {
-                taken.again_in = Some(Duration::ZERO);
+            if read == MAX_READS {
+                polled.retry_in = Some(Duration::ZERO);
                 break;
             }
             if unread.as_slice().is_empty() {
@@ -107,25 +107,25 @@ impl Member {
                 ahead.count = free.max(read);
                 unread = unfinished(queue.end() + 1, ahead.count)?.into_iter();
             }
-            let Some(waiting) = unread.next() else { break };
+            let Some(pending) = unread.next() else { break };
             if !queue.reserve() {
-                (taken.again_in, blocked_by) = (Some(FULL_RETRY), queue.first());
+                (polled.retry_in, blocked_by) = (Some(FULL_RETRY), queue.first());
                 break;
             }
             // [GRP-9] Events that can't be delivered yet are queued, and the search goes on after them.
-            let event = self.event(waiting.sequence, &mut ahead).await?;
-            queue.push(waiting, event.key);
+            let event = self.event(pending.sequence, &mut ahead).await?;
+            queue.push(pending, event.key);
             ahead.events.push_front(event);
             read += 1;
         }
         self.claims(|claims| claims.blocked_by = blocked_by);
         let due_in = queue.next_due().map(|due| Duration::from_micros(due.saturating_sub(now)));
-        taken.again_in = taken.again_in.into_iter().chain(due_in).min();
-        Ok(taken)
+        polled.retry_in = polled.retry_in.into_iter().chain(due_in).min();
+        Ok(polled)
     }
 
-    fn claims<T>(&self, act: impl FnOnce(&mut Claims) -> T) -> T {
-        self.groups.registry.claims(&self.group, act)
+    fn claims<T>(&self, access: impl FnOnce(&mut Claims) -> T) -> T {
+        self.groups.registry.claims(&self.group, access)
     }
 
     async fn event(&self, sequence: u64, ahead: &mut ReadAhead) -> Result<Event, Refusal> {
@@ -135,14 +135,14 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.groups.registry.leave(&self.group, self.seat);
+        self.groups.registry.leave(&self.group, self.membership);
         self.groups.store.changed(&self.group.channel);
     }
 }
 
 /// Adds the history of its deliveries to an event.
-fn delivery(event: Event, waiting: Waiting, lost: Lost) -> Event {
-    let mut more = json!({ "tries": waiting.tries.saturating_add(1) });
+fn delivery(event: Event, pending: UnfinishedEvent, lost: Lost) -> Event {
+    let mut more = json!({ "tries": pending.tries.saturating_add(1) });
     if lost.count > 0 {
         more["lost"] = json!(lost.count);
     }
@@ -153,10 +153,10 @@ fn delivery(event: Event, waiting: Waiting, lost: Lost) -> Event {
 }
 
 /// Events that one look adds to the queue, at most.
-const READS: usize = 1024;
+const MAX_READS: usize = 1024;
 /// Another group may return its part of the budget, and nothing signals that.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 /// How much longer than it looked a member waits until it looks again.
-const REST: u32 = 4;
+const PAUSE_FACTOR: u32 = 4;
 /// A look that waited for its turn at the journal did not work all that time.
-const REST_MAX: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_millis(250);

@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
-use crate::services::order::{View, behind, key, unreadable};
+use crate::services::order::{View, key, prefix_end, unreadable};
 use crate::services::state::Rows;
 use crate::storage::index::{Index, Row};
 
@@ -24,7 +24,7 @@ pub(crate) struct GroupId {
 
 /// An event that is to be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub(crate) struct UnfinishedEvent {
     pub(crate) sequence: u64,
     /// How often it was handed back.
     pub(crate) tries: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Waiting {
 
 /// An event that nobody is to be given any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Dead {
+pub(crate) struct DeadLetter {
     pub(crate) sequence: u64,
     pub(crate) tries: u32,
     /// The entry that has the reason.
@@ -71,7 +71,7 @@ pub(super) struct Expired {
 
 /// The effect of a write on a group. It is the write's response, from which the index can be rebuilt.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Made {
+pub(super) struct GroupEffect {
     /// The highest event that was answered or has expired, since the last seek.
     pub(super) position: u64,
     /// Those that are neither to be given nor dead any more.
@@ -125,9 +125,10 @@ impl GroupId {
             Refusal::new(Status::BAD_REQUEST, "the field after is not a cursor of this list")
         })?;
         let from = [&all[..], &after, &[0]].concat();
-        let found = rows.index().range(&from..&behind(all), max).map_err(|it| unreadable(&it))?;
-        let groups = found.into_iter().filter_map(|(row, kept)| {
-            let name = String::from_utf8_lossy(&kept.value).into_owned();
+        let found =
+            rows.index().range(&from..&prefix_end(all), max).map_err(|it| unreadable(&it))?;
+        let groups = found.into_iter().filter_map(|(row, stored)| {
+            let name = String::from_utf8_lossy(&stored.value).into_owned();
             Some(Self { channel: channel.to_owned(), name, hash: Digest(*row.last_chunk()?) })
         });
         Ok(groups.collect())
@@ -171,7 +172,7 @@ impl GroupId {
         self.each(view, WAITING, ALL, |_, _| counts.waiting += 1)?;
         self.each(view, DEAD, ALL, |_, _| counts.dead += 1)?;
         self.each(view, SKIPPED, ALL, |last, value| {
-            counts.waiting += last + 1 - first_of(value, last)
+            counts.waiting += last + 1 - run_start(value, last)
         })?;
         Ok(counts)
     }
@@ -182,20 +183,20 @@ impl GroupId {
         view: &View<'_>,
         kind: u8,
         events: RangeInclusive<u64>,
-        mut show: impl FnMut(u64, &[u8]),
+        mut visit: impl FnMut(u64, &[u8]),
     ) -> Result<(), Refusal> {
         let (mut from, end) =
-            (self.row(kind, *events.start()), behind(self.row(kind, *events.end())));
+            (self.row(kind, *events.start()), prefix_end(self.row(kind, *events.end())));
         while let Some((row, _, value)) = view.first(&from..&end)? {
-            show(sequence_of(&row).unwrap_or_default(), &value);
-            from = behind(row);
+            visit(sequence_of(&row).unwrap_or_default(), &value);
+            from = prefix_end(row);
         }
         Ok(())
     }
 
     /// The first dead letter at or after an event.
     pub(super) fn next_dead(&self, view: &View<'_>, from: u64) -> Result<Option<u64>, Refusal> {
-        let found = view.first(&self.row(DEAD, from)..&behind(self.rows(&[DEAD])))?;
+        let found = view.first(&self.row(DEAD, from)..&prefix_end(self.rows(&[DEAD])))?;
         Ok(found.and_then(|(row, ..)| sequence_of(&row)))
     }
 
@@ -205,9 +206,9 @@ impl GroupId {
         view: &View<'_>,
         sequence: u64,
     ) -> Result<Option<(u64, u64)>, Refusal> {
-        let found = view.first(&self.row(SKIPPED, sequence)..&behind(self.rows(&[SKIPPED])))?;
+        let found = view.first(&self.row(SKIPPED, sequence)..&prefix_end(self.rows(&[SKIPPED])))?;
         let run = found.and_then(|(row, _, value)| {
-            sequence_of(&row).map(|last| (first_of(&value, last), last))
+            sequence_of(&row).map(|last| (run_start(&value, last), last))
         });
         Ok(run.filter(|(first, _)| *first <= sequence))
     }
@@ -218,24 +219,25 @@ impl GroupId {
         index: &Index,
         events: RangeInclusive<u64>,
         max: usize,
-    ) -> Result<Vec<Waiting>, Refusal> {
+    ) -> Result<Vec<UnfinishedEvent>, Refusal> {
         let (first, last) = events.into_inner();
         let position = self.progress(&View::durable(index), first - 1)?.position;
-        let untried = |sequence| Waiting { sequence, tries: 0, not_before: 0 };
+        let untried = |sequence| UnfinishedEvent { sequence, tries: 0, not_before: 0 };
         if position < first {
             return Ok((first..=last).take(max).map(untried).collect());
         }
         let rows = |kind| {
-            let (from, end) = (self.row(kind, first), behind(self.rows(&[kind])));
+            let (from, end) = (self.row(kind, first), prefix_end(self.rows(&[kind])));
             index.range(&from..&end, max).map_err(|error| unreadable(&error))
         };
         // An event only moves from a run to a row of its own, so a write between these reads can't hide one.
         let runs = rows(SKIPPED)?;
         let handed_back = rows(WAITING)?;
-        let runs = runs.iter().filter_map(|(row, kept)| {
-            sequence_of(row).map(|last| first_of(&kept.value, last).max(first)..=last)
+        let runs = runs.iter().filter_map(|(row, stored)| {
+            sequence_of(row).map(|last| run_start(&stored.value, last).max(first)..=last)
         });
-        let handed_back = handed_back.iter().filter_map(|(row, it)| Waiting::read(row, &it.value));
+        let handed_back =
+            handed_back.iter().filter_map(|(row, it)| UnfinishedEvent::read(row, &it.value));
         let mut found: Vec<_> = handed_back.chain(runs.flatten().take(max).map(untried)).collect();
         // That write may have moved the position, too. Each event appears once, in order.
         found.retain(|it| it.sequence <= position);
@@ -247,42 +249,47 @@ impl GroupId {
     }
 
     /// The dead letters from a number on.
-    pub(crate) fn dead(&self, index: &Index, from: u64, max: usize) -> Result<Vec<Dead>, Refusal> {
+    pub(crate) fn dead(
+        &self,
+        index: &Index,
+        from: u64,
+        max: usize,
+    ) -> Result<Vec<DeadLetter>, Refusal> {
         let rows = self.rows(&[DEAD]);
         let from = [&rows[..], &from.to_be_bytes()].concat();
-        let found = index.range(&from..&behind(rows), max).map_err(|it| unreadable(&it))?;
-        let dead = found.iter().filter_map(|(row, kept)| {
-            let tries = u32::from_be_bytes(*kept.value.first_chunk()?);
-            Some(Dead { sequence: sequence_of(row)?, tries, entry: kept.entry })
+        let found = index.range(&from..&prefix_end(rows), max).map_err(|it| unreadable(&it))?;
+        let dead = found.iter().filter_map(|(row, stored)| {
+            let tries = u32::from_be_bytes(*stored.value.first_chunk()?);
+            Some(DeadLetter { sequence: sequence_of(row)?, tries, entry: stored.entry })
         });
         Ok(dead.collect())
     }
 
     /// The rows that a write changes.
-    pub(super) fn changed(&self, made: &Made, not_before: u64) -> Vec<Row> {
+    pub(super) fn changed(&self, effect: &GroupEffect, not_before: u64) -> Vec<Row> {
         let set = |kind, sequence, value| Row { key: self.row(kind, sequence), value };
-        let counts = made.counts.iter().flat_map(|it| [it.waiting, it.dead]);
-        let expired = made.counts.map(|it| it.expired).filter(|expired| *expired > 0);
-        let numbers = [made.position].into_iter().chain(counts).chain(expired);
-        let position = (!made.removed).then(|| numbers.flat_map(u64::to_be_bytes).collect());
+        let counts = effect.counts.iter().flat_map(|it| [it.waiting, it.dead]);
+        let expired = effect.counts.map(|it| it.expired).filter(|expired| *expired > 0);
+        let numbers = [effect.position].into_iter().chain(counts).chain(expired);
+        let position = (!effect.removed).then(|| numbers.flat_map(u64::to_be_bytes).collect());
         let mut rows = vec![Row { key: self.rows(&[POSITION]), value: position }];
-        if made.removed || !self.name.is_empty() {
-            let name = (!made.removed).then(|| self.name.clone().into());
+        if effect.removed || !self.name.is_empty() {
+            let name = (!effect.removed).then(|| self.name.clone().into());
             rows.push(Row { key: self.name_row(), value: name });
         }
-        for &sequence in &made.finished {
+        for &sequence in &effect.finished {
             rows.extend([set(WAITING, sequence, None), set(DEAD, sequence, None)]);
         }
-        for (&last, first) in &made.skipped {
+        for (&last, first) in &effect.skipped {
             rows.push(set(SKIPPED, last, first.map(|first| first.to_be_bytes().into())));
         }
-        for (&sequence, tries) in made.waiting.iter().filter(|(it, _)| !made.is_skipped(**it)) {
+        for (&sequence, tries) in effect.waiting.iter().filter(|(it, _)| !effect.is_skipped(**it)) {
             // What nobody handed back can be given at once.
             let not_before = if *tries == 0 { 0 } else { not_before };
             let value = [&tries.to_be_bytes()[..], &not_before.to_be_bytes()].concat();
             rows.extend([set(DEAD, sequence, None), set(WAITING, sequence, Some(value))]);
         }
-        for (&sequence, tries) in &made.dead {
+        for (&sequence, tries) in &effect.dead {
             let tries = Some(tries.to_be_bytes().into());
             rows.extend([set(WAITING, sequence, None), set(DEAD, sequence, tries)]);
         }
@@ -303,7 +310,7 @@ impl GroupId {
     }
 }
 
-impl Made {
+impl GroupEffect {
     /// Whether an event is in a run that this write stores.
     fn is_skipped(&self, sequence: u64) -> bool {
         let next = self.skipped.range(sequence..).find_map(|(_, first)| *first);
@@ -311,7 +318,7 @@ impl Made {
     }
 }
 
-impl Waiting {
+impl UnfinishedEvent {
     fn read(row: &[u8], value: &[u8]) -> Option<Self> {
         let (tries, not_before) = value.split_first_chunk()?;
         let not_before = u64::from_be_bytes(not_before.try_into().ok()?);
@@ -326,7 +333,7 @@ pub(crate) fn sequence_of(row: &[u8]) -> Option<u64> {
 }
 
 /// The first event of the run that ends with `last` and has this row.
-pub(super) fn first_of(value: &[u8], last: u64) -> u64 {
+pub(super) fn run_start(value: &[u8], last: u64) -> u64 {
     value.first_chunk().map_or(last, |first| u64::from_be_bytes(*first))
 }
 

@@ -11,9 +11,9 @@ use cmtp_codec::Digest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::refusal::Refusal;
-use crate::services::events::groups::OUT;
+use crate::services::events::groups::MAX_IN_FLIGHT;
 use crate::services::events::groups::claims::Changes;
-use crate::services::events::groups::progress::Waiting;
+use crate::services::events::groups::progress::UnfinishedEvent;
 
 /// The unfinished events of a group, up to [`Queue::end`].
 pub(super) struct Queue {
@@ -37,12 +37,12 @@ pub(super) struct Queue {
 pub(super) struct Budget(Arc<Semaphore>);
 
 struct Head {
-    event: Waiting,
+    event: UnfinishedEvent,
     key: Option<Digest>,
 }
 
 /// Looks up the first unfinished event at or after a number.
-type Lookup<'a> = &'a dyn Fn(u64) -> Result<Option<Waiting>, Refusal>;
+type Lookup<'a> = &'a dyn Fn(u64) -> Result<Option<UnfinishedEvent>, Refusal>;
 
 impl Budget {
     pub(super) fn new() -> Self {
@@ -76,7 +76,7 @@ impl Queue {
     }
 
     /// Appends the next unfinished event.
-    pub(super) fn push(&mut self, event: Waiting, key: Option<Digest>) {
+    pub(super) fn push(&mut self, event: UnfinishedEvent, key: Option<Digest>) {
         let sequence = event.sequence;
         self.end = sequence;
         match key.map(|key| self.backlogs.entry(key)) {
@@ -98,7 +98,7 @@ impl Queue {
     }
 
     /// The first event after `after` that no earlier event holds up and that is due at `now`.
-    pub(super) fn next_ready(&mut self, after: u64, now: u64) -> Option<Waiting> {
+    pub(super) fn next_ready(&mut self, after: u64, now: u64) -> Option<UnfinishedEvent> {
         while let Some(&(due, sequence)) = self.delayed.first()
             && due <= now
         {
@@ -196,7 +196,7 @@ impl Queue {
 }
 
 /// Entries, which are heads and runs, in a block. The first block is free, so a group always sees its first 1,000 events.
-const BLOCK: usize = OUT;
+const BLOCK: usize = MAX_IN_FLIGHT;
 /// A run takes about 32 bytes and a head 250, so a full queue takes 3 to 25 MB.
 const GROUP_BLOCKS: usize = 100;
 const NODE_BLOCKS: usize = 4 * GROUP_BLOCKS;
@@ -214,11 +214,11 @@ mod tests {
         (number > 0).then(|| Digest([u8::try_from(number).unwrap(); 32]))
     }
 
-    const fn untried(sequence: u64) -> Waiting {
-        Waiting { sequence, tries: 0, not_before: 0 }
+    const fn untried(sequence: u64) -> UnfinishedEvent {
+        UnfinishedEvent { sequence, tries: 0, not_before: 0 }
     }
 
-    fn ready(queue: &mut Queue, now: u64) -> Vec<Waiting> {
+    fn ready(queue: &mut Queue, now: u64) -> Vec<UnfinishedEvent> {
         iter::successors(queue.next_ready(0, now), |it| queue.next_ready(it.sequence, now))
             .collect()
     }
@@ -278,15 +278,18 @@ mod tests {
                 (0..random(3)).map(|_| last - random(last.min(30))).collect();
             for &sequence in &changed {
                 match random(8) {
-                    0 => unfinished
-                        .insert(sequence, Waiting { sequence, tries: 1, not_before: now + 5 }),
+                    0 => unfinished.insert(
+                        sequence,
+                        UnfinishedEvent { sequence, tries: 1, not_before: now + 5 },
+                    ),
                     _ => unfinished.remove(&sequence),
                 };
             }
             unfinished.retain(|sequence, _| *sequence > expired);
             let lookup = |from| Ok(unfinished.range(from..).next().map(|(_, event)| *event));
             queue.update(Changes::Events(changed), expired, &lookup).unwrap();
-            let key_of = |event: &Waiting| keys[usize::try_from(event.sequence - 1).unwrap()];
+            let key_of =
+                |event: &UnfinishedEvent| keys[usize::try_from(event.sequence - 1).unwrap()];
             for (_, event) in unfinished.range(queue.end() + 1..) {
                 queue.push(*event, key_of(event));
             }

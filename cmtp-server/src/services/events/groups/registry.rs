@@ -7,7 +7,7 @@ use cmtp_codec::Digest;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-use crate::services::events::groups::claims::{Claims, Seat};
+use crate::services::events::groups::claims::{Claims, Membership};
 use crate::services::events::groups::progress::GroupId;
 use crate::services::events::groups::queue::{Budget, Queue};
 
@@ -37,7 +37,7 @@ struct Active {
 struct ByLostEvents;
 
 impl Registry {
-    pub(super) fn join(&self, group: &GroupId, at_once: usize) -> (Seat, SharedQueue) {
+    pub(super) fn join(&self, group: &GroupId, concurrency: usize) -> (Membership, SharedQueue) {
         let RegistryState { active, idle, budget } = &mut *self.lock();
         let active = active.entry(group.hash).or_insert_with(|| Active {
             id: group.clone(),
@@ -46,13 +46,13 @@ impl Registry {
             queue: Arc::new(Queue::new(budget.clone()).into()),
         });
         active.members += 1;
-        (active.claims.join(at_once), Arc::clone(&active.queue))
+        (active.claims.join(concurrency), Arc::clone(&active.queue))
     }
 
-    pub(super) fn leave(&self, group: &GroupId, seat: Seat) {
+    pub(super) fn leave(&self, group: &GroupId, membership: Membership) {
         let mut registry = self.lock();
         let Some(active) = registry.active.get_mut(&group.hash) else { return };
-        active.claims.leave(seat);
+        active.claims.leave(membership);
         active.members -= 1;
         if active.members == 0
             && let Some(active) = registry.active.remove(&group.hash)
@@ -63,13 +63,13 @@ impl Registry {
     }
 
     /// Calls `act` with a group's claims, which are empty if the node has none.
-    pub(super) fn claims<T>(&self, group: &GroupId, act: impl FnOnce(&mut Claims) -> T) -> T {
+    pub(super) fn claims<T>(&self, group: &GroupId, access: impl FnOnce(&mut Claims) -> T) -> T {
         let RegistryState { active, idle, .. } = &mut *self.lock();
         if let Some(active) = active.get_mut(&group.hash) {
-            return act(&mut active.claims);
+            return access(&mut active.claims);
         }
         let mut claims = idle.remove(&group.hash).map(|(_, claims)| claims).unwrap_or_default();
-        let result = act(&mut claims);
+        let result = access(&mut claims);
         if claims.delivered > 0 {
             idle.insert(group.hash, claims.into_idle());
         }

@@ -8,36 +8,40 @@ use cmtp_codec::{Digest, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode};
 
 use crate::services::events::groups::change::{DELAY, not_before};
-use crate::services::events::groups::progress::{GROUPS, GroupId, Made, POSITION, sequence_of};
+use crate::services::events::groups::progress::{
+    GROUPS, GroupEffect, GroupId, POSITION, sequence_of,
+};
 use crate::services::fields::{VERB, number, text};
-use crate::services::order::done;
+use crate::services::order::successful_write;
 use crate::services::state::Rows;
 use crate::storage::index::{Index, Row};
 
 /// What an entry makes of the index when the journal is opened.
 pub(crate) fn replay(rows: &Rows, piece: &Record) -> Vec<Row> {
-    written(rows, piece).map(|(place, made, time)| place.changed(&made, time)).unwrap_or_default()
+    written(rows, piece)
+        .map(|(group, effect, time)| group.changed(&effect, time))
+        .unwrap_or_default()
 }
 
-fn written(rows: &Rows, piece: &Record) -> Option<(GroupId, Made, u64)> {
-    let (origin, serve) = done(piece, Opcode::EW)?;
+fn written(rows: &Rows, piece: &Record) -> Option<(GroupId, GroupEffect, u64)> {
+    let (origin, serve) = successful_write(piece, Opcode::EW)?;
     text(&origin, VERB).ok()??;
-    let place = GroupId::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
-    let made = serde_json::from_slice(serve.data()?).ok()?;
+    let group = GroupId::of(rows, &Fqmn::parse_target(origin.text(FieldIndex::TARGET)?).ok()?)?;
+    let effect = serde_json::from_slice(serve.data()?).ok()?;
     let delay = number(&origin, DELAY).ok()?.unwrap_or_default();
-    Some((place, made, not_before(serve.time, delay)))
+    Some((group, effect, not_before(serve.time, delay)))
 }
 
 /// [GRP-5] What the note of its erasure keeps of a group's write.
-pub(crate) fn remains(rows: &Rows, piece: &Record) -> Option<(Digest, u64, String)> {
-    let (place, made, not_before) = written(rows, piece)?;
-    Some((place.hash, not_before, serde_json::to_string(&made).ok()?))
+pub(crate) fn erasure_summary(rows: &Rows, piece: &Record) -> Option<(Digest, u64, String)> {
+    let (group, effect, not_before) = written(rows, piece)?;
+    Some((group.hash, not_before, serde_json::to_string(&effect).ok()?))
 }
 
 /// What the write that is noted so makes of the index, in its own place.
 pub(crate) fn replay_erased(erasure: &Erasure) -> Option<Vec<Row>> {
-    let (hash, not_before, made) = erasure.group.as_ref()?;
-    Some(GroupId::nameless(*hash).changed(&serde_json::from_str(made).ok()?, *not_before))
+    let (hash, not_before, effect) = erasure.group.as_ref()?;
+    Some(GroupId::nameless(*hash).changed(&serde_json::from_str(effect).ok()?, *not_before))
 }
 
 /// What the note changes: the group has no name until its next write, and the note can be found by the erased one.
@@ -70,8 +74,8 @@ pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Ro
         return Ok(rows);
     }
     for row in index.all(GROUPS) {
-        let (key, kept) = row?;
-        if sequence_of(&key).is_some_and(|event| settled.contains(&(kept.entry, event))) {
+        let (key, stored) = row?;
+        if sequence_of(&key).is_some_and(|event| settled.contains(&(stored.entry, event))) {
             rows.push(Row { key, value: None });
         }
     }
@@ -82,17 +86,17 @@ pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Ro
 pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
     let index = rows.index();
     for row in index.all(BY_NAME) {
-        let (key, kept) = row?;
+        let (key, stored) = row?;
         let parts: Vec<_> = key[1..].splitn(3, |byte| *byte == 0).collect();
-        let [channel, group, rest] = parts[..] else { continue };
-        let [channel, name] = [channel, group].map(String::from_utf8_lossy);
-        let place = GroupId::new(rows, &channel, &name);
-        let mut moved = vec![Row { key: place.rows(rest), value: Some(kept.value) }];
+        let [channel, raw_name, rest] = parts[..] else { continue };
+        let [channel, name] = [channel, raw_name].map(String::from_utf8_lossy);
+        let group = GroupId::new(rows, &channel, &name);
+        let mut moved = vec![Row { key: group.rows(rest), value: Some(stored.value) }];
         if rest == [POSITION] {
-            moved.push(Row { key: place.name_row(), value: Some(group.to_vec()) });
+            moved.push(Row { key: group.name_row(), value: Some(raw_name.to_vec()) });
         }
         moved.push(Row { key, value: None });
-        index.merge(moved.into_iter().map(|row| (kept.entry, row)), index.next());
+        index.merge(moved.into_iter().map(|row| (stored.entry, row)), index.next());
     }
     Ok(())
 }
@@ -108,7 +112,7 @@ mod tests {
     use crate::services::order::View;
 
     #[test]
-    fn groups_that_an_index_has_under_their_names_go_on() {
+    fn groups_indexed_by_name_are_migrated() {
         let rows = Rows::new(Default::default(), &[7; 32]);
         let (index, three) = (rows.index(), 3_u64.to_be_bytes());
         let row = |rest: &[u8], value: &[u8]| Row {
@@ -118,12 +122,12 @@ mod tests {
         let dead = row(&[b"x", &three[..]].concat(), &[0, 0, 0, 1]);
         index.merge([(5, dead), (6, row(b"p", &three))], 7);
         take_over(&rows).unwrap();
-        let place = GroupId::page(&rows, "orders", None, 9).unwrap().pop().unwrap();
+        let group = GroupId::page(&rows, "orders", None, 9).unwrap().pop().unwrap();
         assert_eq!(
-            (&*place.name, place.progress(&View::durable(index), 0).unwrap().position),
+            (&*group.name, group.progress(&View::durable(index), 0).unwrap().position),
             ("billing", 3)
         );
-        assert_eq!(place.dead(index, 0, 9).unwrap()[0].entry, 5);
+        assert_eq!(group.dead(index, 0, 9).unwrap()[0].entry, 5);
         assert_eq!(index.all(BY_NAME).count(), 0);
     }
 }

@@ -39,14 +39,14 @@ impl Service for Eraser {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async {
             // [ERA-7] Only the node's own root key may ask for it.
-            if call.caller != self.shared.node {
+            if call.caller != self.inner.node {
                 let detail = "only the operator of this node erases: cmtpd erase";
                 return Err(Refusal::new(Status::FORBIDDEN, detail));
             }
             let Request { degree, messages, is_list } =
                 Request::read(call).ok_or_else(|| Refusal::new(Status::BAD_REQUEST, USAGE))?;
             // A task of its own finishes the erasure even if the caller disconnects.
-            let erasing = tokio::spawn(Arc::clone(&self.shared).erase(messages, degree));
+            let erasing = tokio::spawn(Arc::clone(&self.inner).erase(messages, degree));
             let results = erasing.await.unwrap_or(Err(EraseError::Journal(JournalError::Failed)));
             let results = results.map_err(|error| error.refusal())?;
             let mut items = Vec::with_capacity(results.len());

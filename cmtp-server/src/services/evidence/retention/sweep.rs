@@ -17,7 +17,7 @@ use crate::services::assembly;
 use crate::services::events::{groups, store};
 use crate::services::evidence::retention::RetentionError;
 use crate::services::order::View;
-use crate::services::state::{Held, Rows, State, Written, written};
+use crate::services::state::{KeyState, Rows, State, Written, written};
 use crate::storage::index::Row;
 use crate::storage::journal::Journal;
 use crate::storage::writes;
@@ -69,7 +69,7 @@ impl Sweep {
         for commit in journal.commits_of(first)? {
             let commit = commit?;
             let pieces = (commit.first..).zip(&commit.pieces);
-            for (at, piece) in pieces.filter(|(_, piece)| !stays(&piece.entry)) {
+            for (at, piece) in pieces.filter(|(_, piece)| !is_permanent(&piece.entry)) {
                 // What its note keeps of it stays for ever, so each sweep has to come by.
                 left += usize::from(self.erased_progress(at, piece)?);
                 let is_free = piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)?;
@@ -77,7 +77,7 @@ impl Sweep {
                     piece.hidden.cores.len() + piece.hidden.content.len();
             }
         }
-        if free * COPIED > left {
+        if free * MAX_COPY_RATIO > left {
             self.due.files.push(first);
         }
         if left == 0 {
@@ -87,8 +87,8 @@ impl Sweep {
     }
 
     /// Whether enough is due for a note.
-    pub(super) fn has_much(&self) -> bool {
-        self.pieces.len() >= PIECES || self.due.rows.len() >= ROWS
+    pub(super) fn is_note_full(&self) -> bool {
+        self.pieces.len() >= NOTE_PIECES || self.due.rows.len() >= NOTE_ROWS
     }
 
     /// What became due since this was last asked.
@@ -156,13 +156,15 @@ impl Sweep {
     ) -> Result<bool, Refusal> {
         let (rows, mut last) = (self.state.rows(), Vec::new());
         for Written { key, version, .. } in &written {
-            let newest = match rows.held(&View::durable(rows.index()), key, self.now)? {
-                Held::Value(held) if held.version > *version => held.version,
-                Held::Removed(newest) | Held::Erased(newest) if newest >= *version => newest,
+            let newest = match rows.key_state(&View::durable(rows.index()), key, self.now)? {
+                KeyState::Value(current) if current.version > *version => current.version,
+                KeyState::Removed(newest) | KeyState::Erased(newest) if newest >= *version => {
+                    newest
+                }
                 // [RET-3] Not the write of a value that a key holds now.
                 _ => return Ok(false),
             };
-            if !is_old && self.settings.versions.is_none_or(|kept| newest - version < kept) {
+            if !is_old && self.settings.versions.is_none_or(|max| newest - version < max) {
                 return Ok(false);
             }
             last.extend((newest == *version).then(|| (rows.hash(key), newest)));
@@ -185,7 +187,7 @@ impl Sweep {
                 continue;
             }
             match self.state.rows().index().get(&key)? {
-                Some(kept) if kept.entry == at => is_needed = true,
+                Some(stored) if stored.entry == at => is_needed = true,
                 _ => outdated.push(key),
             }
         }
@@ -217,9 +219,9 @@ impl Sweep {
         }
         let (mut is_needed, mut made) = (false, Vec::new());
         for Row { key, value } in assembly::replay(piece) {
-            let stands = self.state.rows().index().get(&key)?.is_some_and(|it| it.entry == at);
-            is_needed |= stands || value.is_none() && self.outdated.remove(&key).is_some();
-            made.extend((value.is_some() && !stands).then_some(key));
+            let is_current = self.state.rows().index().get(&key)?.is_some_and(|it| it.entry == at);
+            is_needed |= is_current || value.is_none() && self.outdated.remove(&key).is_some();
+            made.extend((value.is_some() && !is_current).then_some(key));
         }
         match is_needed {
             true => self.outdated.extend(made.into_iter().map(|key| (key, vec![at]))),
@@ -238,14 +240,14 @@ impl Sweep {
 }
 
 /// [RET-3] The node's own entries but `changes`, and writes to IAM and to the Registrar that were done.
-fn stays(entry: &Entry) -> bool {
+fn is_permanent(entry: &Entry) -> bool {
     let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
     let is_own = !entry.is_of_message() && entry.entry_type != EntryType::CHANGES;
     is_own || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
 }
 
 /// Bytes that are copied, at most, for each that the disk gets back.
-const COPIED: usize = 3;
+const MAX_COPY_RATIO: usize = 3;
 /// Of a note, beside what its last file brings: entries, and rows, of which the index takes so many without making writes wait.
-const PIECES: usize = 200_000;
-const ROWS: usize = 10_000;
+const NOTE_PIECES: usize = 200_000;
+const NOTE_ROWS: usize = 10_000;
