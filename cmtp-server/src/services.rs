@@ -1,4 +1,4 @@
-//! What answers requests: the services that every node has, a line each, and those of the program that it is in.
+//! Services: the built-in ones, and those added by a program that embeds the node.
 
 pub(crate) mod assembly;
 pub(crate) mod caller;
@@ -33,10 +33,10 @@ use crate::services::service::Service;
 use crate::services::state::State;
 use crate::storage::journal::Follower;
 
-/// A service that every node has: its name for routes of the configuration (`to = "local:NAME"`), the targets that lead there
-/// without a route, and how it is opened.
+/// A built-in service: its name in configured routes (`to = "local:NAME"`), its default targets,
+/// and its constructor.
 ///
-/// A target that is spelled with a write opcode is for writes. Where two cover the same the first counts.
+/// A target with a write opcode matches writes. If two targets overlap, the first one wins.
 type BuiltIn = (&'static str, &'static [&'static str], fn(&Shared) -> Handler);
 
 const TABLE: &[BuiltIn] = &[
@@ -55,8 +55,8 @@ const TABLE: &[BuiltIn] = &[
 
 const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
 
-/// What the services of every node are made of. Eraser, sessions and operator are services, too, and have no name: no route of
-/// the configuration can lead to them.
+/// The components of the built-in services. The eraser, session and operator services have no name,
+/// so no configured route can reach them.
 pub(crate) struct Shared {
     pub(crate) state: State,
     pub(crate) registrar: Registrar,
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) journal: Follower,
 }
 
-/// All services in the node's process, each opened once.
+/// All in-process services, each opened once.
 pub(crate) struct Local {
     pub(crate) shared: Shared,
     built_in: Vec<Handler>,
@@ -82,7 +82,7 @@ impl Local {
         Self { shared, built_in, own }
     }
 
-    /// The service that a route calls so; one of the program's own comes first.
+    /// Looks up a service by its name in a route. Custom services take precedence.
     pub(crate) fn find(&self, name: &str) -> Option<Handler> {
         let own = self.own.0.get(name).cloned().map(Handler::Generic);
         let mut built_in = TABLE.iter().zip(&self.built_in);
@@ -91,14 +91,14 @@ impl Local {
         })
     }
 
-    /// Where targets lead that no route of the configuration covers.
+    /// Returns the default routes, which apply to targets that no configured route matches.
     pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, &Handler)> {
         let built_in = TABLE.iter().zip(&self.built_in);
         built_in.flat_map(|((_, targets, _), it)| targets.iter().map(move |target| (*target, it)))
     }
 }
 
-/// Services of a program that has a node in it, by the names that routes have for them: `to = "local:NAME"`.
+/// Custom services of a program that embeds a node, by their names in routes: `to = "local:NAME"`.
 ///
 /// ```
 /// use cmtp_server::Services;
@@ -124,20 +124,20 @@ impl Local {
 pub struct Services(BTreeMap<String, Arc<dyn Service>>);
 
 impl Services {
-    /// Adds a service. One that is called as a service of every node is (`echo`, say) stands in its place for the routes of
-    /// the configuration.
+    /// Adds a service. If it has the name of a built-in service, such as `echo`, it replaces that
+    /// service in configured routes.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, service: impl Service + 'static) -> Self {
         self.0.insert(name.into(), Arc::new(service));
         self
     }
 
-    /// Whether a route may lead to `local:NAME`: a service that was added, or one that every node has.
+    /// Whether `local:NAME` is a valid route destination: a custom or built-in service.
     pub fn has(&self, name: &str) -> bool {
         self.0.contains_key(name) || TABLE.iter().any(|(built_in, ..)| *built_in == name)
     }
 
-    /// All names, for a person.
+    /// Returns all names as a comma-separated list, for error messages.
     pub(crate) fn names(&self) -> String {
         let own = self.0.keys().map(String::as_str);
         let names: Vec<_> = TABLE.iter().map(|(name, ..)| *name).chain(own).collect();

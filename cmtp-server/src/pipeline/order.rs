@@ -1,4 +1,5 @@
-//! Writes to services that keep something: decided one after the other, and journalled together. `cmtp-spec/spec/27-state.md`.
+//! Sequenced writes to stateful services, which are decided one at a time and journaled in batches.
+//! See `cmtp-spec/spec/27-state.md`.
 
 use std::time::Duration;
 
@@ -18,9 +19,10 @@ use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
-    /// Waits for the turn of a write, and journals what came of it.
+    /// Submits a write to the sequencer and journals its outcome.
     ///
-    /// Once it was decided others wait until its answer is sealed: nothing in between waits for anybody.
+    /// Once the write is decided, its batch waits until the response is sealed. Nothing between
+    /// those two points may wait for another party.
     pub(super) async fn write_in_order(
         &mut self,
         admitted: &Admitted,
@@ -35,7 +37,7 @@ impl Exchange<'_, '_> {
         };
         let mut targets = command.targets().iter();
         if let Err(refusal) = targets.try_for_each(|target| self.admit_key(admitted, target)) {
-            // [IDM-5] A refusal MUST NOT claim an id.
+            // [IDM-5] A rejected request MUST NOT claim an id.
             drop(claimed);
             return self.refuse_dispatch(admitted, refusal).await;
         }
@@ -49,7 +51,7 @@ impl Exchange<'_, '_> {
             let refusal = Refusal::new(Status::DEADLINE_EXCEEDED, detail);
             return self.finish_write(claimed, Err(refusal), false).await;
         };
-        // Only contracts work a write out before its turn.
+        // Only contract calls run ahead of the sequencer, so this write cannot be stale.
         let mut decided = decided.map_err(|_ended| JournalError::Failed)?;
         if decided.was_set_back {
             mark_set_back(&mut decided.reply)?;
@@ -58,7 +60,7 @@ impl Exchange<'_, '_> {
         self.finish_write(claimed, decided.reply, false).await
     }
 
-    /// [STT-7] Each key of a batch MUST be judged as if it had been the target.
+    /// [STT-7] Each key of a batch MUST be authorized as if it were the target.
     fn admit_key(&self, admitted: &Admitted, target: &Fqmn) -> Result<(), Refusal> {
         admitted.access().check(target)?;
         let routes = &self.live.routes;
@@ -75,7 +77,7 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// [STT-4] Tells auditors that a `ttl` ran out earlier than the times in the journal say.
+/// [STT-4] Tells auditors that a `ttl` expired earlier than the journal's timestamps suggest.
 fn mark_set_back(reply: &mut Result<Reply, Refusal>) -> Result<(), Fault> {
     let field = Field::new("clock-set-back", "true").map_err(|_bad_name| Fault::Internal)?;
     match reply {

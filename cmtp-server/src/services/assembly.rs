@@ -1,7 +1,9 @@
-//! Assembly: contracts. `0xA:CONTRACT:METHOD` queries, `0xAW:…` executes. `cmtp-spec/spec/30-contracts.md`.
+//! Assembly, the contract service: `0xA:CONTRACT:METHOD` queries, `0xAW:…` executes. See
+//! `cmtp-spec/spec/30-contracts.md`.
 //!
-//! The sequencer runs no contract. A call runs on a worker, in its contract's turn, on what the calls before it changed; in the
-//! order of all it is only checked that what it read still stands.
+//! Contracts never run on the sequencer. A call waits in its contract's queue, then runs on a
+//! worker and sees the changes of earlier calls. The sequencer only checks that the data the call
+//! read is unchanged.
 
 mod programs;
 mod queues;
@@ -39,19 +41,19 @@ pub(crate) struct Assembly {
     store: Store,
     programs: Programs,
     queues: Queues,
-    /// What calls changed that are on their way to the journal, the oldest first.
+    /// Changes of calls that are not journaled yet, oldest first.
     pending: watch::Sender<Vec<Arc<PendingChanges>>>,
-    /// Held so that these stand in the order in which the sequencer gets them.
+    /// Ensures that `pending` has the order in which the sequencer receives the calls.
     submit_lock: Mutex<()>,
 }
 
-/// A request that was admitted.
+/// An admitted contract call.
 pub(crate) struct Asked {
     request: Request,
     caller: PublicKey,
     message_id: [u8; 16],
     standing: Standing,
-    /// Of its last layer, microseconds since 1970.
+    /// Time of the request's last layer, in microseconds since 1970.
     time: u64,
 }
 
@@ -70,7 +72,7 @@ impl Asked {
 }
 
 impl Assembly {
-    /// `compiler` is as [`crate::Config`] has it.
+    /// Creates the service. See [`crate::Config`] for `compiler`.
     pub(crate) fn new(
         node: PublicKey,
         (state, journal): (State, Follower),
@@ -81,7 +83,7 @@ impl Assembly {
         Self { node, state, store, programs: Programs::new(compiler), queues, pending, submit_lock }
     }
 
-    /// Runs a query, and charges its response to `room`.
+    /// Runs a query, and charges its response to `budget`.
     pub(crate) async fn query(
         self: &Arc<Self>,
         invocation: Arc<Asked>,
@@ -89,14 +91,14 @@ impl Assembly {
     ) -> Result<Reply, Refusal> {
         loop {
             let reply = self.query_snapshot(&invocation, budget.account()).await?;
-            // [LIM-10] A query has no effect, so one that finds no room is repeated.
+            // [LIM-10] A query has no side effects, so one that had to wait for memory is repeated.
             if let Some(reply) = budget.keep(reply.size(), reply).await {
                 return Ok(reply);
             }
         }
     }
 
-    /// [CON-12] Answers by what was durable at one moment.
+    /// [CON-12] Runs a query on a consistent snapshot of durable state.
     async fn query_snapshot(
         self: &Arc<Self>,
         invocation: &Arc<Asked>,
@@ -109,19 +111,20 @@ impl Assembly {
             let changes =
                 |it: &Arc<PendingChanges>| locked.iter().any(|of| it.has(&rows::record(of)));
             let mut pending = self.pending.subscribe();
-            // The sender is ours, and does not end.
+            // `self` owns the sender, so the channel cannot close.
             drop(pending.wait_for(|all| !all.iter().any(changes)).await);
             let (run, _permits) = self.run(invocation, Vec::new(), permits).await?;
             if run.is_valid(&[], &View::durable(self.state.rows().index())) {
                 return run.reply();
             }
-            // Writes came in between: the next time they wait.
+            // A write interfered. Lock these contracts against writes for the next attempt.
             locked.extend(run.contracts());
         }
         Err(conflict())
     }
 
-    /// [CON-12] Runs a write, and has it decided in the order of all. A refusal on the outside has no place there.
+    /// [CON-12] Runs a write and submits it to the sequencer. The outer error is a rejection that
+    /// has no slot in a batch.
     pub(crate) async fn write(
         self: &Arc<Self>,
         invocation: Arc<Asked>,
@@ -145,7 +148,8 @@ impl Assembly {
         Err(conflict())
     }
 
-    /// The worker holds the turns, so they last until it finishes even if the caller gives up.
+    /// Runs a call on a worker. The worker owns the permits, so they are held until it finishes
+    /// even if the caller cancels.
     async fn run(
         self: &Arc<Self>,
         invocation: &Arc<Asked>,
@@ -162,5 +166,5 @@ fn conflict() -> Refusal {
     Refusal::new(Status::RUNNING, "what the contract reads changed each time that it ran").after(1)
 }
 
-/// Once, and three times again.
+/// Maximum number of runs per call: one attempt and three retries.
 const MAX_RUNS: usize = 4;

@@ -1,4 +1,4 @@
-//! What happens on the node, for who follows it.
+//! Event streams: channels, consumer groups, change feeds and the audit stream.
 
 pub(crate) mod audit;
 mod beginning;

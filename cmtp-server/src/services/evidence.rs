@@ -1,4 +1,4 @@
-//! What the node proves, and what it erases.
+//! Log proofs, erasure and retention.
 
 pub(crate) mod destroy;
 pub(crate) mod erase;

@@ -1,11 +1,11 @@
-//! Literal fields of a request's origin, by which services are told more than a target says.
+//! Literal fields of a request's origin, which carry options for the service.
 
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
 
-/// What a field of an origin says in words.
+/// Returns the value of a field as text.
 pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
     let Some(field) = origin.fields().find(|field| field.name.as_str() == name) else {
         return Ok(None);
@@ -17,7 +17,7 @@ pub(crate) fn text<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>,
         .map_err(|_binary| Refusal::new(Status::BAD_REQUEST, detail()))
 }
 
-/// The number in a field of an origin.
+/// Returns the value of a field as a number.
 pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal> {
     let bad = |_| Refusal::new(Status::BAD_REQUEST, format!("the field {name} is no number"));
     text(origin, name)?.map(|text| text.parse().map_err(bad)).transpose()

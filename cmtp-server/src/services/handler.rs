@@ -1,4 +1,4 @@
-//! A service as the pipeline sees it.
+//! The pipeline's interface to services.
 
 use std::sync::Arc;
 
@@ -19,28 +19,28 @@ use crate::services::service::{Call, Reply, Service};
 use crate::services::state::{self, State};
 use crate::share::pot::Portion;
 
-/// A service, by what has to be known of it beside its answers.
+/// A service, tagged with the special handling that it needs from the pipeline.
 #[derive(Clone)]
 pub(crate) enum Handler {
-    /// Of which no more has to be known.
+    /// Needs no special handling.
     Generic(Arc<dyn Service>),
-    /// Its writes may be done twice without harm: hangups and erasures.
+    /// Has idempotent writes: revocations and erasures.
     Repeatable(Arc<dyn Service>),
-    /// It tells the node's operator what may be wrong with the journal, and does not wait for it.
+    /// Reports to the operator, including journal failures, and so does not wait for the journal.
     Operator(Arc<dyn Service>),
-    /// It gets all layers, and answers with one of its own.
+    /// Receives all layers and responds with its own.
     Layered(Arc<dyn Service>),
-    /// It charges its connections and responses to the caller's address.
+    /// Charges its connections and responses to the caller's address.
     Http(Arc<HttpService>),
-    /// It takes whatever it is given.
+    /// Accepts any key. Its writes go through the sequencer.
     State(State),
-    /// Its writes are decided in the order of all, as State's are.
+    /// Manages names. Its writes go through the sequencer.
     Registrar(Registrar),
-    /// Its writes are decided in the order of all, as State's are.
+    /// Serves events. Its writes go through the sequencer.
     Channels(Channels),
-    /// Its requests run on workers, and its writes then take their place in the order of all.
+    /// Runs requests on workers, then submits the writes to the sequencer.
     Assembly(Arc<Assembly>),
-    /// Some of its calls only wait.
+    /// Serves proofs. Some calls only wait for a checkpoint.
     Log(Arc<LogService>),
 }
 
@@ -53,7 +53,7 @@ impl Handler {
         matches!(self, Self::State(_))
     }
 
-    /// Whether what it answers to a read stands in the journal already.
+    /// Whether its responses to reads contain data that is already in the journal.
     pub(crate) const fn reads_journal(&self) -> bool {
         matches!(self, Self::State(_) | Self::Channels(_) | Self::Assembly(_))
     }
@@ -70,12 +70,12 @@ impl Handler {
         matches!(self, Self::Operator(_))
     }
 
-    /// Whether all that a call does is to wait until time has passed.
+    /// Whether a call does nothing but wait for time to pass.
     pub(crate) fn only_waits(&self, call: &Call<'_>) -> bool {
         matches!(self, Self::Log(log) if log.only_waits(call))
     }
 
-    /// Whether a request is about what the service keeps below its target.
+    /// Whether a request addresses the keys below its target.
     pub(crate) fn is_asked_below(&self, target: &Fqmn, origin: &Layer) -> bool {
         self.is_state() && state::is_below(target, origin)
     }
@@ -92,7 +92,7 @@ impl Handler {
         }
     }
 
-    /// A second target that the caller must be authorized for.
+    /// Returns the second target that the caller must be authorized for, if any.
     pub(crate) fn implied_target(&self, call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
         if matches!(self, Self::Channels(_)) { implied::target(call) } else { Ok(None) }
     }
@@ -102,7 +102,8 @@ impl Handler {
         matches!(self, Self::Channels(_)) || self.is_asked_below(call.target, call.origin)
     }
 
-    /// Calls the service. It charges the response to `room`, and gets `standing` if it [needs it](Self::needs_standing).
+    /// Calls the service and charges the response to `budget`. Pass `standing` if the service
+    /// [needs it](Self::needs_standing).
     pub(crate) async fn call(
         &self,
         call: &Call<'_>,
@@ -133,14 +134,15 @@ impl Handler {
                     return Err(Refusal::new(Status::INTERNAL_ERROR, detail));
                 }
             };
-            // [LIM-10] These reads have no effect, so one that finds no room is repeated.
+            // [LIM-10] These reads have no side effects, so one that had to wait for memory is
+            // repeated.
             if let Some(reply) = budget.keep(reply.size(), reply).await {
                 return Ok(reply);
             }
         }
     }
 
-    /// What a write is to the order of all, where the service keeps something in the journal.
+    /// Parses a write into a command, if the service's writes go directly to the sequencer.
     pub(crate) fn command(
         &self,
         call: &Call<'_>,
@@ -154,7 +156,7 @@ impl Handler {
         }
     }
 
-    /// How the service is reached.
+    /// Returns how the service is reached.
     pub(crate) fn bus_auth(&self) -> BusAuth {
         match self {
             Self::Http(http) => http.bus_auth,
@@ -162,7 +164,7 @@ impl Handler {
         }
     }
 
-    /// A sentence for the list of targets.
+    /// Returns a one-sentence description for the list of targets.
     pub(crate) fn about(&self) -> &str {
         match self {
             Self::State(_) => "keeps a value under each key",

@@ -1,4 +1,5 @@
-//! What a node tells its operator: `0xI:status` and `0xI:status:sessions`. `cmtp-spec/spec/25-node-keys.md`.
+//! Node status for the operator: `0xI:status` and `0xI:status:sessions`. See
+//! `cmtp-spec/spec/25-node-keys.md`.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -14,51 +15,51 @@ use crate::refusal::Refusal;
 use crate::services::iam::sessions::Sessions;
 use crate::services::service::{Call, Reply, Service, arguments, number};
 
-/// The service of who runs the node.
+/// The service that reports the node's status and sessions to its operator.
 pub(crate) struct OperatorService {
     keys: CurrentKeys,
     sessions: Arc<Sessions>,
     status: OnceLock<StatusSource>,
 }
 
-/// Looks how the node is; `None` where it is not there any more.
+/// Returns the node's status, or `None` once the node has been dropped.
 type StatusSource = Box<dyn Fn() -> Option<NodeStatus> + Send + Sync>;
 
-/// How a node is.
+/// The health and metrics of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeStatus {
-    /// What keeps it from serving requests, if anything does.
+    /// The reason why the node cannot serve requests, or `None` if it is healthy.
     pub trouble: Option<String>,
-    /// What is wrong beside it, a sentence each.
+    /// Other problems, one sentence each.
     pub warnings: Vec<String>,
-    /// OpenMetrics 1.0.
+    /// Metrics in the OpenMetrics 1.0 text format.
     pub metrics: String,
 }
 
-/// Some of a node's sessions.
+/// One page of a node's sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SessionPage {
-    /// By their end.
+    /// The sessions, ordered by expiry time.
     pub sessions: Vec<NodeSession>,
-    /// The arguments that give those that follow, if there are more.
+    /// The arguments that fetch the next page, or `None` on the last page.
     pub next: Option<Vec<String>>,
 }
 
-/// A session that lasts.
+/// An active session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeSession {
-    /// What a hangup names it by.
+    /// The session ID, which a revocation refers to.
     pub grant: String,
-    /// The DID of who opened it.
+    /// The DID of the persona that opened the session.
     pub persona: String,
-    /// Seconds since 1970.
+    /// Start time, in seconds since 1970.
     pub begun: u64,
-    /// Seconds since 1970.
+    /// Expiry time, in seconds since 1970.
     pub ends: u64,
-    /// Where it was opened from; a node that was started again since does not know.
+    /// The address that opened the session, or `None` if the node has restarted since.
     pub address: Option<IpAddr>,
 }
 
@@ -67,13 +68,13 @@ impl OperatorService {
         Self { keys, sessions, status: OnceLock::new() }
     }
 
-    /// The node is whole, and this looks how it is; the first one counts.
+    /// Sets the source of the status, once the node is fully constructed. Later calls are ignored.
     pub(crate) fn shows(&self, source: impl Fn() -> Option<NodeStatus> + Send + Sync + 'static) {
         self.status.get_or_init(|| Box::new(source));
     }
 
     fn respond(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
-        // [NKY-15] To its root key and its own persona only (else 403).
+        // [NKY-15] Only the node's root key and its own persona may call. Others get 403.
         if !self.keys.are_of(&call.caller) {
             let detail =
                 "only the operator of this node may ask that: cmtpd status, cmtpd sessions";
@@ -130,5 +131,5 @@ fn json(body: &impl Serialize) -> Result<Reply, Refusal> {
     Ok(Reply::ok("application/json", text))
 }
 
-/// Sessions of one answer: some 200 kB.
+/// Maximum number of sessions in a response: about 200 kB.
 const PAGE: usize = 1_000;

@@ -1,7 +1,9 @@
-//! One order for all writes to services that keep something: each is decided on what those before it left.
+//! The sequencer: a total order for all writes to stateful services.
 //!
-//! What waits is decided in one go, as a batch. The requests seal their answers, the journal takes all of them or none, and only
-//! then the next batch is decided: so no answer rests on anything that is not durable, and no refusal does.
+//! Each write is decided on the state that the earlier writes left. Queued writes are decided
+//! together as a batch. Their requests then seal the responses, and the journal commits all of them
+//! or none. The next batch is decided only after that, so no response, not even an error, depends
+//! on state that is not durable.
 
 mod batch;
 mod done;
@@ -26,57 +28,64 @@ use crate::services::service::Reply;
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::{Draft, Journal, JournalError, Recorded};
 
-/// A write that waits for its turn.
+/// A write that the sequencer can decide.
 pub(crate) trait Command: Send + Sync {
-    /// What comes of it. It rests on `view` and `now` alone, so that whoever decides it again comes to the same.
+    /// Computes the outcome. It must depend only on `view` and `now`, so that a replay gives the
+    /// same result.
     fn decide(&self, view: &View<'_>, now: u64) -> Result<Decision, Refusal>;
 
-    /// Whether it was worked out before on rows that have changed since: then it is not decided.
+    /// Whether the command was computed in advance from rows that have since changed. The sequencer
+    /// does not apply a stale command.
     fn is_stale(&self, _view: &View<'_>) -> bool {
         false
     }
 
-    /// An entry of the node's own that stands before its answer, and makes its rows in place of that.
+    /// Returns a node entry to journal before the response. That entry then carries the rows
+    /// instead of the response.
     fn note(&self) -> Option<&Draft> {
         None
     }
 
-    /// What it writes to beside its target: each is judged as if it had been that.
+    /// Returns the additional targets that the command writes. Each is authorized as if it were the
+    /// request's target.
     fn targets(&self) -> &[Fqmn] {
         &[]
     }
 
-    /// Learns under which entry it stands, once that is durable.
+    /// Called with the index of the response's entry once it is durable.
     fn recorded(&self, _entry: u64) {}
 }
 
-/// What a write comes to.
+/// The outcome of a successful write.
 pub(crate) struct Decision {
-    /// With a small body or none: it does not wait for room, because others wait for this answer.
+    /// The body must be small or absent. The batch waits for this response, so it cannot wait for
+    /// the memory budget.
     pub(crate) reply: Reply,
     pub(crate) rows: Vec<Row>,
 }
 
-/// A write that was decided, and has to be journalled under its place now: others wait for it.
+/// A decided write. It must be journaled through its slot promptly, because the rest of the batch
+/// waits for it.
 pub(crate) struct Decided {
     pub(crate) reply: Result<Reply, Refusal>,
-    /// The time that it was decided by, microseconds since 1970.
+    /// Time of the decision, in microseconds since 1970.
     pub(crate) time: u64,
-    /// Whether it found a value whose `ttl` had run out, although `time` says otherwise.
+    /// Whether the write found a value whose `ttl` had run out, although `time` suggests otherwise.
     pub(crate) was_set_back: bool,
     pub(crate) place: BatchSlot,
 }
 
-/// Why a write was not decided.
+/// The reason why a write was not decided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Undecided {
-    /// By [`Command::is_stale`]; what changed is durable by now.
+    /// [`Command::is_stale`] returned `true`. The conflicting change is durable by now.
     Stale,
     /// The journal is closed.
     JournalClosed,
 }
 
-/// A place in the commit that a batch becomes. Where it is dropped before anything is journalled under it, the batch is given up.
+/// A write's slot in the commit of its batch. Dropping it before [`BatchSlot::record`] abandons the
+/// whole batch.
 pub(crate) struct BatchSlot {
     number: usize,
     /// Bytes of the command's note and index rows, which the caller is charged for.
@@ -93,13 +102,13 @@ pub(crate) struct Order {
     _task: AbortOnDropHandle<()>,
 }
 
-/// Refuses what would not be admitted any more at a time.
+/// Rejects a request that would no longer be admitted at the given time.
 type AdmissionCheck = dyn Fn(u64) -> Result<(), Refusal> + Send;
 
 struct QueuedWrite {
     command: Box<dyn Command>,
     recheck: Box<AdmissionCheck>,
-    /// Bytes of its body.
+    /// Size of the request body in bytes.
     size: usize,
     time: u64,
     decided: oneshot::Sender<Result<Decided, Undecided>>,
@@ -113,7 +122,10 @@ impl Order {
         Self { queue, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Queues a request with a body of `size` bytes, whose last layer has this `time`. In its turn `admitted` says whether it still would be.
+    /// Queues a write with a body of `size` bytes, whose last layer is dated `time`.
+    ///
+    /// The sequencer calls `recheck` just before deciding, to confirm that the request is still
+    /// authorized.
     pub(crate) fn decide(
         &self,
         command: Box<dyn Command>,
@@ -122,15 +134,16 @@ impl Order {
         time: u64,
     ) -> impl Future<Output = Result<Decided, Undecided>> + use<> {
         let (decided, deciding) = oneshot::channel();
-        // Where nobody takes it, nobody answers.
+        // If the sequencer has stopped, this drops `decided` and the future returns an error.
         drop(self.queue.send(QueuedWrite { command, recheck, size, time, decided }));
         async { deciding.await.unwrap_or(Err(Undecided::JournalClosed)) }
     }
 }
 
 impl BatchSlot {
-    /// Journals the answer with those of the whole batch. With [`JournalError::OtherKey`] it is to be sealed anew, and handed in
-    /// again.
+    /// Journals the response together with the rest of the batch.
+    ///
+    /// After [`JournalError::OtherKey`], the caller must seal the response again and resubmit it.
     pub(crate) async fn record(&self, draft: Draft) -> Result<Recorded, JournalError> {
         let (reply, recorded) = oneshot::channel();
         let sent = self.batch.send((self.number, SlotMessage::Response(Box::new(draft), reply)));
@@ -141,12 +154,12 @@ impl BatchSlot {
 
 impl Drop for BatchSlot {
     fn drop(&mut self) {
-        // Where the batch is journalled nobody listens any more.
+        // The receiver is gone if the batch was already journaled.
         let _ended = self.batch.send((self.number, SlotMessage::GivenUp));
     }
 }
 
-/// Decides what waits, batch after batch, until nobody is left who could ask.
+/// Decides queued writes batch by batch, until all senders are dropped.
 async fn decide(
     mut queue: mpsc::UnboundedReceiver<QueuedWrite>,
     index: Arc<Index>,
@@ -168,7 +181,7 @@ async fn decide(
             Ok(None) => return,
             Err(_idle) => continue,
         };
-        // All that is ready in this turn of the runtime asks before this goes on.
+        // Let all tasks that are ready queue their writes first, so that they join this batch.
         tokio::task::yield_now().await;
         let Some(journal) = journal.upgrade() else { return };
         let mut batch = Batch::default();
@@ -180,7 +193,7 @@ async fn decide(
             let time = now.max(requested);
             latest = latest.max(time);
             let view = View::new(&index, batch.changes());
-            // [STT-3] It waited since it was admitted.
+            // [STT-3] Authorization may have lapsed while the write was queued.
             let decision = recheck(now).and_then(|()| command.decide(&view, time));
             let (reply, rows) = match decision {
                 Ok(Decision { reply, rows }) => (Ok(reply), rows),
@@ -191,7 +204,7 @@ async fn decide(
             } else if !decided.is_closed() {
                 let was_set_back = view.was_set_back();
                 let place = batch.add(command, rows);
-                // Who went away just now gives it up.
+                // If the caller has just gone, this drops the slot and abandons the batch.
                 let _gone = decided.send(Ok(Decided { reply, time, was_set_back, place }));
             }
             let has_capacity = batch.len() < MAX_BATCH_WRITES
@@ -199,19 +212,19 @@ async fn decide(
                 && batch.changes().len() < MAX_BATCH_ROWS;
             next = if has_capacity { queue.try_recv().ok() } else { None };
         }
-        // [STT-1] The next are decided on what is durable.
+        // [STT-1] The next batch is decided on durable state.
         batch.journal(&journal).await;
         stale.into_iter().for_each(|it| drop(it.send(Err(Undecided::Stale))));
     }
 }
 
-/// How often an idle sequencer checks whether the clock was set back.
+/// Interval at which an idle sequencer checks whether the clock was set back.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Writes in a batch: as many as a commit has entries.
+/// Maximum number of writes in a batch, equal to the number of entries in a commit.
 const MAX_BATCH_WRITES: usize = 1024;
-/// Rows that they change, behind which no further one is taken: some 10 ms of decisions.
+/// Number of changed rows at which a batch closes: about 10 ms of decisions.
 const MAX_BATCH_ROWS: usize = 4 * MAX_BATCH_WRITES;
-/// Bytes of bodies behind which no further one is taken, so that a commit stays bounded.
+/// Total body size at which a batch closes, so that a commit stays bounded.
 const MAX_BATCH_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
@@ -223,7 +236,7 @@ mod tests {
     use crate::node_keys::NodeKeys;
     use crate::storage::journal::{JournalConfig, JournalMetrics};
 
-    /// Adds one to a row.
+    /// Increments a row.
     struct Count;
 
     impl Command for Count {
@@ -264,14 +277,14 @@ mod tests {
         assert_eq!((first.time, count()), (late, None));
         first.place.record(note()).await.unwrap();
         assert_eq!(count(), Some(1));
-        // Two that are decided together: one goes away, and the other did not happen.
+        // Two writes share a batch. One is dropped, so the other has no effect either.
         let (second, third) = tokio::join!(submit(0), submit(0));
         let (second, third) = (second.unwrap(), third.unwrap());
         assert!(second.time < late, "an earlier write's time does not carry over");
         drop(second);
         let given_up = third.place.record(note()).await.unwrap_err();
         assert_eq!((given_up, count()), (JournalError::GivenUp, Some(1)));
-        // Admitted, and revoked while it waited.
+        // This write is admitted, then revoked while it is queued.
         let revoked = || Refusal::new(Status::TOKEN_INVALID, "revoked");
         let rejected = order.decide(Box::new(Count), Box::new(move |_| Err(revoked())), 0, 0);
         let rejected = rejected.await.unwrap();

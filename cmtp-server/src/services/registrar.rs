@@ -1,4 +1,5 @@
-//! Names: those of the configuration, and those that callers registered. `cmtp-spec/spec/28-names.md`.
+//! The Registrar: configured names and names registered by callers. See
+//! `cmtp-spec/spec/28-names.md`.
 
 mod erasure;
 mod lookalikes;
@@ -36,13 +37,14 @@ impl Registrar {
         Self(index)
     }
 
-    /// What is registered under any spelling of `name`, and in force.
+    /// Returns the active record of `name`, which may be given in any spelling.
     pub(crate) fn find(&self, name: &str) -> Result<Option<Record>, Refusal> {
         let record = Record::read(&View::durable(&self.0), &registered_form(name))?;
         Ok(record.filter(|record| record.is_active(clock::now())))
     }
 
-    /// Answers `0xR:list` with the caller's own names, and `0xR:whois:NAME` with who has one.
+    /// Serves `0xR:list`, which lists the caller's names, and `0xR:whois:NAME`, which returns a
+    /// name's record.
     pub(crate) fn read(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let target = call.target.target();
         let mut elements = target.split(':').skip(1);
@@ -57,7 +59,7 @@ impl Registrar {
         }
     }
 
-    /// A page of the caller's names. Names that it had before count against the page too.
+    /// Returns a page of the caller's names. Formerly owned names also count toward the page size.
     fn list(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         let (view, now) = (View::durable(&self.0), clock::now());
         let prefix = owner_prefix(&call.caller);
@@ -80,5 +82,5 @@ impl Registrar {
     }
 }
 
-/// Names that are examined for one page: about as many as a response has room for.
+/// Maximum number of names examined for one page: about as many as fit in a response.
 const MAX_SCANNED: usize = 10_000;

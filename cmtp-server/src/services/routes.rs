@@ -1,4 +1,4 @@
-//! Where targets lead.
+//! The route table, which maps targets to services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,32 +13,33 @@ use crate::services::handler::Handler;
 use crate::services::http::{HttpService, refuse_query};
 use crate::services::{Local, Services, nats};
 
-/// The route table: the first route that covers a target counts.
+/// The route table. The first route that matches a target wins.
 pub(crate) struct Routes(Vec<Route>);
 
-/// What the dispatch layer says of where a request goes.
+/// The destination that the dispatch layer records.
 enum Subject {
-    /// Nothing: there is none.
+    /// An in-process service, which usually has no dispatch layer.
     Local,
     /// The subject that the target maps to.
     OfTarget,
-    /// The one that the route names.
+    /// A subject that the route specifies.
     Named(String),
-    /// What is asked of a service that speaks HTTP.
+    /// The request that is sent to an HTTP service.
     Http(Arc<HttpService>),
 }
 
-/// Where targets lead that a pattern covers.
+/// A target pattern and the service that handles it.
 pub(crate) struct Route {
     pattern: Pattern,
-    /// Whether it serves writes; a pattern is spelled with read opcodes either way.
+    /// Whether the route serves writes. The pattern uses read opcodes in either case.
     serves_writes: bool,
     subject: Subject,
     pub(crate) service: Handler,
     pub(crate) timeout: Duration,
     pub(crate) journal: JournalMode,
     about: Option<String>,
-    /// For the default route to State: the first elements that new keys may have besides addresses, if it is confined.
+    /// For the default route to State: the allowed first elements of new keys, besides addresses.
+    /// `None` allows any.
     pub(crate) prefixes: Option<Vec<String>>,
 }
 
@@ -72,10 +73,10 @@ impl Routes {
         let log = || Handler::Log(Arc::clone(&local.shared.log));
         let operator = || Handler::Operator(local.shared.operator.clone());
         let eraser = Handler::Repeatable(local.shared.eraser.clone());
-        // A large journal takes long to look through; the caller's not-after bounds it.
+        // Searching a large journal is slow, so only the caller's `not-after` limits an erasure.
         let erase_timeout = Duration::from_secs(limits::NOT_AFTER_MAX);
-        // The first, so that no route of the configuration takes them elsewhere: scope and policies are not asked about most of
-        // them, which is right for the node's own services alone.
+        // These come first so that no configured route can redirect them. Most of them skip the
+        // scope and policy checks, which is safe only for the node's own services.
         let mut routes = vec![
             built_in(
                 (binding::SESSION_PATTERN, false),
@@ -106,13 +107,15 @@ impl Routes {
         Ok(Self(routes))
     }
 
-    /// What each route covers, and whether it serves writes, but for what belongs to the protocol.
+    /// Returns each route's pattern and whether it serves writes, except for the protocol's own
+    /// `0xI` routes.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = (&Pattern, bool)> {
         let patterns = self.0.iter().map(|route| (&route.pattern, route.serves_writes));
         patterns.filter(|(pattern, _)| pattern.opcode() != Opcode::I)
     }
 
-    /// The route for a request to `target`: of who keeps what is below that, where the origin is about it.
+    /// Returns the route for a request. If `target` has none, a listing or batch uses the route of
+    /// the keys below it.
     pub(crate) fn find_for(&self, target: &Fqmn, origin: &Layer) -> Option<&Route> {
         let below = || {
             let below = Fqmn::parse_target(&format!("{}:~", target.target())).ok()?;
@@ -121,7 +124,7 @@ impl Routes {
         self.find(target).or_else(below)
     }
 
-    /// The route for `target`.
+    /// Returns the route for `target`.
     pub(crate) fn find(&self, target: &Fqmn) -> Option<&Route> {
         let serves = |route: &&Route| route.serves_writes == target.is_write();
         self.0.iter().filter(serves).find(|route| route.pattern.covers(target))
@@ -171,17 +174,18 @@ impl Route {
         })
     }
 
-    /// Whether it serves all that a pattern covers.
+    /// Whether the route matches every target that `pattern` matches.
     pub(crate) fn serves_all(&self, pattern: &Pattern) -> bool {
         self.pattern.includes(pattern)
     }
 
-    /// A sentence for who asks what there is to call.
+    /// Returns a one-sentence description for the list of targets.
     pub(crate) fn about(&self) -> &str {
         self.about.as_deref().unwrap_or_else(|| self.service.about())
     }
 
-    /// Where a request goes, or `None` where the service is in the process.
+    /// Checks the request's fields and returns its destination, or `None` for an in-process
+    /// service.
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<Option<String>, Refusal> {
         self.service.check_fields(target, origin)?;
         if !matches!(self.subject, Subject::Http(_)) {
@@ -191,7 +195,7 @@ impl Route {
             Subject::Http(service) => service.subject(target, origin).map(Some),
             Subject::Named(subject) => Ok(Some(subject.clone())),
             Subject::Local if self.service.bus_auth() == BusAuth::LOCAL => Ok(None),
-            // [FQN-11] A subject longer than `subject-max` bytes MUST be refused with status 414.
+            // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.
             Subject::Local | Subject::OfTarget => subject(target)
                 .map(Some)
                 .map_err(|error| Refusal::new(Status::TARGET_TOO_LONG, error.to_string())),
@@ -199,14 +203,14 @@ impl Route {
     }
 }
 
-/// Why a route leads nowhere.
+/// An error in opening a route.
 #[derive(Debug)]
 pub(crate) enum RouteError {
-    /// To a bus that there is not, for this target.
+    /// The route for `target` needs NATS, which is not configured.
     NoBus { target: String },
-    /// To a service that there is not, where these are known.
+    /// No local service is called `name`. `known` lists the valid names.
     NoService { name: String, known: String },
-    /// To a service that speaks HTTP, by files that can't be read.
+    /// The files of an HTTP route cannot be read.
     Http { target: String, error: HttpRouteError },
 }
 
@@ -216,5 +220,5 @@ impl RouteError {
     }
 }
 
-/// What the node's operator calls to erase a message.
+/// The target that the operator calls to erase a message.
 const ERASE: &str = "0xI:erase";

@@ -1,4 +1,4 @@
-//! Services that keep nothing, to try a node with.
+//! Stateless sample services for trying out a node.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply, Segments, Service, arguments, number};
 
-/// `0xS:echo`: gives back the body, or the arguments where there is no body.
+/// `0xS:echo`: returns the body, or the arguments if there is no body.
 pub(super) struct Echo;
 
 impl Service for Echo {
@@ -67,8 +67,10 @@ fn clock_text() -> Result<String, Refusal> {
         .ok_or_else(|| Refusal::new(Status::INTERNAL_ERROR, "the node's clock is unusable"))
 }
 
-/// `0xS:time:ticks`: the node's clock, again and again, a line each. Arguments: how many lines (else without end), and
-/// milliseconds between two (else 1,000; at least 1).
+/// `0xS:time:ticks`: streams the node's clock, one line per tick.
+///
+/// The arguments are the number of lines (default: unlimited) and the interval in milliseconds
+/// (default: 1,000, minimum: 1).
 pub(super) struct Ticks;
 
 impl Service for Ticks {
@@ -90,7 +92,7 @@ fn ticks(args: Option<&str>) -> Result<Segments, Refusal> {
     let args = arguments(args)?;
     let (count, every) = (number(&args, 0)?, number(&args, 1)?.unwrap_or(TICK_MS).max(1));
     let mut every = tokio::time::interval(Duration::from_millis(every));
-    // Who is late wants to know what time it is, not what it was.
+    // A slow reader wants the current time, not a burst of missed ticks.
     every.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let ticks = futures::stream::unfold((count, every), |(left, mut every)| async move {
         let left = match left {
@@ -103,7 +105,7 @@ fn ticks(args: Option<&str>) -> Result<Segments, Refusal> {
     Ok(ticks.boxed())
 }
 
-/// Greets the first argument: what the demonstration calls by name.
+/// Greets the first argument. The demo calls this service through a name.
 pub(super) struct Hello;
 
 impl Service for Hello {
@@ -129,7 +131,7 @@ impl Service for Hello {
     }
 }
 
-/// Milliseconds between two lines of `0xS:time:ticks`.
+/// Default interval of `0xS:time:ticks`, in milliseconds.
 const TICK_MS: u64 = 1_000;
 
 /// `0xS:whoami`: the caller's DID.

@@ -11,21 +11,24 @@ use futures::stream::BoxStream;
 
 pub use crate::refusal::Refusal;
 
-/// Answers requests that were admitted.
+/// A handler for admitted requests.
 ///
-/// A service is asked only after the caller was authenticated and the target authorised. It may be asked for several
-/// requests at a time. It has to answer by the call's deadline, and is dropped (its future, at an await point) when the
-/// deadline passes or the caller goes away; what it began outside by then is its own to finish.
+/// The node calls a service only after it has authenticated the caller and authorized the target.
+/// Calls may run concurrently. The service must respond within [`Call::time_left`]. If the deadline
+/// passes or the caller disconnects, the node drops the future at an await point, and the service
+/// is responsible for finishing any external work that it has started.
 ///
-/// What it returns becomes the serve layer as it is, so it must not promise what did not happen.
+/// The reply becomes the serve layer unchanged, so it must not report anything that did not happen.
 pub trait Service: Send + Sync {
-    /// Answers one request, or refuses it.
+    /// Handles one request, and returns a reply or an error.
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>>;
 
-    /// How it is reached where that is outside of the node's process; the node then appends a dispatch layer.
+    /// Returns how the service is reached. If it is outside the node's process, the node appends a
+    /// dispatch layer.
     fn bus_auth(&self) -> BusAuth;
 
-    /// A sentence for who asks the node what there is to call: what it answers, and with which arguments.
+    /// Returns a one-sentence description for the node's list of targets: what the service returns,
+    /// and which arguments it accepts.
     fn about(&self) -> &str {
         ""
     }
@@ -34,21 +37,21 @@ pub trait Service: Send + Sync {
 /// An admitted request.
 #[derive(Debug)]
 pub struct Call<'a> {
-    /// Who asks, by the key that the token names.
+    /// The caller's public key, as named in the token.
     pub caller: PublicKey,
     /// The `jti` of that token.
     pub token_id: &'a str,
-    /// The target that the request's own became, without arguments.
+    /// The resolved target, without arguments.
     pub target: &'a Fqmn,
     /// The caller's layer: fields, arguments and body.
     pub origin: &'a Layer,
     /// The hash of that layer.
     pub origin_hash: Digest,
-    /// Where a bus takes the request; empty for a service in the process.
+    /// The subject that the request is dispatched to, or empty for an in-process service.
     pub subject: &'a str,
-    /// Time left to answer.
+    /// Time left until the response is due.
     pub time_left: Duration,
-    /// What a layered service gets; nothing for others.
+    /// The request's layers for a layered service, or `None` for other services.
     pub dispatched: Option<&'a Dispatched>,
 }
 
@@ -57,51 +60,53 @@ pub struct Call<'a> {
 pub struct Dispatched {
     /// The frames of all layers.
     pub frames: Bytes,
-    /// Their chain, which the service's layer continues.
+    /// The chain of those layers, which the service's layer continues.
     pub chain: Chain,
 }
 
 impl Call<'_> {
-    /// The arguments as JSON text.
+    /// Returns the arguments as JSON text.
     pub fn args(&self) -> Option<&str> {
         self.origin.text(FieldIndex::ARGS)
     }
 }
 
-/// An answer.
+/// A service's response to a request.
 pub struct Reply {
-    /// 200 to 399.
+    /// The status, from 200 to 399.
     pub status: Status,
-    /// Fields, each for the list that its class names.
+    /// Response fields. Each goes into the field list that its class specifies.
     pub fields: Vec<Field>,
     /// The body.
     pub body: Option<Bytes>,
-    /// What is to be done once the journal holds the answer to a write.
+    /// An action to run once the response to a write is journaled.
     pub effect: Option<Effect>,
-    /// What follows the body, as it comes: the answer is streamed then.
+    /// A stream that follows the body. Setting it makes this a streamed response.
     pub segments: Option<Segments>,
-    /// The service's own layer, in place of all of these.
+    /// The layer of a layered service, which replaces all of the fields above.
     pub served: Option<Box<Served>>,
 }
 
-/// The layer of a layered service: it continues its request, and comes from an actor that the route pins.
+/// The layer of a layered service. It continues the request's chain and comes from an actor that
+/// the route pins.
 #[derive(Debug)]
 pub struct Served {
     pub(crate) answer: Verified<BusAnswer>,
-    /// With the layer.
+    /// The chain, including this layer.
     pub(crate) chain: Chain,
 }
 
-/// Bytes of a streamed answer as they come; an error breaks the stream off. Dropping it tells the service.
+/// The bytes of a streamed response. An error aborts the stream. Dropping the stream signals
+/// cancellation to the service.
 pub type Segments = BoxStream<'static, Result<Bytes, Refusal>>;
 
-/// The effect of a write on the node itself, held back until the write is durable.
+/// The effect of a write on the node itself, deferred until the write is durable.
 ///
-/// Dropped without being applied, it never happened.
+/// An effect that is dropped without being applied never happens.
 pub struct Effect(Box<dyn FnOnce() + Send>);
 
 impl Effect {
-    /// An effect that `apply` brings about; it must not fail.
+    /// Creates an effect that runs `apply`, which must not fail.
     pub fn new(apply: impl FnOnce() + Send + 'static) -> Self {
         Self(Box::new(apply))
     }
@@ -112,12 +117,12 @@ impl Effect {
 }
 
 impl Reply {
-    /// No field and no body.
+    /// Creates a reply without fields or body.
     pub const fn empty(status: Status) -> Self {
         Self { status, fields: Vec::new(), body: None, effect: None, segments: None, served: None }
     }
 
-    /// A stream of text.
+    /// Creates a streamed `text/plain` reply.
     pub(crate) fn lines(segments: Segments) -> Self {
         Self {
             fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, "text/plain")],
@@ -126,13 +131,14 @@ impl Reply {
         }
     }
 
-    /// The layer of a layered service; its status, fields and body are in it.
+    /// Wraps the layer of a layered service, which contains its own status, fields and body.
     pub(crate) fn served(answer: Verified<BusAnswer>, chain: Chain) -> Self {
         let served = Served { answer, chain };
         Self { served: Some(Box::new(served)), ..Self::empty(Status::NONE) }
     }
 
-    /// What of it can't stand in a serve layer that the node makes.
+    /// Returns an error if the status or a field is not allowed in a serve layer that the node
+    /// builds.
     pub(crate) fn fault(&self) -> Option<Refusal> {
         if self.served.is_some() {
             return None;
@@ -147,24 +153,25 @@ impl Reply {
         Some(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
     }
 
-    /// Where a service refuses by its own layer: whether that says that a write had no effect.
+    /// If a layered service rejected the request, returns whether its layer says that the write had
+    /// no effect. Otherwise returns `None`.
     pub(crate) fn refused(&self) -> Option<bool> {
         let layer = self.served.as_ref()?.answer.layer();
         layer.refuses().then(|| layer.value(FieldIndex::NO_EFFECT).is_some())
     }
 
-    /// The body, whoever made the layer.
+    /// Returns the body, from the service's own layer if there is one.
     pub(crate) fn data(&self) -> Option<&Bytes> {
         let served = self.served.as_ref().and_then(|served| served.answer.layer().data());
         served.or(self.body.as_ref())
     }
 
-    /// Bytes of the body.
+    /// Returns the size of the body in bytes.
     pub(crate) fn size(&self) -> usize {
         self.data().map_or(0, Bytes::len)
     }
 
-    /// Status 200 with a body of this type.
+    /// Creates a reply with status 200 and a body of the given content type.
     pub fn ok(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             fields: vec![Field::bytes(FieldIndex::CONTENT_TYPE, content_type)],
@@ -174,20 +181,21 @@ impl Reply {
     }
 }
 
-/// Whether a service may have the node say this field for it.
+/// Whether a service may set this field in a serve layer that the node builds.
 pub(crate) fn is_for_service(field: &Field) -> bool {
-    // [NAT-3] What came of a write the node says.
+    // [NAT-3] Only the node reports whether a write had an effect.
     let effect = [FieldIndex::OUTCOME_UNKNOWN, FieldIndex::NO_EFFECT].map(Some);
     field.counts_in(Step::SERVE) && !effect.contains(&field.name.index())
 }
 
-/// The arguments, none where there is no text.
+/// Parses the arguments as a JSON array. Missing arguments give an empty list.
 pub(crate) fn arguments(text: Option<&str>) -> Result<Vec<serde_json::Value>, Refusal> {
     let bad = |error| Refusal::new(Status::BAD_REQUEST, format!("arguments: {error}"));
     text.map(serde_json::from_str).transpose().map(Option::unwrap_or_default).map_err(bad)
 }
 
-/// The argument at a place, a number or the text of one; `None` where there are fewer.
+/// Parses the argument at index `at` as a number or a numeric string. Returns `None` if there is no
+/// such argument.
 pub(crate) fn number(args: &[serde_json::Value], at: usize) -> Result<Option<u64>, Refusal> {
     let Some(value) = args.get(at) else { return Ok(None) };
     let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());

@@ -1,6 +1,7 @@
-//! State: values by address and key. `0xS:ADDRESS:KEY` reads, `0xSW:ADDRESS:KEY` writes. `cmtp-spec/spec/27-state.md`.
+//! State, the key-value store: `0xS:ADDRESS:KEY` reads, `0xSW:ADDRESS:KEY` writes. See
+//! `cmtp-spec/spec/27-state.md`.
 //!
-//! The journal has the values, each once; the index says which entry has which version of which key.
+//! Each value is stored once, in the journal. The index maps each version of a key to its entry.
 
 mod batch;
 mod checks;
@@ -37,7 +38,7 @@ pub(crate) use crate::services::state::written::{RecordedWrite, Written, written
 use crate::share::pot::Portion;
 use crate::storage::journal::Follower;
 
-/// The values that a node keeps.
+/// The node's key-value store.
 #[derive(Clone)]
 pub(crate) struct State {
     rows: Rows,
@@ -53,14 +54,14 @@ impl State {
         &self.rows
     }
 
-    /// Whether there is a value.
+    /// Whether `target` currently has a value.
     pub(crate) fn holds(&self, target: &Fqmn) -> bool {
         let state =
             self.rows.key_state(&View::durable(self.rows.index()), &key(target), clock::now());
         matches!(state, Ok(KeyState::Value(_)))
     }
 
-    /// The bytes of what a key was found to hold.
+    /// Reads the value that `state` refers to. Fails if the value was erased.
     pub(crate) async fn data(&self, key: &str, state: KeyState) -> Result<Option<Bytes>, Refusal> {
         let value = match state {
             KeyState::Value(version) => {
@@ -72,12 +73,12 @@ impl State {
         value.map(|it| Some(it.data)).ok_or_else(|| erased(&format!("0xS:{key}")))
     }
 
-    /// Forgets a value that was erased.
+    /// Evicts an erased value from the cache.
     pub(crate) fn forget(&self, entry: u64, key: String) {
         self.values.forget(entry, key);
     }
 
-    /// What a write is to the order of all.
+    /// Parses a write into a command for the sequencer.
     pub(crate) fn command(&self, call: &Call<'_>) -> Result<Box<dyn Command>, Refusal> {
         match is_batch(call.origin)? {
             true => Ok(Box::new(Batch::read(self, call)?)),
@@ -97,7 +98,7 @@ impl State {
         Ok(page.reply())
     }
 
-    /// Reads the value or the history of one key, and charges a value to `room`.
+    /// Reads the value or the history of one key, and charges a value to `budget`.
     pub(crate) async fn read(
         &self,
         call: &Call<'_>,
@@ -113,7 +114,7 @@ impl State {
         };
         // [LIM-10] Memory is reserved before the value is read into it.
         budget.reserve(usize::try_from(version.info.size.unwrap_or(0)).unwrap_or(usize::MAX)).await;
-        // [ERA-6] Its keys may be destroyed just now.
+        // [ERA-6] A concurrent erasure may have destroyed the entry's keys.
         let value = self.values.read(version.entry, key(target), Some(budget.account())).await?;
         let value = value.ok_or_else(|| erased(target.target()))?;
         let mut fields = vec![Field::number(FieldIndex::STATE_VERSION, version.version)];
@@ -135,7 +136,7 @@ impl State {
     fn version(&self, target: &Fqmn, version: u64) -> Result<Version, Refusal> {
         let view = View::durable(self.rows.index());
         let found = self.rows.versions(&view, &key(target), version.checked_add(1), 1)?.pop();
-        // [STT-4] A value whose `ttl` is over is gone, also for a read that names its version.
+        // [STT-4] An expired value is gone, even for a read that names its version.
         found
             .filter(|it| it.version == version && self.rows.is_live(&view, it, clock::now()))
             .ok_or_else(|| {
@@ -145,7 +146,7 @@ impl State {
     }
 }
 
-/// Whether a request is about what is kept below its target: a list, or a batch.
+/// Whether a request addresses the keys below its target: a listing or a batch.
 pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
     match target.is_write() {
         true => matches!(is_batch(origin), Ok(true)),
@@ -153,10 +154,10 @@ pub(crate) fn is_below(target: &Fqmn, origin: &Layer) -> bool {
     }
 }
 
-/// [ERA-6] A read of what an erased write made MUST be refused with 410.
+/// [ERA-6] A read of an erased value MUST be rejected with 410.
 fn erased(target: &str) -> Refusal {
     Refusal::new(Status::ERASED, format!("what was kept at {target} was erased"))
 }
 
-/// The field of an origin that says which version is to be read.
+/// Origin field that selects the version to read.
 const VERSION: &str = "version";

@@ -1,4 +1,6 @@
-//! Modules that are ready to run, by their digest. In memory only: on the disk code stands once, under its keys.
+//! A cache of loaded contract modules, by digest.
+//!
+//! The cache is in memory only, so that the disk has a single, encrypted copy of the code.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,10 +13,10 @@ use quick_cache::sync::Cache;
 
 pub(super) struct Programs {
     compiler: Option<&'static str>,
-    /// Whether this machine turned out to let no code be made or run.
+    /// Whether this machine turned out to forbid generating or running native code.
     is_denied: AtomicBool,
     recent: Cache<Digest, Program, ByteWeighter>,
-    /// So that who asks again, because it took too long, learns why.
+    /// Load errors, so that a caller that retries after a timeout learns the cause.
     rejected: Cache<Digest, Stop>,
 }
 
@@ -30,12 +32,13 @@ impl Weighter<Digest, Program> for ByteWeighter {
 impl Programs {
     pub(super) fn new(compiler: Option<&'static str>) -> Self {
         let compiler = compiler.filter(|_| native::IS_BUILT);
-        // So few are expected that it has one shard, in which the largest has room.
+        // A low item estimate gives the cache a single shard, which fits the largest program.
         let recent = Cache::with_weighter(16, CACHE_BYTES, ByteWeighter);
         Self { compiler, is_denied: AtomicBool::new(false), recent, rejected: Cache::new(64) }
     }
 
-    /// Of those who want the same one at a time, one compiles it.
+    /// Returns a cached program or loads it. Concurrent requests for one digest share a
+    /// compilation.
     pub(super) fn get(
         &self,
         digest: Digest,
@@ -52,24 +55,27 @@ impl Programs {
     }
 
     fn load(&self, module: &[u8], is_new: bool) -> Result<Program, Stop> {
-        // [CON-5] What an auditor could not run again is not taken.
+        // [CON-5] Reject code that an auditor could not run again.
         let interpreted = interpreted::load(module)?;
         let compiler = self.compiler.filter(|_| !self.is_denied.load(Ordering::Relaxed));
         let Some(compiler) = compiler else { return Ok(interpreted) };
         match native::load(module, compiler) {
             Err(stop) if stop.status != Status::CODE_REFUSED => {
-                tracing::warn!(reason = stop.detail, "contracts are interpreted from now on");
+                tracing::warn!(
+                    reason = stop.detail,
+                    "native code is unavailable; contracts are interpreted from now on"
+                );
                 self.is_denied.store(true, Ordering::Relaxed);
                 Ok(interpreted)
             }
-            // It was deployed on a faster machine, or where nothing is compiled.
+            // The contract was deployed on a faster machine, or on one without a compiler.
             Err(_rejected) if !is_new => Ok(interpreted),
             loaded => loaded,
         }
     }
 }
 
-/// Bytes of programs that are kept.
+/// Capacity of the cache in bytes.
 const CACHE_BYTES: u64 = 256 << 20;
-/// At most: each may hold a file open.
+/// Maximum number of cached programs. Each may hold a file open.
 const MAX_PROGRAMS: u64 = 256;

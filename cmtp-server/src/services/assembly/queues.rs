@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::share::pot::{Account, Kind, Portion, Pot};
 use crate::weak_map::WeakMap;
 
-/// The queues that are in use, and the workers that they lead to.
+/// The active contract queues and the workers that serve them.
 pub(super) struct Queues {
     queues: WeakMap<QueueId, Semaphore>,
     workers: Pot,
@@ -19,23 +19,24 @@ pub(super) struct Queues {
 #[derive(PartialEq, Eq, Hash)]
 struct QueueId {
     contract: String,
-    /// How many requests run at once.
+    /// Maximum number of concurrent requests.
     width: usize,
     /// The address whose requests wait here before they enter the shared queue.
     entrance: Option<IpAddr>,
 }
 
-/// A worker and a turn at each of a request's contracts. Dropping it lets the next requests in.
+/// Permits for a worker and for each contract of a request. Dropping them admits the next requests.
 pub(super) struct Permits {
     _worker: Portion<'static>,
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl Queues {
-    /// Waits for a worker, a turn to query `read`, and sole use of `written`.
+    /// Waits for a worker, a query permit for `read`, and exclusive use of `written`.
     ///
-    /// [LIM-15] A request waits for its own address first, and joins a shared queue only when it can run. So addresses take
-    /// turns. All requests take their places in the same order, which rules out a deadlock.
+    /// [LIM-15] A request waits in its own address's queue first, and joins a shared queue only
+    /// when it can run, so addresses take turns. All requests acquire their permits in the same
+    /// order, which rules out a deadlock.
     pub(super) async fn enter(
         &self,
         read: Option<&str>,
@@ -74,7 +75,7 @@ impl Default for Queues {
     }
 }
 
-/// Queries of one contract that run at a time: an eighth of the workers.
+/// Maximum number of concurrent queries of one contract: an eighth of the workers.
 const MAX_CONCURRENT_QUERIES: usize = 4;
 
 #[cfg(test)]

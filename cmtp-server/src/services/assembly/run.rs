@@ -1,4 +1,4 @@
-//! A request that has run, on its way into the order of all.
+//! A completed contract run, and its submission to the sequencer.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::services::order::{Command, Decided, Decision, Order, Undecided, View}
 use crate::services::service::Reply;
 use crate::storage::journal::Draft;
 
-/// What a request came to, if what it saw still stands.
+/// The outcome of a contract call. It is valid as long as its inputs are unchanged.
 pub(super) struct Run {
     assembly: Arc<Assembly>,
     time: u64,
@@ -30,7 +30,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Runs it on this thread.
+    /// Runs the call on the current thread.
     pub(super) fn new(
         assembly: Arc<Assembly>,
         invocation: &Arc<Asked>,
@@ -61,12 +61,12 @@ impl Run {
         Self { assembly, time, reads: world.reads.take(), response, changed }
     }
 
-    /// The addresses of the contracts that it saw.
+    /// Returns the addresses of the contracts that the call read.
     pub(super) fn contracts(&self) -> impl Iterator<Item = String> {
         self.reads.rows.keys().filter_map(|key| rows::of_record(key)).map(str::to_owned)
     }
 
-    /// Whether all that it saw is the same in `view`, with `pending` over that.
+    /// Whether everything that the call read is unchanged in `view`, overlaid with `pending`.
     pub(super) fn is_valid(&self, pending: &[Arc<PendingChanges>], view: &View<'_>) -> bool {
         let (ReadSet { rows, state, .. }, state_rows) = (&self.reads, self.assembly.state.rows());
         rows.iter().all(|(key, seen)| stamp(pending, view, key) == Ok(*seen))
@@ -80,8 +80,10 @@ impl Run {
         Ok(Reply { fields, body: (!body.is_empty()).then_some(body), ..Reply::empty(Status::OK) })
     }
 
-    /// Queues it for the sequencer, and from then on later calls see what it changed. `None` where it is stale already: those
-    /// behind it would be, too, and so on without end.
+    /// Queues the run for the sequencer, and makes its changes visible to later calls.
+    ///
+    /// Returns `None` if the run is already stale. Queuing it would make every later call stale in
+    /// turn, indefinitely.
     pub(super) fn submit(
         self,
         invocation: &Asked,
@@ -125,7 +127,7 @@ impl Command for Run {
 }
 
 impl Drop for Run {
-    /// The index has it now, or it did not happen.
+    /// Removes the changes from the pending list. By now they are in the index, or were discarded.
     fn drop(&mut self) {
         if let Some((pending, _)) = &self.changed {
             self.assembly.pending.send_modify(|all| all.retain(|it| !Arc::ptr_eq(it, pending)));
@@ -133,10 +135,10 @@ impl Drop for Run {
     }
 }
 
-/// What a request changed, and its entry.
+/// The changes of a call, and their journal entry.
 type Changed = Option<(Arc<PendingChanges>, Draft)>;
 
-/// [CON-13] What a request changed is an entry of its own, salted.
+/// [CON-13] Drafts a separate, salted entry for the changes of a call.
 fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
     let mut changes = std::mem::take(&mut outcome.changes);
     if changes.written.is_empty() {
@@ -149,7 +151,7 @@ fn with_entry(mut outcome: Outcome) -> Result<(Outcome, Changed), Refusal> {
     Ok((outcome, Some((pending, Draft { is_urgent: false, ..entry }))))
 }
 
-/// Of the assemble layer.
+/// Returns the fields of the assemble layer.
 fn fields(outcome: &Outcome, time: u64, entry: Option<&Draft>) -> Vec<Field> {
     let mut fields = vec![Field::number(FieldIndex::FUEL, outcome.fuel)];
     fields.extend(outcome.code.map(|it| Field::digest(FieldIndex::CODE_DIGEST, it)));
@@ -162,7 +164,7 @@ fn fields(outcome: &Outcome, time: u64, entry: Option<&Draft>) -> Vec<Field> {
         (binding::CONTRACT_EVENTS, outcome.events.clone()),
         (binding::CONTRACT_STATE, outcome.state.clone()),
     ];
-    // The host has kept each within `field-value-max`.
+    // The host has already limited each value to `field-value-max`.
     fields.extend(literals.into_iter().filter_map(|(name, value)| Field::new(name, value?).ok()));
     fields
 }

@@ -1,4 +1,4 @@
-//! The node as one call sees it, and what the call saw.
+//! The node's state as one contract call sees it, and a record of what the call read.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::services::assembly::{Asked, Assembly};
 use crate::services::order::View;
 use crate::services::state::KeyState;
 
-/// What is durable, and over it what was pending when the call began.
+/// The durable state, overlaid with the changes that were pending when the call started.
 pub(super) struct Snapshot {
     pub(super) assembly: Arc<Assembly>,
     pub(super) invocation: Arc<Asked>,
@@ -28,17 +28,17 @@ pub(super) struct Snapshot {
     pub(super) reads: RefCell<ReadSet>,
 }
 
-/// What an outcome rests on.
+/// The inputs that a call's outcome depends on.
 #[derive(Default)]
 pub(super) struct ReadSet {
-    /// But for storage, for which a contract's record stands.
+    /// Excludes storage rows, which are covered by their contract's record.
     pub(super) rows: BTreeMap<Vec<u8>, Option<Stamp>>,
     pub(super) state: Vec<(String, KeyState)>,
     pub(super) targets: Vec<Fqmn>,
 }
 
 impl Snapshot {
-    /// Notes a target that the call depends on, or stops the call.
+    /// Records a target that the call depends on, or stops the call if it is not allowed.
     fn require(&self, target: &Fqmn, is_allowed: bool) -> Result<(), Stop> {
         if !is_allowed {
             let detail = format!("the caller has to be allowed {}, too", target.target());

@@ -1,4 +1,5 @@
-//! The rows of contracts: entries `changes` have the values, and the index says which entry has which.
+//! Contract rows. The values are stored in `changes` entries, and the index maps each row to its
+//! entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,17 +18,18 @@ use crate::services::order::{View, unreadable};
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::Follower;
 
-/// What is durable.
+/// The durable rows of all contracts.
 pub(super) struct Store {
     index: Arc<Index>,
     journal: Follower,
     recent: Cache<Vec<u8>, (Stamp, Bytes), ByteWeighter>,
 }
 
-/// Says which call wrote a row, before that has an index: the beginning of F of its entry `changes`.
+/// Identifies the call that wrote a row, even before it has an entry index. It is a prefix of the
+/// seal F of the call's `changes` entry.
 pub(super) type Stamp = [u8; 16];
 
-/// What one call wrote.
+/// The rows that one call wrote.
 pub(super) struct PendingChanges {
     pub(super) stamp: Stamp,
     pub(super) written: BTreeMap<Vec<u8>, Option<Bytes>>,
@@ -51,14 +53,14 @@ impl Store {
         }
     }
 
-    /// The address that a name stands for; anything else as it is.
+    /// Resolves a contract name to its address. Returns any other input unchanged.
     pub(super) fn address(&self, named: &str) -> Result<String, Refusal> {
         let stored = View::durable(&self.index).get(&row(&rows::name(named)))?;
         let address = stored.as_ref().and_then(|it| it.get(size_of::<Stamp>()..));
         Ok(address.map_or(named.into(), String::from_utf8_lossy).into_owned())
     }
 
-    /// May wait for the disk.
+    /// Reads a row. May block on the disk.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<(Stamp, Bytes)>, Refusal> {
         let stored = self.index.get(&row(key)).map_err(|it| unreadable(&it))?;
         let Some(stored) = stored else { return Ok(None) };
@@ -68,11 +70,11 @@ impl Store {
         let piece = self.journal.piece(stored.entry).map_err(|it| unreadable(&it))?;
         let pending = PendingChanges::of(&piece);
         let found = pending.as_ref().and_then(|it| it.get(key)).flatten();
-        // Who scans asks for the others next.
+        // A scan is likely to read the entry's other rows next.
         pending
             .iter()
             .for_each(|it| self.cache(it, |it| it == key || !self.recent.contains_key(it)));
-        // [CON-14] A row that can't be read MUST end the call, and is never nothing.
+        // [CON-14] An unreadable row MUST abort the call, and never counts as absent.
         found.map(Some).ok_or_else(|| Refusal::new(Status::ERASED, "a contract's row is lost"))
     }
 
@@ -91,7 +93,7 @@ impl Store {
         Ok(found.map_err(|it| unreadable(&it))?.map(|mut key| key.split_off(1)))
     }
 
-    /// Keeps values that may be asked for soon.
+    /// Caches values that are likely to be read soon.
     pub(super) fn cache(&self, pending: &PendingChanges, is_wanted: impl Fn(&[u8]) -> bool) {
         for (key, value) in pending.written.iter().filter(|(key, _)| is_wanted(key)) {
             match value {
@@ -115,12 +117,13 @@ impl PendingChanges {
         self.written.contains_key(key)
     }
 
-    /// What it made of a row, where it wrote that.
+    /// Returns the new value of a row, or `None` if the call did not write it.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<(Stamp, Bytes)>> {
         Some(self.written.get(key)?.clone().map(|value| (self.stamp, value)))
     }
 
-    /// What it changes in the index. A name has its address there, by which a request finds its queue without the disk.
+    /// Returns the changes to the index. A name's row includes its address, so that a request can
+    /// find its queue without reading the disk.
     pub(super) fn rows(&self) -> Vec<Row> {
         let rows = self.written.iter().map(|(key, value)| {
             let address = |value| if rows::of_name(key).is_some() { value } else { &[][..] };
@@ -133,7 +136,7 @@ impl PendingChanges {
     }
 }
 
-/// Which call wrote a row last: one of `pending`, or else as `view` has it.
+/// Returns the stamp of the last write to a row, from `pending` or else from `view`.
 pub(super) fn stamp(
     pending: &[Arc<PendingChanges>],
     view: &View<'_>,
@@ -145,7 +148,7 @@ pub(super) fn stamp(
     }
 }
 
-/// What an entry makes of the index when the journal is opened.
+/// Returns the index rows of an entry during journal replay.
 pub(crate) fn replay(piece: &Record) -> Vec<Row> {
     PendingChanges::of(piece).map(|it| it.rows()).unwrap_or_default()
 }
@@ -154,11 +157,11 @@ fn row(key: &[u8]) -> Vec<u8> {
     [&[CONTRACTS], key].concat()
 }
 
-/// First byte of the rows in the index.
+/// Key prefix of the contract rows in the index.
 const CONTRACTS: u8 = b'a';
-/// Bytes of values that are kept in memory.
+/// Capacity of the cache in bytes.
 const CACHE_BYTES: u64 = 32 << 20;
-/// Values that are expected there.
+/// Estimated number of cached values.
 const EXPECTED_VALUES: usize = 10_000;
-/// About what the table has beside key and value.
+/// Approximate overhead per cached value, in bytes.
 const OVERHEAD: u64 = 120;

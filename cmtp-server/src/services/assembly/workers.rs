@@ -5,17 +5,17 @@ use cmtp_spec::{Status, limits};
 use crate::pool::Pool;
 use crate::refusal::Refusal;
 
-/// Waits for a thread to do it.
+/// Runs `work` on a contract thread and waits for the result.
 pub(super) async fn work<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     WORKERS.run(work).await.map_err(|error| {
-        tracing::error!(%error, "a worker for contracts failed");
+        tracing::error!(%error, "contract worker failed");
         Refusal::new(Status::INTERNAL_ERROR, "the node could not run the contract")
     })
 }
 
-/// Of the process, as the pool of instances is.
+/// The worker threads. Like the instance pool, they are shared by the whole process.
 static WORKERS: Pool = Pool::new(|threads| {
     threads
         .max_blocking_threads(limits::CONTRACT_WORKERS as usize)
@@ -24,13 +24,14 @@ static WORKERS: Pool = Pool::new(|threads| {
         .on_thread_start(lower_priority)
 });
 
-/// Callers and journal come first. Compilers inherit it; only Linux has it for a single thread.
+/// Lowers the thread's priority, so that requests and the journal run first. Compilers inherit the
+/// priority. Only Linux can set it per thread.
 fn lower_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10)
         .map_err(std::io::Error::from)
         .and_then(cmtp_contract::scheduling::be_preemptible)
     {
-        tracing::debug!(%error, "others may have to wait for contracts");
+        tracing::debug!(%error, "cannot lower the priority of a contract thread; contracts may delay other work");
     }
 }

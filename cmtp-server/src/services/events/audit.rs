@@ -1,4 +1,5 @@
-//! `0xE:audit`: the journal's entries as they become durable. `cmtp-spec/spec/19-audit-stream.md`.
+//! `0xE:audit`: a stream of journal entries as they become durable. See
+//! `cmtp-spec/spec/19-audit-stream.md`.
 
 use std::fmt::Write as _;
 use std::io;
@@ -16,7 +17,8 @@ use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply, Segments, Service, arguments, number};
 use crate::storage::journal::{EntryBytes, Follower};
 
-/// Streams entries, each as a line. Argument: the index of the first; without it those that come from now on.
+/// Streams one line per entry. The optional argument is the index of the first entry. By default,
+/// only new entries are sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Audit(Follower);
 
@@ -37,7 +39,7 @@ impl Audit {
             next: from,
             due: from,
             seen: from,
-            // The first look waits for nothing.
+            // The first poll does not wait.
             polled_at: Instant::now().checked_sub(INTERVAL).unwrap_or_else(Instant::now),
         };
         Ok(futures::stream::unfold(tail, Tail::lines).boxed())
@@ -59,20 +61,21 @@ impl Service for Audit {
     }
 }
 
-/// How far a stream is: `next` ≤ `due` ≤ `seen`.
+/// The position of a stream, with `next` ≤ `due` ≤ `seen`.
 struct Tail {
     follower: Follower,
     /// The entry that is sent next.
     next: u64,
-    /// Those below it are to be sent at once.
+    /// Entries below this index are sent immediately.
     due: u64,
-    /// Those below it were looked at: what of them is not due are segments of streams like this.
+    /// Entries below this index have been examined. Those that are not due are segments of event
+    /// streams.
     seen: u64,
     polled_at: Instant,
 }
 
 impl Tail {
-    /// The next lines; `None` once the journal is closed.
+    /// Returns the next lines, or `None` once the journal is closed.
     async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
         while self.next >= self.due {
             if let Err(error) = self.poll().await? {
@@ -89,17 +92,18 @@ impl Tail {
         }
     }
 
-    /// Waits for entries, and finds out whether one of them is worth a segment.
+    /// Waits for new entries, and marks them as due if any of them justifies a segment.
     async fn poll(&mut self) -> Option<io::Result<()>> {
         self.follower.beyond(self.seen).await?;
-        // [AUS-8] Not for more until `audit-interval-ms` after it last did.
+        // [AUS-8] Poll at most once per `audit-interval-ms`.
         sleep_until(self.polled_at + INTERVAL).await;
         self.polled_at = Instant::now();
-        // [AUS-6] Only what is durable.
+        // [AUS-6] Send only durable entries.
         let durable = self.follower.durable();
         while self.seen < durable {
             match read(&self.follower, self.seen, durable).await {
-                // [AUS-7] Not for the sake of `segment` entries with opcode 0xE; they go with the next of another kind.
+                // [AUS-7] `segment` entries with opcode 0xE do not trigger a segment. They are sent
+                // with the next entry of another kind.
                 Ok(entries) if entries.iter().any(|entry| !is_event_segment(entry)) => {
                     (self.due, self.seen) = (durable, durable);
                 }
@@ -111,15 +115,15 @@ impl Tail {
     }
 }
 
-/// Some entries from `from` on, one at least, none from `end` on.
+/// Reads at least one entry from the start of `from..end`.
 async fn read(follower: &Follower, from: u64, end: u64) -> io::Result<Vec<EntryBytes>> {
     let max = usize::try_from(end - from).unwrap_or(LINES).min(LINES);
     let entries = follower.read(from, max).await?;
-    // Else whoever asks again and again would never rest.
+    // An empty result would make the caller spin.
     if entries.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(entries) }
 }
 
-/// Whether it is a segment of a stream of events, of which this is one.
+/// Whether an entry is a segment of an event stream, such as the audit stream itself.
 fn is_event_segment(entry: &EntryBytes) -> bool {
     Entry::from_bytes(entry)
         .is_some_and(|it| it.entry_type == EntryType::SEGMENT && it.opcode == Opcode::E)
@@ -135,12 +139,12 @@ fn text(first: u64, entries: &[EntryBytes]) -> String {
 }
 
 fn unreadable(error: &io::Error) -> Refusal {
-    tracing::error!(%error, "the journal can't be read for an audit stream");
+    tracing::error!(%error, "cannot read the journal for an audit stream");
     Refusal::new(Status::INTERNAL_ERROR, "the journal can't be read")
 }
 
-/// Lines at a time: about what a segment holds.
+/// Maximum number of lines per read: about one segment.
 const LINES: usize = 512;
-/// Bytes of one: 20 digits, base64 of 68 bytes, space and line feed.
+/// Maximum length of a line in bytes: 20 digits, a space, 68 bytes in base64, and a line feed.
 const LINE: usize = 114;
 const INTERVAL: Duration = Duration::from_millis(limits::AUDIT_INTERVAL_MS);

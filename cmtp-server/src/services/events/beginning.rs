@@ -1,4 +1,4 @@
-//! Where who follows wants to begin: with a number, or with what came at a time or later.
+//! The start point of a stream: a sequence number or a time.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::services::fields::text;
 use crate::services::order::unreadable;
 use crate::storage::journal::Follower;
 
-/// What a field of an origin says of it.
+/// A start point, parsed from a field of an origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartPoint {
     Number(u64),
@@ -20,7 +20,7 @@ pub(crate) enum StartPoint {
 }
 
 impl StartPoint {
-    /// Reads the field with this name.
+    /// Parses the field `name`, if present.
     pub(crate) fn read(origin: &Layer, name: &str) -> Result<Option<Self>, Refusal> {
         let detail = || {
             format!("the field {name} is neither a number nor a time such as 2026-12-24T20:00:00Z")
@@ -35,11 +35,12 @@ impl StartPoint {
             return Some(Self::Number(number));
         }
         let time: Timestamp = text.parse().ok()?;
-        // What was before 1970 is before all.
+        // A time before 1970 precedes all events.
         Some(Self::Time(u64::try_from(time.as_microsecond()).unwrap_or_default()))
     }
 
-    /// The number to begin with of those from `first` to before `end`, whose times ascend: `end` where all are earlier.
+    /// Resolves the start point to a number. A time resolves to the first number in `range` at or
+    /// after that time, or to `range.end` if all are earlier. `time_of` must be ascending.
     pub(crate) fn number(
         self,
         range: Range<u64>,
@@ -58,13 +59,13 @@ impl StartPoint {
     }
 }
 
-/// When an entry was journalled.
+/// Returns the time at which an entry was journaled.
 pub(crate) fn time_of(journal: &Follower, entry: u64) -> Result<u64, Refusal> {
     let found = journal.entries(entry, 1).map_err(|error| unreadable(&error))?;
     Ok(found.first().and_then(Entry::from_bytes).map_or(u64::MAX, |it| it.time))
 }
 
-/// The field of an origin that says which number comes first.
+/// Origin field that sets the start point.
 pub(super) const FROM: &str = "from";
 
 #[cfg(test)]

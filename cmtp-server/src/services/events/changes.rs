@@ -36,12 +36,12 @@ pub(super) struct Feeds {
 struct Feed {
     recent: Arc<Recent<Write>>,
     subscription: Subscription,
-    /// The feed has the changes of this target and of all below it.
+    /// The feed reports changes to this target and to all targets below it.
     target: String,
     wants_erasures: bool,
     standing: Standing,
     budget: Portion<'static>,
-    /// Writes that may concern the feed, and are not sent yet.
+    /// Unsent writes that may concern the feed.
     due: VecDeque<u64>,
     /// The first entry after those.
     next: u64,
@@ -59,7 +59,7 @@ impl Feeds {
         Self { router: Arc::new(Router::new(Arc::clone(&recent))), recent }
     }
 
-    /// Streams the changes of the target after `0xE:`, and of all below it.
+    /// Streams the changes to the target after `0xE:`, and to all targets below it.
     pub(super) fn follow(
         &self,
         call: &Call<'_>,
@@ -97,7 +97,7 @@ impl Feeds {
 }
 
 impl Feed {
-    /// The next line, once there is one.
+    /// Waits for the next line.
     async fn line(mut self) -> Result<Option<(Bytes, Self)>, Refusal> {
         let mut charge = self.budget.sibling();
         loop {
@@ -136,7 +136,8 @@ impl Feed {
         Ok(())
     }
 
-    /// Drops due writes that show the follower nothing, and returns the line of the first that does.
+    /// Skips due writes that are invisible to the follower, and returns the line of the first
+    /// visible one.
     async fn first_visible(&mut self) -> Result<Option<Bytes>, Refusal> {
         let due = self.due.make_contiguous();
         let writes =
@@ -159,7 +160,7 @@ impl Feed {
             }
             self.due.pop_front();
         }
-        // A long run of hidden changes must not keep the thread.
+        // A long run of hidden changes must not monopolize the thread.
         tokio::task::yield_now().await;
         Ok(None)
     }
@@ -171,8 +172,8 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// The field of an origin that asks for erasure notices.
+/// Origin field that requests erasure notices.
 const NOTIFY: &str = "notify";
-/// Writes that are looked up at a time.
+/// Maximum number of writes per lookup.
 const PAGE: usize = 64;
 const RETRY: Duration = Duration::from_millis(50);

@@ -1,4 +1,5 @@
-//! Groups: whoever joins one shares the events of a channel with its other members. `cmtp-spec/spec/29-events.md`, section Groups.
+//! Consumer groups, whose members share the events of a channel. See `cmtp-spec/spec/29-events.md`,
+//! section Groups.
 
 mod change;
 mod claims;
@@ -49,7 +50,7 @@ impl Groups {
         Self { store, registry: Registry::default() }
     }
 
-    /// Answers a read that names a group.
+    /// Serves a read that names a group.
     pub(super) fn read(
         &self,
         call: &Call<'_>,
@@ -84,7 +85,7 @@ impl Groups {
         ))
     }
 
-    /// The dead letters of a group, each with its reason.
+    /// Streams the dead letters of a group, each with its reason.
     fn dead(&self, group: GroupId, from: u64, budget: &Portion<'_>) -> Reply {
         let shared = Arc::new((self.clone(), group, Arc::clone(budget.account())));
         let letters = stream::try_unfold(from, move |from| {
@@ -113,7 +114,7 @@ impl Groups {
         Ok(event.with(json!({ "tries": dead.tries, "reason": reason })))
     }
 
-    /// The event with a number that was already published.
+    /// Returns an event that was already published.
     async fn event(
         &self,
         channel: &str,
@@ -125,7 +126,7 @@ impl Groups {
         if events.front().is_none_or(|it| it.sequence != sequence) {
             *events = self.store.events(channel, sequence, *count, account).await?.into();
         }
-        // If it is missing, its keys were destroyed and nothing tells when.
+        // A missing event had its keys destroyed, and its time is unknown.
         let event = events.pop_front_if(|it| it.sequence == sequence);
         Ok(event.unwrap_or_else(|| Event::erased(sequence, 0)))
     }
@@ -143,7 +144,7 @@ impl ReadAhead {
     }
 }
 
-/// Events that the members of a group hold at a time, at most.
+/// Maximum number of events that the members of a group hold at a time.
 const MAX_IN_FLIGHT: usize = 1000;
 /// Origin field with the number of events that a member accepts at a time.
 const AT_ONCE: &str = "at-once";

@@ -16,7 +16,7 @@ pub(crate) struct Implied {
     pub(crate) purpose: &'static str,
 }
 
-/// The implied target of a request to a channel, if it has one.
+/// Returns the implied target of a request to a channel, if it has one.
 pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
     let (path, is_write) = (key(call.target), call.target.is_write());
     let bad = |detail: String| Refusal::new(Status::BAD_REQUEST, detail);

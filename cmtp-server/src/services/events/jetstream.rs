@@ -1,4 +1,4 @@
-//! The journal's entries on JetStream. `cmtp-spec/spec/19-audit-stream.md`.
+//! Publishing of journal entries to NATS JetStream. See `cmtp-spec/spec/19-audit-stream.md`.
 
 use std::io;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::services::nats::link::Link;
 use crate::services::nats::{AuditMetrics, Bus};
 use crate::storage::journal::{EntryBytes, Follower};
 
-/// Publishes the journal's durable entries, each once and in their order, as long as it runs.
+/// Publishes the journal's durable entries in order, each exactly once.
 ///
-/// One message is on its way at a time: it takes what came meanwhile, up to 512 entries, so that a server that is ten
-/// milliseconds away keeps up with 50,000 entries a second.
+/// One message is in flight at a time. The next one carries the entries that arrived meanwhile, up
+/// to 512, so a server that is 10 ms away keeps up with 50,000 entries per second.
 pub(crate) struct AuditStream {
     follower: Follower,
     bus: Arc<Link>,
@@ -39,18 +39,18 @@ pub(crate) struct AuditStream {
     log_origin: String,
     settings: AuditSettings,
     metrics: AuditMetrics,
-    /// Where it was last, for a stream that was emptied since.
+    /// The last known end of the stream, used if the stream has since been emptied.
     last: StreamEnd,
-    /// The first entry of the last message that the server called a duplicate.
+    /// The first entry of the last message that the server reported as a duplicate.
     duplicate: Option<u64>,
 }
 
-/// How far the stream goes.
+/// The end of the JetStream stream.
 #[derive(Clone, Copy, Debug, Default)]
 struct StreamEnd {
-    /// Of the last message; 0 where there is none.
+    /// Sequence number of the last message, or 0 if there is none.
     sequence: u64,
-    /// The entry that comes next.
+    /// The next entry to publish.
     next: u64,
 }
 
@@ -77,14 +77,14 @@ impl AuditStream {
         }
     }
 
-    /// Publishes until the journal is closed; what keeps it from that is said once, and tried again.
+    /// Publishes until the journal closes. Logs each failure once, and retries.
     pub(crate) async fn run(mut self) {
         let mut reported = None;
         loop {
             let mut link = self.link.clone();
             link.mark_unchanged();
             let halt = tokio::select! {
-                // [AUS-3] A node whose connection was lost reads the last message.
+                // [AUS-3] After a lost connection, the node reads the last message again.
                 _changed = link.changed() => Halt::Link,
                 halt = self.follow(&mut reported) => halt,
             };
@@ -100,19 +100,19 @@ impl AuditStream {
     }
 
     fn report(&self, halt: &Halt, reported: &mut Option<String>) {
-        // Part of it may be what somebody on the bus said.
+        // The text may include untrusted input from NATS.
         let (stream, text) = (self.name.as_str(), printable(&halt.to_string()));
         if reported.as_ref() == Some(&text) {
             return;
         }
         match halt {
             Halt::Ahead { .. } | Halt::Foreign { .. } => tracing::error!("stream {stream}: {text}"),
-            _ => tracing::warn!("entries wait for the stream {stream}: {text}"),
+            _ => tracing::warn!("cannot publish entries to stream {stream}: {text}"),
         }
         *reported = Some(text);
     }
 
-    /// Publishes until something is in the way.
+    /// Publishes until an error occurs or the journal closes.
     async fn follow(&mut self, reported: &mut Option<String>) -> Halt {
         let Some(client) = self.bus.client().await else { return Halt::Link };
         if client.connection_state() != State::Connected {
@@ -126,7 +126,7 @@ impl AuditStream {
         let name = self.name.clone();
         let mut recovered = |from: u64| {
             if reported.take().is_some() {
-                tracing::info!("entries go to the stream {name} again, from {from}");
+                tracing::info!("resumed publishing to stream {name} at entry {from}");
             }
         };
         // Only a stored message shows that the server has forgotten a duplicate's id.
@@ -149,7 +149,7 @@ impl AuditStream {
         }
     }
 
-    /// [AUS-3] Reads the last message of the subject, to go on behind it.
+    /// [AUS-3] Reads the last message on the subject, in order to resume after it.
     async fn find_end(&self, context: &Context) -> Result<StreamEnd, Halt> {
         let stream = context.get_stream_no_info(&self.name).await?;
         let last = match stream.get_last_raw_message_by_subject(&self.subject).await {
@@ -161,7 +161,8 @@ impl AuditStream {
                 LastRawMessageErrorKind::JetStream(cause)
                     if cause.error_code() == ErrorCode::STREAM_NOT_FOUND =>
                 {
-                    // [AUS-5] Makes the stream where there is none; one that is there stays as it is.
+                    // [AUS-5] Create the stream if it is missing. An existing stream is never
+                    // changed.
                     context.create_stream(self.config()).await?;
                     return Ok(StreamEnd::default());
                 }
@@ -174,7 +175,7 @@ impl AuditStream {
         let count = payload.len();
         let next = first.checked_add(count as u64).ok_or(Halt::Foreign { sequence })?;
         let durable = self.follower.durable();
-        // [AUS-4] Not where the last message is not of consecutive entries of its own journal.
+        // [AUS-4] Resume only if the last message has consecutive entries of this journal.
         if next > durable {
             return Err(Halt::Ahead { next, durable });
         }
@@ -184,16 +185,17 @@ impl AuditStream {
         Ok(StreamEnd { sequence, next })
     }
 
-    /// The end of a stream that discarded all it had: where this node left it, if it was this stream.
+    /// Returns the end of a stream that has discarded all its messages. If it is still the same
+    /// stream, that is where this node left off.
     async fn end_of_emptied(&self, context: &Context) -> Result<StreamEnd, Halt> {
         let stream = context.get_stream(&self.name).await?;
         let is_same = stream.cached_info().state.last_sequence >= self.last.sequence;
         Ok(StreamEnd { sequence: 0, next: if is_same { self.last.next } else { 0 } })
     }
 
-    /// Publishes the next message, behind `end`, and says where the stream ends then.
+    /// Publishes the next message after `end`, and returns the new end.
     async fn publish(&self, context: &Context, end: StreamEnd) -> Result<StreamEnd, Halt> {
-        // [AUS-1] Nothing before it is durable.
+        // [AUS-1] Publish only durable entries.
         let entries = self.read(end.next, MESSAGE_ENTRIES).await?;
         let (first, count) = (end.next, entries.len() as u64);
         // [AUS-2] Every publish carries the four headers.
@@ -211,7 +213,7 @@ impl AuditStream {
         Ok(StreamEnd { sequence: ack.sequence, next: first + count })
     }
 
-    /// So many entries, or fewer where there are no more yet; one at least.
+    /// Reads `count` entries, or as many as are available, but at least one.
     async fn read(&self, from: u64, count: usize) -> Result<Vec<EntryBytes>, Halt> {
         let mut entries = self.follower.read(from, count).await?;
         while entries.len() < count {
@@ -244,7 +246,7 @@ impl AuditStream {
     }
 }
 
-/// First index and entries of a message of the stream; `None` for any other.
+/// Returns the first index and the entries of an audit message, or `None` for any other message.
 fn entries(message: &StreamMessage) -> Option<(u64, Vec<EntryBytes>)> {
     let index = message.headers.get(binding::AUDIT_INDEX_HEADER)?.as_str();
     let first: u64 = index.parse().ok().filter(|first: &u64| first.to_string() == index)?;
@@ -253,41 +255,42 @@ fn entries(message: &StreamMessage) -> Option<(u64, Vec<EntryBytes>)> {
     is_whole.then(|| (first, entries.to_vec()))
 }
 
-/// Why nothing is published for now.
+/// The reason why publishing stopped.
 #[derive(Debug, thiserror::Error)]
 enum Halt {
     #[error("the journal is closed")]
     Closed,
-    #[error("the bus was lost")]
+    #[error("the NATS connection was lost")]
     Link,
     #[error(
         "the server rejects entry {first} as a duplicate of a message that the stream no longer has; publishing resumes after the stream's duplicate window"
     )]
     Duplicate { first: u64 },
-    #[error("{0}; is a nats-server with JetStream (-js) on the bus?")]
+    #[error("{0}; check that nats-server runs with JetStream enabled (-js)")]
     Last(#[from] LastRawMessageError),
-    #[error("{0}; is a nats-server with JetStream (-js) on the bus?")]
+    #[error("{0}; check that nats-server runs with JetStream enabled (-js)")]
     Find(#[from] GetStreamError),
-    #[error("the stream can't be made: {0}")]
+    #[error("cannot create the stream: {0}")]
     Create(#[from] CreateStreamError),
     #[error("{0}")]
     Publish(#[from] PublishError),
-    #[error("the journal can't be read: {0}")]
+    #[error("cannot read the journal: {0}")]
     Journal(#[from] io::Error),
     #[error(
-        "the stream has {next} entries and the journal {durable}: this node runs on a restored backup, or on another's key, or somebody else wrote the last message; nothing is published until the newer journal is back, or the message or the stream is removed"
+        "the stream is ahead of the journal (stream: {next}, journal: {durable}): this node runs on a restored backup or with another node's key, or another publisher wrote the last message; to resume publishing, restore the newer journal, or delete the message or the stream"
     )]
     Ahead { next: u64, durable: u64 },
     #[error(
-        "the stream's last message ({sequence}) is not of this journal: somebody else wrote it, or this node runs on a restored backup; nothing is published until the message or the stream is removed"
+        "the stream's last message ({sequence}) does not match this journal: another publisher wrote it, or this node runs on a restored backup; to resume publishing, delete the message or the stream"
     )]
     Foreign { sequence: u64 },
 }
 
 const MESSAGE_ENTRIES: usize = limits::AUDIT_MESSAGE_ENTRIES as usize;
-/// Fifty messages a second at most, unless they are full: a message costs the server much more than an entry.
+/// Delay before publishing a message that is not full, which limits those to 50 per second. A
+/// message costs the server much more than an entry.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// Between two attempts.
+/// Delay between attempts.
 const RETRY: Duration = Duration::from_millis(500);
-/// Seconds.
+/// One day in seconds.
 const DAY: u64 = 24 * 60 * 60;

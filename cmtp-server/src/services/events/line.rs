@@ -42,7 +42,7 @@ impl Serialize for Base64<'_> {
 }
 
 impl EventLine<'_> {
-    /// An upper bound of the encoded length.
+    /// Returns an upper bound on the encoded length.
     pub(super) fn size(&self) -> usize {
         let body = self.origin.data().map_or(0, |body| {
             as_text(body).map_or_else(|| BASE64.encode_len(body.len()), |(_, size)| size)
@@ -51,7 +51,7 @@ impl EventLine<'_> {
         body + fields.into_iter().flatten().map(escaped_len).sum::<usize>() + OTHER_MEMBERS
     }
 
-    /// The line with its line feed. `size` is [`EventLine::size`].
+    /// Encodes the line, including its line feed. `size` is the result of [`Self::size`].
     pub(super) fn encode(&self, size: usize) -> Bytes {
         let body = self.origin.data();
         let data = body.and_then(|body| as_text(body)).map(|(text, _)| text);
@@ -72,7 +72,7 @@ impl EventLine<'_> {
     }
 }
 
-/// The line in place of an erased event.
+/// Returns the line that replaces an erased event.
 pub(super) fn erased(sequence: u64, time: u64) -> Bytes {
     terminated(&json!({ "sequence": sequence, "time": text_of(time), "erased": true }))
 }
@@ -87,7 +87,7 @@ pub(super) fn with_members(line: &Bytes, more: &Value) -> [Bytes; 2] {
     [open, format!("{more}\n").replacen('{', ",", 1).into()]
 }
 
-/// [EVT-5] A body that is sent as a JSON string, and its escaped length.
+/// [EVT-5] Returns the body and its escaped length, if it is sent as a JSON string.
 fn as_text(body: &[u8]) -> Option<(&str, usize)> {
     let text = str::from_utf8(body).ok()?;
     let size = escaped_len(text);
@@ -105,7 +105,7 @@ fn escaped_len(text: &str) -> usize {
     text.bytes().map(width).sum()
 }
 
-/// Bytes of the member names, the number, the time and the DID, at most.
+/// Maximum total size of the member names, the sequence number, the time and the DID, in bytes.
 const OTHER_MEMBERS: usize = 200;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The lines of stored events. Each is made once and shared, and a long one is charged to every address that holds it.
+//! Encoded lines of stored events. Each line is built once and shared. A long line is charged to
+//! every address that holds it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,14 +23,15 @@ use crate::share::pot::{Account, Portion};
 use crate::storage::journal::Follower;
 use crate::weak_map::WeakMap;
 
-/// Makes and shares the lines of all channels.
+/// Builds and shares the lines of all channels.
 pub(super) struct Lines {
     recent: Recent<Stored>,
     /// Long lines that are being sent, by entry and [`Follower::erasures`].
     sending: WeakMap<(u64, u64), OnceCell<Bytes>>,
     /// The charge of each address for each of those entries.
     charges: WeakMap<(IpAddr, u64), OnceCell<Portion<'static>>>,
-    /// Held while a line is made that the cache can't keep. That takes two more copies of its body, which no charge covers.
+    /// Held while building a line that is too long for the cache. That takes two more copies of the
+    /// body, which no charge covers.
     encoding: Arc<Mutex<()>>,
 }
 
@@ -52,13 +54,13 @@ enum Text {
     },
 }
 
-/// An event's entry, as the cache keeps it.
+/// The cached form of an event's entry.
 #[derive(Clone)]
 enum Stored {
     Erased {
         time: u64,
     },
-    /// `line` is missing if it is too long for the cache.
+    /// `line` is `None` if it is too long for the cache.
     Event {
         key: Option<Digest>,
         size: usize,
@@ -78,7 +80,8 @@ impl Lines {
         Self { recent: Recent::new(journal), sending, charges, encoding }
     }
 
-    /// The events with the numbers from `first` on, which these entries hold: at least one, and about one segment.
+    /// Returns the events in `entries`, numbered from `first`: at least one, and up to about one
+    /// segment.
     pub(super) async fn events(
         &self,
         first: u64,
@@ -105,7 +108,8 @@ impl Lines {
         Ok(events)
     }
 
-    /// Turns batches of events into the bytes of a stream. Long lines are charged to the address of `room`.
+    /// Turns batches of events into the bytes of a stream. Long lines are charged to the address of
+    /// `budget`.
     pub(super) fn send(
         self: &Arc<Self>,
         batches: impl Stream<Item = Result<Vec<Event>, Refusal>> + Send + 'static,
@@ -172,7 +176,7 @@ impl Lines {
 }
 
 impl Event {
-    /// The placeholder for an erased event that was published at `time`.
+    /// Returns the placeholder for an erased event that was published at `time`.
     pub(super) fn erased(sequence: u64, time: u64) -> Self {
         Self { sequence, key: None, text: Text::Short(line::erased(sequence, time)), more: None }
     }
@@ -182,7 +186,7 @@ impl Event {
         Self { more: Some(more), ..self }
     }
 
-    /// Bytes of its line, about.
+    /// Returns the approximate size of the line in bytes.
     pub(super) fn size(&self) -> usize {
         match &self.text {
             Text::Short(line) => line.len(),
@@ -225,7 +229,8 @@ impl AsRef<[u8]> for Charged {
 
 /// The longest line that a follower holds without a charge.
 pub(super) const SEGMENT: usize = limits::SEGMENT_BYTES_MAX as usize;
-/// The longest line that the cache keeps. A longer one is read twice: for its size, and after that is reserved.
+/// The longest line that is cached. A longer one is read twice: once for its size, and again after
+/// that size is reserved.
 const CACHED: usize = 1 << 20;
-/// The field of events that a group must process in order.
+/// Origin field with the ordering key. A group processes events with the same key in order.
 const KEY: &str = "key";

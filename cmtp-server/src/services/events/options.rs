@@ -1,4 +1,4 @@
-//! Rejects fields of a read that would otherwise be ignored.
+//! Validation of the fields of a read, which would otherwise be silently ignored.
 
 use cmtp_spec::Status;
 

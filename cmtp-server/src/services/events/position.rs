@@ -1,4 +1,5 @@
-//! Detects a follower whose position is from another history: a restore from a backup makes the node reuse numbers.
+//! Detection of follower positions from a diverged history. After a restore from a backup, the node
+//! reuses sequence numbers.
 
 use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, Status};
@@ -20,7 +21,7 @@ pub(super) struct EventHistory<'a> {
     pub(super) times: &'a dyn Fn(u64) -> Result<Option<Times>, Refusal>,
 }
 
-/// When an event was published and erased, in microseconds since 1970.
+/// The publication and erasure times of an event, in microseconds since 1970.
 #[derive(Clone, Copy)]
 pub(super) struct Times {
     pub(super) published: u64,
@@ -42,7 +43,8 @@ impl EventHistory<'_> {
         let before = next.saturating_sub(1);
         match text(origin, PREVIOUS)? {
             Some(previous) => self.check(&ResumePosition::parse(previous)?)?,
-            // [EVT-7] Only a restore begins a new log. On other nodes a follower may wait for a future number.
+            // [EVT-7] Only a restore starts a new log. On other nodes a follower may wait for a
+            // future number.
             None if before > self.last && self.journal.log() > 0 => return Err(self.lacks(before)),
             None => {}
         }

@@ -1,4 +1,4 @@
-//! Journal entries that were decoded lately, shared by all followers.
+//! A cache of recently decoded journal entries, shared by all followers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -17,7 +17,7 @@ pub(super) trait Decoded: Clone + Send + 'static {
     /// Decodes an entry, on a reader thread.
     fn decode(piece: &Record) -> Self;
 
-    /// Bytes that it keeps in memory.
+    /// Returns its size in memory, in bytes.
     fn weight(&self) -> usize;
 }
 
@@ -25,16 +25,16 @@ pub(super) trait Decoded: Clone + Send + 'static {
 pub(super) struct Recent<T> {
     journal: Follower,
     cache: Arc<Mutex<Cache<T>>>,
-    /// Held while reading, so that those who wait find the result in the cache.
+    /// Held during a read, so that waiting readers find the result in the cache.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct Cache<T> {
     entries: HashMap<u64, T>,
-    /// Their numbers, the oldest first.
+    /// Entry indexes, oldest first.
     order: VecDeque<u64>,
     bytes: usize,
-    /// [`Follower::erasures`] when they were read.
+    /// The value of [`Follower::erasures`] when the entries were read.
     erasures: u64,
 }
 
@@ -48,7 +48,8 @@ impl<T: Decoded> Recent<T> {
         &self.journal
     }
 
-    /// Decodes the first of these ascending entries, and those after it that are at hand. Addresses take turns at reading.
+    /// Decodes the first of these ascending entries, and any following ones that are readily
+    /// available. Addresses take turns reading.
     pub(super) async fn read_for(
         &self,
         entries: &[u64],
@@ -61,14 +62,14 @@ impl<T: Decoded> Recent<T> {
         self.read(entries).await
     }
 
-    /// The same for the node itself.
+    /// Like [`Self::read_for`], but on behalf of the node itself.
     pub(super) async fn read(&self, entries: &[u64]) -> Result<Vec<T>, Refusal> {
         let reading = Arc::new(Arc::clone(&self.reading).lock_owned().await);
         if let Some(cached) = self.cached(entries) {
             return Ok(cached);
         }
         let erasures = self.journal.erasures();
-        // The reader keeps the lock too, so that cancelled reads can't pile up.
+        // The reader thread also holds the lock, so that cancelled reads can't pile up.
         let held = Arc::clone(&reading);
         let decode = move |piece: &Record| {
             let _held = &held;
@@ -92,7 +93,7 @@ impl<T: Decoded> Recent<T> {
         (!found.is_empty()).then_some(found)
     }
 
-    /// [ERA-6] The cache, emptied if anything was erased since it was filled.
+    /// [ERA-6] Locks the cache, and empties it if anything was erased since it was filled.
     fn cache(&self) -> MutexGuard<'_, Cache<T>> {
         let mut cache = lock(&self.cache);
         let erasures = self.journal.erasures();
@@ -123,7 +124,7 @@ impl<T: Decoded> Cache<T> {
     }
 }
 
-/// Empties the cache after a while, so that an idle node keeps no plain text in memory.
+/// Empties the cache after [`LIFETIME`], so that an idle node has no plaintext in memory.
 async fn expire<T: Decoded>(cache: Weak<Mutex<Cache<T>>>) {
     tokio::time::sleep(LIFETIME).await;
     if let Some(cache) = cache.upgrade() {
@@ -132,11 +133,11 @@ async fn expire<T: Decoded>(cache: Weak<Mutex<Cache<T>>>) {
     }
 }
 
-/// Bytes of commits that one turn reads, beyond its first commit.
+/// Maximum bytes of commits per read, beyond the first commit.
 const READ_BYTES: usize = 512 << 10;
-/// A few seconds of events at full load.
+/// Capacity of the cache: a few seconds of events at full load.
 const CACHE_BYTES: usize = 16 << 20;
-/// Bytes of the tables for each entry, about.
+/// Approximate overhead per cached entry, in bytes.
 const OVERHEAD: usize = 128;
 /// Followers that keep up read an event within this time.
 const LIFETIME: Duration = Duration::from_secs(10);

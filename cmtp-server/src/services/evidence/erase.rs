@@ -1,4 +1,5 @@
-//! Erasure of messages: noted first, then the keys are destroyed. `cmtp-spec/spec/17-journal.md`, section Erasure.
+//! Erasure of messages: writes a note, then destroys the keys. See `cmtp-spec/spec/17-journal.md`,
+//! section Erasure.
 
 mod request;
 
@@ -28,9 +29,9 @@ use crate::storage::journal::{
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes::{self, Writes};
 
-/// Erases messages of a journal, and what of them the node keeps in memory.
+/// Erases messages from a journal and from the node's memory.
 ///
-/// It is the service `0xIW:erase` of a running node.
+/// On a running node, this is the service `0xIW:erase`.
 pub(crate) struct Eraser {
     inner: Arc<EraserInner>,
 }
@@ -40,25 +41,25 @@ struct EraserInner {
     journal: Arc<Journal>,
     writes: Arc<Writes>,
     state: State,
-    /// `None` where no node runs.
+    /// `None` if the node is not running.
     sessions: Option<Arc<Sessions>>,
-    /// Held by whoever erases, so that nothing is noted twice.
+    /// Serializes erasures, so that no message gets a duplicate note.
     lock: Mutex<()>,
 }
 
-/// What was erased.
+/// The result of erasing one message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Erased {
-    /// F of the message, in hexadecimal.
+    /// The seal F of the message, in hexadecimal.
     pub seal: String,
     /// `redacted` or `forgotten`.
     pub erased: String,
     /// The message's entries.
     pub entries: Vec<u64>,
-    /// The entry that tells of it.
+    /// The entry of the erasure note.
     pub noted: u64,
-    /// Whether it was erased before, and nothing was left to do.
+    /// Whether the message was already erased, so that nothing was left to do.
     pub again: bool,
 }
 
@@ -89,13 +90,13 @@ impl Eraser {
             match self.inner.destroy(pending.iter().flat_map(|it| &it.pieces), degree).await {
                 Ok(pieces) => {
                     if !pieces.is_empty() {
-                        tracing::warn!(?pieces, "an erasure was finished that a crash cut");
+                        tracing::warn!(?pieces, "finished an erasure that a crash interrupted");
                     }
                     let notes = pending.iter().map(|it| it.noted);
                     Pending::done(self.inner.state.rows().index(), notes);
                 }
                 Err(error) => {
-                    tracing::error!(%error, messages = pending.len(), "what was erased is still there");
+                    tracing::error!(%error, messages = pending.len(), "cannot finish an interrupted erasure; the data is still on disk");
                     // The other degree would wait for the same log.
                     return;
                 }
@@ -113,9 +114,9 @@ struct NotedMessage {
     is_new: bool,
 }
 
-/// Why a message has no erasure note.
+/// The reason why a message has no erasure note.
 enum NoteError {
-    /// This name rests on the message.
+    /// This registered name depends on the message.
     Name(String),
     Journal(JournalError),
 }
@@ -229,7 +230,7 @@ impl EraserInner {
         Ok(notes)
     }
 
-    /// [NAM-5] The name that its owner would lose with this message.
+    /// [NAM-5] Returns the name that its owner would lose if this message were erased.
     fn dependent_name(&self, piece: &Record) -> Option<String> {
         let written = registrar::name_write(piece)?;
         let view = View::durable(self.state.rows().index());
@@ -240,7 +241,7 @@ impl EraserInner {
         depends.then_some(written.name)
     }
 
-    /// Removes from the index what an erased write made whose content is still there.
+    /// Removes the index rows of an erased write whose content is still readable.
     fn forget(&self, pieces: &[u64]) {
         let first = pieces.first().copied().unwrap_or_default();
         let Ok(piece) = self.journal.piece(first) else { return };
@@ -268,7 +269,7 @@ impl EraserInner {
         if let Some((caller, origin)) = claimed_write(found, piece) {
             erasure.write = Some(self.writes.hashes(&caller, &id, &origin));
         }
-        // [ERA-6] Of each key that it wrote.
+        // [ERA-6] One tombstone for each key that the message wrote.
         erasure.state = written.iter().map(|it| (rows.hash(&it.key), it.version)).collect();
         let event = store::erase(rows, piece);
         let (taken, removed) = event.map_or_else(Default::default, |(it, rows)| (Some(it), rows));
@@ -283,7 +284,7 @@ impl EraserInner {
     }
 }
 
-/// Caller and L_0 of a write that claims its id, while that may be sent again.
+/// Returns the caller and L_0 of a write that claims its id, as long as that id can be retried.
 fn claimed_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
     let is_free = found.last.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
     let claims = found.last.entry_type == EntryType::OUTCOME && !is_free;
@@ -291,7 +292,7 @@ fn claimed_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec
     (claims && may_be_sent).then(|| caller_and_origin(first))?
 }
 
-/// What a word stands for: `redact` or `forget`.
+/// Parses `redact` or `forget`.
 pub(crate) fn degree_of(word: &str) -> Option<Degree> {
     match word {
         "redact" => Some(Degree::Redact),
@@ -300,47 +301,47 @@ pub(crate) fn degree_of(word: &str) -> Option<Degree> {
     }
 }
 
-/// Why a message was not erased.
+/// An error in erasing a message.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EraseError {
-    /// What is named is no message.
+    /// The argument is not a seal, a message id or an entry index.
     #[error(
         "{0}: expected a seal (64 hexadecimal digits), a message id (32), or the index of an entry"
     )]
     Named(String),
-    /// There is no such message, or more than one, or it can't be erased.
+    /// The message does not exist, is ambiguous, or cannot be erased.
     #[error(transparent)]
-    #[expect(private_interfaces, reason = "it is shown, not taken apart")]
+    #[expect(private_interfaces, reason = "callers only display this error")]
     Find(#[from] FindError),
-    /// A name would be lost with it.
+    /// Erasing the message would remove a registered name.
     #[error(
         "the name {0} rests on this message; its owner has to release it first: cmtp name release"
     )]
     Name(String),
-    /// It was noted, and some of its keys stand.
+    /// The note was written, but some keys are not destroyed yet.
     #[error(
         "it is noted as erased, and its keys are not destroyed yet: {0}; say it again, or start the node again"
     )]
-    #[expect(private_interfaces, reason = "it is shown, not taken apart")]
+    #[expect(private_interfaces, reason = "callers only display this error")]
     Destroy(#[from] DestroyError),
-    /// It can't be noted.
+    /// The note cannot be written.
     #[error("{0}")]
-    #[expect(private_interfaces, reason = "it is shown, not taken apart")]
+    #[expect(private_interfaces, reason = "callers only display this error")]
     Journal(JournalError),
     /// The journal can't be opened.
     #[error(transparent)]
     Open(#[from] JournalOpenError),
-    /// Nothing can be noted.
+    /// The node's state cannot be rebuilt from the journal, so no note can be written.
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
-    /// There is no key.
+    /// The node's keys cannot be loaded.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
 }
 
 impl EraseError {
-    /// Whether a node runs on the journal, which is to be asked instead.
+    /// Whether a running node holds the journal. If so, send the request to that node instead.
     pub const fn is_in_use(&self) -> bool {
         matches!(self, Self::Open(JournalOpenError::InUse { .. }))
     }
@@ -414,7 +415,7 @@ mod tests {
         let keys = hidden.keys.0;
         let draft = Draft { seal, hidden, opcode: Opcode::S, message_id: [3; 16], ..note };
         inner.journal.record(draft).await.unwrap();
-        // Here the node dies: it is noted, and no key is destroyed.
+        // Simulate a crash after the note is written and before any key is destroyed.
         let noting = Arc::clone(inner);
         let noted = tokio::task::spawn_blocking(move || {
             noting.note_all(&[Named::Id([3; 16])], Degree::Redact).unwrap().remove(0).unwrap()
@@ -434,7 +435,7 @@ mod tests {
         let piece = eraser.inner.journal.piece(0).unwrap();
         assert_eq!(piece.hidden.content(&seal), None);
         assert_eq!(piece.hidden.cores(&seal).unwrap(), "cores");
-        // Nothing is left to do, and no log is ended for it.
+        // Nothing is left to do, so no log file has to be closed.
         assert!(eraser.inner.journal.with_keys(&[0], Degree::Redact).unwrap().is_empty());
         assert_eq!(Pending::all(eraser.inner.state.rows().index()).unwrap(), []);
         let found =

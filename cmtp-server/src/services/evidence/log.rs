@@ -1,4 +1,4 @@
-//! `0xI:log`: what the log proves, for callers. `cmtp-spec/spec/18-log.md`.
+//! `0xI:log`: checkpoints and proofs of the transparency log. See `cmtp-spec/spec/18-log.md`.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::services::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
 use crate::storage::log::{Checkpointed, Log, LogError, marked_tree};
 
-/// Proofs of the log, one for each call.
+/// The service that returns one checkpoint or proof per call.
 pub(crate) struct LogService {
     pub(crate) log: Arc<Log>,
     pub(crate) journal: Follower,
-    /// Those that the node shows, whose list may have marks.
+    /// The keys that the node presents. Their key list may contain marks.
     pub(crate) keys: watch::Receiver<Arc<NodeKeys>>,
-    /// One proof is made at a time, so that many leave the processor to others.
+    /// Limits the service to one proof at a time, so that proofs cannot monopolize the CPU.
     pub(crate) prover: Semaphore,
 }
 
@@ -53,18 +53,20 @@ impl LogService {
         let is_proof = call.target.target().ends_with(":proof");
         let wanted = is_proof.then(|| read_args(call.args())).flatten();
         let covered = self.log.checkpoint().size;
-        // What is not there is refused at once.
+        // A request for an entry that does not exist is rejected without waiting.
         wanted.is_some_and(|(_, index, _)| {
             (covered + 1..=self.journal.written()).contains(&self.min_size(index))
         })
     }
 
-    /// How many entries a checkpoint must have to be over the one at `index`, or over all that there are where none is named.
+    /// Returns the checkpoint size that covers the entry at `index`, or all current entries if
+    /// `index` is `None`.
     fn min_size(&self, index: Option<u64>) -> u64 {
         index.map_or_else(|| self.journal.written(), |index| index.saturating_add(1))
     }
 
-    /// The checkpoint, and where arguments name a size of before, the proof from there.
+    /// Returns the latest checkpoint, with a consistency proof if the arguments give an earlier
+    /// size.
     async fn checkpoint(&self, call: &Call<'_>) -> Result<String, Refusal> {
         let bad = || Refusal::new(Status::BAD_REQUEST, "arguments: expected none, or [size]");
         let before = call.args().map_or(Ok(Vec::new()), serde_json::from_str::<Vec<u64>>);
@@ -75,7 +77,7 @@ impl LogService {
         };
         let mut tree = self.log.checkpoint();
         if tree.size == 0 {
-            // A node that has just begun signs its first within a second.
+            // A node that has just started signs its first checkpoint within a second.
             let first = tokio::time::timeout(call.time_left, self.log.beyond(0)).await;
             let none =
                 || Refusal::new(Status::NOT_FOUND, "the log has no checkpoint yet; ask again");
@@ -89,16 +91,17 @@ impl LogService {
         self.prove(move |log| log.growth(&tree, before).map(|growth| growth.to_string())).await
     }
 
-    /// [LOG-8] The proof of the entry with the seal F that the arguments name, once there is one.
+    /// [LOG-8] Returns the inclusion proof of the entry with the seal F in the arguments, once a
+    /// checkpoint covers it.
     async fn proof(&self, call: &Call<'_>) -> Result<String, Refusal> {
         let (seal, index, marked) = read_args(call.args()).ok_or_else(|| {
             let detail = "arguments: expected [\"F as 64 hexadecimal digits\"], or with its index behind it, or with that and the \
                           leaves of a mark";
             Refusal::new(Status::BAD_REQUEST, detail)
         })?;
-        // All that was answered when this was asked for has been written by now.
+        // Every response that was sent before this request has been written by now.
         let (min_size, written) = (self.min_size(index), self.journal.written());
-        // [LOG-8] What is not there is not waited for.
+        // [LOG-8] Do not wait for an entry that does not exist.
         if min_size > written {
             let detail = format!("the journal has {written} entries, and none with that index");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
@@ -127,7 +130,7 @@ impl LogService {
         self.prove(move |log| log.proof(&tree, index).map(|proof| proof.to_string())).await
     }
 
-    /// [NKY-12] The tree of so many leaves that the key list marks.
+    /// [NKY-12] Returns the tree of `size` leaves that the key list marks.
     fn marked(&self, size: u64, index: u64) -> Result<Checkpointed, Refusal> {
         let keys = Arc::clone(&self.keys.borrow());
         match marked_tree(&keys, self.journal.log(), index, Some(size)) {
@@ -137,7 +140,7 @@ impl LogService {
                 Err(Refusal::new(Status::NOT_FOUND, detail))
             }
             Err(error) => {
-                tracing::warn!(%error, "a marked tree can't be signed again");
+                tracing::warn!(%error, "cannot re-sign a marked tree");
                 Err(Refusal::new(Status::INTERNAL_ERROR, "the node can't sign its log"))
             }
         }
@@ -148,25 +151,25 @@ impl LogService {
         text: impl FnOnce(&Log) -> Result<String, LogError> + Send + 'static,
     ) -> Result<String, Refusal> {
         let log = Arc::clone(&self.log);
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = self.prover.acquire().await;
         blocking(move || text(&log)).await
     }
 }
 
-/// Reads files where that holds up nobody.
+/// Runs `read` on a thread that may block on the disk.
 async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
 ) -> Result<T, Refusal> {
     let done = tokio::task::spawn_blocking(read).await;
     let failed = |detail: String| {
-        tracing::warn!(error = detail, "the transparency log can't be read");
+        tracing::warn!(error = detail, "cannot read the transparency log");
         Refusal::new(Status::INTERNAL_ERROR, "the node can't read its log")
     };
     done.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
 }
 
-/// F, its index, and the leaves of a mark.
+/// Parses the seal F, its optional entry index, and the optional size of a marked tree.
 fn read_args(args: Option<&str>) -> Option<(Digest, Option<u64>, Option<u64>)> {
     let args: Vec<serde_json::Value> = serde_json::from_str(args?).ok()?;
     let (seal, rest) = args.split_first()?;

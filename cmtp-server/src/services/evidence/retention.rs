@@ -1,6 +1,7 @@
-//! Retention: what expires is noted, its keys are destroyed, and its room is given back. `cmtp-spec/spec/17-journal.md`.
+//! Retention: records expired messages in a note, destroys their keys, and reclaims their disk
+//! space. See `cmtp-spec/spec/17-journal.md`.
 //!
-//! Nothing is kept of how far it came: what a crash cut, the next sweep finds again.
+//! No progress is stored. If a crash interrupts a sweep, the next sweep finds the remaining work.
 
 mod sweep;
 
@@ -25,18 +26,18 @@ use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
 use crate::storage::log::Log;
 
-/// Has messages expire.
+/// The background task that expires messages.
 pub(crate) struct Retention {
     journal: Arc<Journal>,
     log: Arc<Log>,
-    /// For the next checkpoint.
+    /// Maximum time to wait for the next checkpoint.
     checkpoint_timeout: Duration,
     state: State,
     /// Files in which nothing is left to expire.
     swept: HashSet<u64>,
 }
 
-/// The settings in force.
+/// The current retention settings.
 pub(crate) struct Rules {
     pub(crate) settings: RetentionSettings,
     /// How long the clock must run steadily before retention follows a forward jump.
@@ -59,7 +60,7 @@ impl Retention {
         }
     }
 
-    /// Sweeps at once, then each hour and when the settings change; ends never.
+    /// Sweeps immediately, then hourly and whenever the settings change. Never returns.
     ///
     /// `warn` is given a warning while retention does not follow the wall clock, and `None` otherwise.
     pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
@@ -77,13 +78,14 @@ impl Retention {
                 match self.sweep(settings, now).await {
                     Ok(()) => last = Some((settings, now)),
                     Err(error) => {
-                        tracing::warn!(%error, "messages can't expire; tried again");
+                        tracing::warn!(%error, "retention sweep failed; retrying");
                         sleep(RETRY_DELAY.max(started.elapsed())).await;
                         continue;
                     }
                 }
             }
-            // However much stays that has to be looked at again, callers have the disk half of the time.
+            // Pause at least as long as the sweep took, so that callers get the disk half of the
+            // time however much data has to be rescanned.
             sleep(POLL_INTERVAL.max(started.elapsed())).await;
         }
     }
@@ -144,9 +146,10 @@ impl Retention {
             let note = note.map_err(|_crypto| JournalError::Failed)?;
             // [RET-1] The entry MUST be durable before a key is destroyed.
             let noted = self.journal.record(Draft { rows, ..note }).await?.index;
-            // An archive ends at the checkpoint, and has to say why keys are missing. On a full disk none comes.
+            // An archive ends at a checkpoint and must explain missing keys, so wait for one that
+            // covers the note. On a full disk, none is written.
             let _late = timeout(self.checkpoint_timeout, self.log.beyond(noted)).await;
-            tracing::info!(entries = pieces.len(), noted, "messages expire");
+            tracing::info!(entries = pieces.len(), noted, "expiring messages");
             losses.iter().for_each(|loss| loss.warn());
         }
         let index = Arc::clone(self.state.rows().index());
@@ -160,7 +163,7 @@ impl Retention {
         .await
     }
 
-    /// Has another thread wait for the disk.
+    /// Runs `work` on a thread that may block on the disk.
     async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Journal) -> Result<T, RetentionError> + Send + 'static,
@@ -173,7 +176,7 @@ fn read_clocks() -> Reading {
     Reading { wall: clock::now(), monotonic: Instant::now() }
 }
 
-/// The warning for a wall clock that is `ahead` microseconds ahead of retention.
+/// Returns the warning for a wall clock that is `ahead` microseconds ahead of retention.
 fn clock_jump_warning(ahead: u64, wait: Duration) -> String {
     format!(
         "the clock jumped ahead by about {}, or the node was down for that long; retention follows once the clock has run steadily \
@@ -183,7 +186,7 @@ fn clock_jump_warning(ahead: u64, wait: Duration) -> String {
     )
 }
 
-/// Why a sweep did not come to its end.
+/// An error that aborts a sweep.
 #[derive(Debug, thiserror::Error)]
 enum RetentionError {
     #[error("{0}")]
@@ -196,8 +199,8 @@ enum RetentionError {
     Index(Refusal),
 }
 
-/// Microseconds.
+/// One hour in microseconds.
 const HOUR: u64 = 3_600_000_000;
-/// Between two looks at clock, settings and lock.
+/// Interval between checks of the clock, the settings and the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

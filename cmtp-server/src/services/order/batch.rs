@@ -1,4 +1,4 @@
-//! Writes that are decided together, on their way into one commit.
+//! A batch of decided writes, which the journal stores in one commit.
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -7,13 +7,13 @@ use crate::services::order::{BatchSlot, Command};
 use crate::storage::index::Row;
 use crate::storage::journal::{Draft, Journal, JournalError, Recorded};
 
-/// What comes for a place.
+/// A message from a slot to its batch.
 pub(crate) enum SlotMessage {
     Response(Box<Draft>, oneshot::Sender<Result<Recorded, JournalError>>),
     GivenUp,
 }
 
-/// Writes in their order.
+/// Decided writes, in sequence order.
 pub(crate) struct Batch {
     writes: Vec<BatchedWrite>,
     changes: PendingRows,
@@ -28,7 +28,7 @@ struct BatchedWrite {
 }
 
 impl BatchedWrite {
-    /// What was refused has no rows, and no note.
+    /// Returns the command's note. A rejected write has no rows, and so no note.
     fn note(&self) -> Option<&Draft> {
         self.command.note().filter(|_| !self.rows.is_empty())
     }
@@ -46,12 +46,12 @@ impl Batch {
         self.writes.len()
     }
 
-    /// What its writes change so far.
+    /// Returns the rows that the batch changes so far.
     pub(crate) const fn changes(&self) -> &PendingRows {
         &self.changes
     }
 
-    /// Adds a write that was decided.
+    /// Adds a decided write and returns its slot.
     pub(crate) fn add(&mut self, command: Box<dyn Command>, rows: Vec<Row>) -> BatchSlot {
         self.changes.extend(rows.iter().map(|row| (row.key.clone(), row.value.clone())));
         let write = BatchedWrite { command, rows, message: None };
@@ -63,7 +63,7 @@ impl Batch {
         slot
     }
 
-    /// Waits for all answers, has the journal take them, and tells each what came of it.
+    /// Waits for all responses, journals them, and reports the result to each request.
     pub(crate) async fn journal(mut self, journal: &Journal) {
         let writes = self.writes.len();
         if writes == 0 {
@@ -91,7 +91,7 @@ impl Batch {
                         let notes = usize::from(write.note().is_some());
                         let Some(recorded) = recorded.nth(notes) else { return };
                         write.command.recorded(recorded.index);
-                        // Who does not wait any more finds it in the journal.
+                        // If the request has stopped waiting, the outcome is still in the journal.
                         let _gone = reply.send(Ok(recorded));
                     }
                     return;
@@ -100,7 +100,8 @@ impl Batch {
                     for (_, reply) in waiting {
                         let _gone = reply.send(Err(error));
                     }
-                    // [NKY-5] Else the node's keys were replaced just now, and all are sealed anew.
+                    // [NKY-5] `OtherKey` means that the node's keys were just replaced. All
+                    // responses are then sealed again.
                     if error != JournalError::OtherKey {
                         return;
                     }
@@ -109,7 +110,7 @@ impl Batch {
         }
     }
 
-    /// Waits until each place has its answer, or was given up.
+    /// Waits until every slot has delivered a response or was dropped.
     async fn gather(&mut self) {
         let mut missing = self.writes.len();
         while missing > 0 {

@@ -1,10 +1,11 @@
-//! Writes that were decided in the order, as the journal has them.
+//! Decoding of sequenced writes from the journal.
 
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::{Fqmn, Layer, Link};
 use cmtp_spec::{EntryType, Opcode, Status, Step};
 
-/// Origin and serve layer of a write with this opcode that was done; `None` where the piece is anything else, or was erased.
+/// Returns the origin and serve layers of a successful write with this opcode, or `None` if `piece`
+/// is anything else or was erased.
 pub(crate) fn successful_write(piece: &Record, opcode: Opcode) -> Option<(Layer, Layer)> {
     let entry = &piece.entry;
     let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
@@ -19,7 +20,7 @@ pub(crate) fn successful_write(piece: &Record, opcode: Opcode) -> Option<(Layer,
     Some((layers.next()?, layers.find(|layer| layer.step == Step::SERVE)?))
 }
 
-/// Everything behind the opcode: a key, or a channel.
+/// Returns the target without its opcode: a State key or a channel name.
 pub(crate) fn key(target: &Fqmn) -> String {
     let text = target.target();
     text.split_once(':').map_or(text, |(_, key)| key).to_owned()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::storage::lock;
 
-/// The node's start, and each later moment at which it found its clock set back.
+/// The node's startup, and each later moment at which it found its clock set back.
 #[derive(Debug, Default)]
 pub(crate) struct Setbacks(Mutex<Vec<Setback>>);
 
@@ -27,7 +27,7 @@ impl Setbacks {
         }
     }
 
-    /// The time that has certainly passed since `entry` was written.
+    /// Returns a lower bound on the time since `entry` was written.
     pub(crate) fn age(&self, entry: u64) -> Duration {
         let all = lock(&self.0);
         let next = all.get(all.partition_point(|setback| setback.entries <= entry));

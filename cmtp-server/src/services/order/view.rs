@@ -1,4 +1,5 @@
-//! What a write is decided on: the index, and over it what the writes before it in the batch change.
+//! The state that a write is decided on: the index, overlaid with the changes of earlier writes in
+//! the batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,14 +14,14 @@ use crate::storage::index::Index;
 /// Rows that a batch is about to change; `None` removes one.
 pub(crate) type PendingRows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Rows as they are for the next write.
+/// The rows as the next write sees them.
 pub(crate) struct View<'a> {
     index: &'a Index,
     pending: &'a PendingRows,
     was_set_back: AtomicBool,
 }
 
-/// A row that was found: its key, the entry that made it where that is durable, and what it says.
+/// A row's key, the entry that wrote it (`None` until durable), and its value.
 pub(crate) type FoundRow = (Vec<u8>, Option<u64>, Vec<u8>);
 
 impl<'a> View<'a> {
@@ -28,12 +29,12 @@ impl<'a> View<'a> {
         Self { index, pending, was_set_back: AtomicBool::new(false) }
     }
 
-    /// What is durable.
+    /// Returns a view of the durable rows only.
     pub(crate) const fn durable(index: &'a Index) -> Self {
         Self::new(index, const { &PendingRows::new() })
     }
 
-    /// Records that a value was taken for expired because the clock was set back after its write.
+    /// Records that a value was treated as expired because the clock was set back after its write.
     pub(crate) fn note_setback(&self) {
         self.was_set_back.store(true, Ordering::Relaxed);
     }
@@ -43,7 +44,7 @@ impl<'a> View<'a> {
         self.was_set_back.load(Ordering::Relaxed)
     }
 
-    /// What stands under `key`.
+    /// Returns the value of the row `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         if let Some(changed) = self.pending.get(key) {
             return Ok(changed.clone());
@@ -52,12 +53,12 @@ impl<'a> View<'a> {
         Ok(stored.map(|stored| stored.value))
     }
 
-    /// The first row whose key begins so.
+    /// Returns the first row whose key starts with `prefix`.
     pub(crate) fn first_with_prefix(&self, prefix: &[u8]) -> Result<Option<FoundRow>, Refusal> {
         self.first(prefix..&prefix_end(prefix.to_vec()))
     }
 
-    /// The first row whose key is in `keys`.
+    /// Returns the first row whose key is in `keys`.
     pub(crate) fn first(&self, keys: Range<&[u8]>) -> Result<Option<FoundRow>, Refusal> {
         if keys.is_empty() {
             return Ok(None);
@@ -90,7 +91,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// What follows all keys that begin so.
+/// Returns the exclusive upper bound of all keys that start with `prefix`.
 pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     while let Some(last) = prefix.pop() {
         if last < u8::MAX {
@@ -101,9 +102,9 @@ pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix
 }
 
-/// The node's own fault, which it logs and doesn't tell.
+/// Logs a storage error, and returns an internal error that does not reveal it to the caller.
 pub(crate) fn unreadable(error: &io::Error) -> Refusal {
-    tracing::error!(%error, "what the node keeps can't be read");
+    tracing::error!(%error, "cannot read stored data");
     Refusal::new(Status::INTERNAL_ERROR, "the node can't read what it keeps")
 }
 

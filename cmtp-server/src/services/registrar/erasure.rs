@@ -29,10 +29,12 @@ impl NameWrites {
         Ok(writes)
     }
 
-    /// Prepares the erasure of the message that begins at entry `at`. Returns the earlier writes that its note voids.
+    /// Prepares the erasure of the message that starts at entry `at`. Returns the earlier writes
+    /// that its note voids.
     ///
-    /// Leaves the keys of the affected rows in the index, so that [`erase`] does not have to scan all names. It cannot remove
-    /// those rows itself: someone may register the name before the note is written.
+    /// Stores the keys of the affected rows in the index as a hint, so that [`erase`] does not have
+    /// to scan all names. It cannot remove those rows itself, because a caller may register the
+    /// name before the note is written.
     pub(crate) fn prepare_erasure(
         &mut self,
         index: &Index,
@@ -54,12 +56,13 @@ impl NameWrites {
     }
 }
 
-/// Leaves the keys of the rows that the erasure of entry `at` may remove, for [`erase`].
+/// Stores the keys of the rows that the erasure of entry `at` may remove, as a hint for [`erase`].
 pub(crate) fn hint(index: &Index, at: u64, keys: &[Vec<u8>]) {
     index.change([Row { key: hint_key(at), value: serde_json::to_vec(keys).ok() }]);
 }
 
-/// Removes the rows that an erased write to a name made, and those of the writes that its note voids.
+/// Returns the changes that remove the rows of an erased name write, and of the writes that its
+/// note voids.
 pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let hint = hint_key(erasure.pieces.first().copied().unwrap_or_default());
     let keys: Option<Vec<Vec<u8>>> =
@@ -90,7 +93,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// [ERA-9] Removes the hints of notes that were never written. They hold names.
+/// [ERA-9] Removes the hints of notes that were never written, because hints contain names.
 pub(crate) fn drop_hints(index: &Index) -> io::Result<()> {
     let hints = index.all(HINTS).map(|row| row.map(|(key, _)| Row { key, value: None }));
     index.change(hints.collect::<io::Result<Vec<_>>>()?);
@@ -101,5 +104,5 @@ fn hint_key(entry: u64) -> Vec<u8> {
     [&[HINTS][..], &entry.to_be_bytes()].concat()
 }
 
-/// First byte of the hint rows in the index.
+/// Key prefix of the hint rows in the index.
 const HINTS: u8 = b'N';

@@ -1,4 +1,4 @@
-//! Which texts can be registered as names, and which other spellings refer to them.
+//! Validation and normalization of names.
 
 use std::borrow::Cow;
 
@@ -28,7 +28,8 @@ pub(super) fn respell(target: &str, position: usize) -> String {
     Vec::from_iter(respelled).join(":")
 }
 
-/// [NAM-8] The target whose changes the feed `0xE:…` reports. A name in it is in registered form.
+/// [NAM-8] Returns the target whose changes the feed `0xE:…` reports, with any name in registered
+/// form.
 pub(crate) fn followed(feed: &Fqmn) -> String {
     let target = key(feed);
     match target.split(':').next().and_then(Opcode::from_name) {
@@ -37,7 +38,7 @@ pub(crate) fn followed(feed: &Fqmn) -> String {
     }
 }
 
-/// Says why a text can't be a name: that is a domain name as it goes on the wire.
+/// Checks that `name` is a domain name in wire form, and returns the reason if it is not.
 pub(super) fn check(name: &str) -> Result<(), String> {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -65,7 +66,7 @@ pub(super) fn check_letters(name: &str) -> Result<(), String> {
 
 fn check_label(label: &str) -> Result<(), String> {
     let (text, read) = idna::domain_to_unicode(label);
-    // Another spelling of the same letters would be a name of its own.
+    // A non-canonical encoding of the same letters would otherwise be a separate name.
     if read.is_err() || idna::domain_to_ascii(&text).ok().as_deref() != Some(label) {
         return Err(format!("{label} stands for no letters (RFC 5891)"));
     }
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_label_must_not_mix_scripts() {
-        // [NAM-7] As people write them; clients make A-labels of them.
+        // [NAM-7] These are written as users type them. Clients convert them to A-labels.
         let checked = |text: &str| check_letters(&idna::domain_to_ascii(text).unwrap_or_default());
         for good in
             ["münchen.mcom", "日本語.mcom", "россия.mcom", "ελλάδα.mcom", "한국.mcom", "ישראל.mcom"]
@@ -118,7 +119,7 @@ mod tests {
         }
         // The first a is Cyrillic.
         assert!(checked("pаypal.mcom").unwrap_err().contains("mixes letters"));
-        // Those that no letters stand behind, or others than they say.
+        // A-labels that do not decode, or do not round-trip.
         for label in ["xn--", "xn--a", "xn--hello-.mcom", "xn--zzzzzzz99999.mcom"] {
             assert!(check_letters(&format!("{label}.mcom")).is_err(), "{label}");
         }

@@ -1,4 +1,4 @@
-//! Encrypted positions in a list of keys, for a page that ends on a key that its caller may not see.
+//! Encrypted listing cursors, for pages that end on a key that the caller may not see.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::error::Unspecified;
@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::services::service::Call;
 use crate::services::state::rows::Rows;
 
-/// A cursor that continues this list after `key`. All cursors have the same length.
+/// Returns a cursor that continues this listing after `key`. All cursors have the same length.
 pub(super) fn seal(rows: &Rows, call: &Call<'_>, key: &str) -> Result<String, Refusal> {
     let mut text = key.as_bytes().to_vec();
     // No key contains the byte 0.
@@ -21,7 +21,7 @@ pub(super) fn seal(rows: &Rows, call: &Call<'_>, key: &str) -> Result<String, Re
     Ok(format!("{MARK}{}", BASE64URL_NOPAD.encode(&[&nonce.as_ref()[..], &text].concat())))
 }
 
-/// The key after which a list continues. `after` is a target or a cursor.
+/// Returns the key after which a listing continues. `after` is a target or a cursor.
 pub(super) fn position(rows: &Rows, call: &Call<'_>, after: &str) -> Result<String, Refusal> {
     let Some(cursor) = after.strip_prefix(MARK) else {
         return Ok(after.split_once(':').map_or(after, |(_, key)| key).to_owned());
@@ -49,5 +49,5 @@ fn list<'a>(call: &Call<'a>) -> Aad<&'a str> {
     Aad::from(call.target.target())
 }
 
-/// Starts a cursor, and no target.
+/// First character of a cursor. No target starts with it.
 const MARK: char = '~';

@@ -32,28 +32,29 @@ struct Change {
 }
 
 impl Write {
-    /// The changed targets.
+    /// Returns the changed targets.
     pub(super) fn targets(&self) -> impl Iterator<Item = &str> {
         self.changes.iter().map(|change| change.target.as_str())
     }
 
-    /// [EVT-8] The erasure notice for this entry.
+    /// [EVT-8] Returns the erasure notice for this entry.
     pub(super) fn notice(&self, entry: u64) -> Bytes {
         line::erased(entry, self.time)
     }
 
-    /// The line for a follower of `followed`; `None` if the write changed nothing there that the follower may read.
+    /// Returns the line for a follower of `followed`, or `None` if the write changed nothing there
+    /// that the follower may read.
     pub(super) fn line(&self, entry: u64, followed: &str, rights: &StreamRights) -> Option<Bytes> {
         let is_visible = |Change { target, .. }: &&Change| {
             let rest = target.strip_prefix(followed);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
-                // [EVT-3] Each is authorized as if it had been the target.
+                // [EVT-3] Each change is authorized as if it were the target.
                 && Fqmn::parse_target(target).is_ok_and(|it| rights.may(&it))
         };
         let mut changes: Vec<_> =
             self.changes.iter().filter(is_visible).map(Change::json).collect();
         let mut line = match self.is_batch && !changes.is_empty() {
-            // One line, so that a follower who loses the stream has all of the batch or none.
+            // A single line, so that a follower that loses the stream has all of the batch or none.
             true => json!({ "changes": changes }),
             false => changes.pop()?,
         };
@@ -108,5 +109,5 @@ pub(super) fn is_erasure(entry: &Entry) -> bool {
         && [EntryType::REDACTED, EntryType::FORGOTTEN].contains(&entry.entry_type)
 }
 
-/// Bytes of a change's JSON object in memory, about.
+/// Approximate size of a change's JSON object in memory, in bytes.
 const DETAILS_BYTES: usize = 512;

@@ -1,4 +1,4 @@
-//! The one task that reads new writes, and wakes only the feeds that they concern.
+//! A single task that reads new writes and wakes only the affected feeds.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,7 +25,7 @@ pub(super) struct Router {
 
 /// The task, and the inboxes that it fills.
 struct Running {
-    /// By followed target.
+    /// Keyed by followed target.
     inboxes: Arc<Inboxes>,
     _task: AbortOnDropHandle<()>,
 }
@@ -34,7 +34,7 @@ type Inboxes = WeakMap<String, watch::Sender<Inbox>>;
 
 /// The latest writes to one followed target.
 struct Inbox {
-    /// From this entry on, `entries` misses none that was routed.
+    /// `entries` contains every routed entry from this one on.
     since: u64,
     entries: VecDeque<u64>,
 }
@@ -46,9 +46,9 @@ pub(super) struct Subscription {
     _running: Arc<Running>,
 }
 
-/// The entries that a feed looks at next.
+/// The entries that a feed examines next.
 pub(super) enum Next {
-    /// These, ascending. No other entry up to the last of them concerns the feed.
+    /// Routed entries, in ascending order. No other entry up to the last of them concerns the feed.
     Routed(VecDeque<u64>),
     /// All entries before `end`, which are older than the inbox.
     Unrouted { end: u64 },
@@ -77,7 +77,7 @@ impl Router {
 }
 
 impl Subscription {
-    /// Waits until there are entries to look at, from `from` on.
+    /// Waits until there are entries to examine at or after `from`.
     pub(super) async fn next(&mut self, from: u64) -> Next {
         loop {
             if let Some(next) = self.inbox.borrow_and_update().next(from) {
@@ -126,7 +126,7 @@ async fn run(recent: Arc<Recent<Write>>, inboxes: Arc<Inboxes>, mut next: u64) {
     }
 }
 
-/// Routes some of these entries, and returns the first that is left.
+/// Routes the first part of `all`, and returns the first entry that remains.
 async fn route(recent: &Recent<Write>, inboxes: &Inboxes, all: Range<u64>) -> Result<u64, Refusal> {
     let (entries, next) = writes(recent.journal(), all).await?;
     let mut rest = &entries[..];
@@ -145,7 +145,8 @@ async fn route(recent: &Recent<Write>, inboxes: &Inboxes, all: Range<u64>) -> Re
     Ok(next)
 }
 
-/// The successful writes to State and names, and the erasures in State, among the first of these durable entries, and the first entry that is left.
+/// Scans the first part of the durable range `all`. Returns the successful State and name writes
+/// and the State erasures in it, and the first entry that remains.
 pub(super) async fn writes(
     journal: &Follower,
     all: Range<u64>,
@@ -163,14 +164,14 @@ pub(super) async fn writes(
     Ok((writes.map(|(index, _)| index).collect(), all.start + entries.len() as u64))
 }
 
-/// The targets above a target, and the target itself.
+/// Returns the ancestors of a target, then the target itself.
 fn prefixes(target: &str) -> impl Iterator<Item = &str> {
     target.match_indices(':').map(|(end, _)| &target[..end]).chain([target])
 }
 
-/// Entries that are read at a time.
+/// Maximum number of entries per read.
 const ENTRIES: usize = 1024;
-/// Writes that an inbox remembers. A feed that falls further behind scans the journal.
+/// Capacity of an inbox, in writes. A feed that lags by more scans the journal.
 const INBOX: usize = 1024;
 
 #[cfg(test)]

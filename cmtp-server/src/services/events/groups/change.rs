@@ -1,4 +1,4 @@
-//! Writes to a group: reading the request, and its place in the order of writes.
+//! Writes to a group: request parsing and the sequencer command.
 
 use cmtp_codec::journal::Record;
 use cmtp_spec::{Opcode, Status};
@@ -12,17 +12,17 @@ use crate::services::fields::{number, text};
 use crate::services::order::{Command, Decision, View, successful_write};
 use crate::services::service::{Call, Reply};
 
-/// What a member says of events, or where the group is to go on.
+/// A write that reports on events, moves a group or removes it.
 pub(in crate::services::events) struct GroupCommand {
     groups: Groups,
     group: GroupId,
     action: GroupAction,
-    /// The highest event that the group's members had got when the write arrived.
+    /// The highest event that had been delivered to the group when the write arrived.
     delivered: u64,
 }
 
 impl GroupCommand {
-    /// Reads a write with the field `verb`.
+    /// Parses a write with the field `verb`.
     pub(in crate::services::events) fn read(
         groups: &Groups,
         call: &Call<'_>,
@@ -96,7 +96,7 @@ impl Command for GroupCommand {
     }
 }
 
-/// Why an event was buried.
+/// Returns the reason given for burying an event.
 pub(super) fn reason(piece: &Record) -> Option<String> {
     let (origin, _) = successful_write(piece, Opcode::EW)?;
     text(&origin, REASON).ok().flatten().map(str::to_owned)
@@ -106,7 +106,7 @@ pub(super) const fn not_before(now: u64, delay: u64) -> u64 {
     now.saturating_add(delay.saturating_mul(1_000_000))
 }
 
-/// Reads `3,5-9`: ascending, without doubles.
+/// Parses a list such as `3,5-9` into ascending numbers without duplicates.
 fn numbers(text: &str) -> Option<Vec<u64>> {
     let mut found = Vec::new();
     for part in text.split(',') {

@@ -1,4 +1,5 @@
-//! Which member holds which event. Claims are in memory only: after a restart all unfinished events are delivered again.
+//! Members' claims on events. Claims are in memory only, so a restart redelivers all unfinished
+//! events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -43,7 +44,8 @@ pub(super) enum Changes {
 struct Claim {
     member: u64,
     is_started: bool,
-    /// A claim from before a seek takes up no room, and only keeps the event from other members.
+    /// A claim from before a seek does not count toward limits. It only withholds the event from
+    /// other members.
     is_before_seek: bool,
 }
 
@@ -63,7 +65,7 @@ impl Claims {
         }
     }
 
-    /// How many more events a member may get.
+    /// Returns the number of additional events that a member may receive.
     pub(super) fn free(&self, membership: Membership) -> usize {
         let own = self.current().filter(|it| it.member == membership.member).count();
         membership
@@ -87,14 +89,14 @@ impl Claims {
         Some(self.lost.get(&sequence).copied().unwrap_or_default())
     }
 
-    /// Notes that the members that hold these events have begun to process them.
+    /// Records that the members that hold these events have started to process them.
     pub(super) fn start(&mut self, events: &[u64]) {
         for sequence in events {
             self.held.entry(*sequence).and_modify(|claim| claim.is_started = true);
         }
     }
 
-    /// Ends the claims on events that were acknowledged, handed back or buried.
+    /// Releases the claims on events that were acknowledged, handed back or buried.
     pub(super) fn settle(&mut self, events: &[u64]) {
         for sequence in events {
             self.held.remove(sequence);
@@ -109,29 +111,30 @@ impl Claims {
         }
     }
 
-    /// Starts over after a seek. Members may still be processing their events, so nobody else gets those yet.
+    /// Resets the claims after a seek. Members may still be processing their events, so no other
+    /// member receives those yet.
     pub(super) fn seek(&mut self) {
         self.held.retain(|_, claim| !mem::replace(&mut claim.is_before_seek, true));
         self.lost.clear();
         (self.changes, self.delivered) = (Changes::All, 0);
     }
 
-    /// The changes since the last call.
+    /// Takes the changes since the last call.
     pub(super) fn take_changes(&mut self) -> Changes {
         mem::take(&mut self.changes)
     }
 
-    /// Drops what only the queue needed, after the last member has left.
+    /// Drops the state that only the queue needed, after the last member has left.
     pub(super) fn into_idle(self) -> Self {
         Self { lost: self.lost, delivered: self.delivered, ..Self::default() }
     }
 
-    /// How many events the members hold.
+    /// Returns the number of events that members hold.
     pub(super) fn in_flight(&self) -> usize {
         self.current().count()
     }
 
-    /// How many events have lost deliveries.
+    /// Returns the number of events with lost deliveries.
     pub(super) fn lost(&self) -> usize {
         self.lost.len()
     }

@@ -14,7 +14,7 @@ use crate::services::events::store::EventStore;
 use crate::services::fields::number;
 use crate::services::order::{successful_write, unreadable};
 
-/// The time of the queues, in microseconds of the monotonic clock.
+/// Returns the time of the queues, in microseconds of the monotonic clock.
 pub(super) fn now() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     micros(START.elapsed())
@@ -48,7 +48,7 @@ pub(super) fn convert(
     Ok(())
 }
 
-/// [GRP-13] What can be left of the delay that the write `entry` set.
+/// [GRP-13] Returns an upper bound on the remaining part of the delay that the write `entry` set.
 fn longest_wait(
     store: &EventStore,
     entry: u64,
@@ -59,7 +59,8 @@ fn longest_wait(
     if recorded <= wall {
         return Ok(u64::MAX);
     }
-    // Entry times never decrease, so after a setback they are later than their writes. They serve only if the request is erased.
+    // Entry times never decrease, so after a setback they are later than their writes. Use them
+    // only if the request was erased.
     let requested = || {
         let (origin, _) = successful_write(&store.journal().piece(entry).ok()?, Opcode::EW)?;
         Some(micros(Duration::from_secs(number(&origin, DELAY).ok()??)))

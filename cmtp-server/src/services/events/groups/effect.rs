@@ -15,17 +15,17 @@ use crate::services::order::View;
 /// A write to a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum GroupAction {
-    /// They are done.
+    /// Marks the events as finished.
     Ack(Vec<u64>),
-    /// They are to be given again, after so many seconds.
+    /// Hands the events back for redelivery after this many seconds.
     Nack(Vec<u64>, u64),
-    /// Nobody can do them.
+    /// Turns the events into dead letters.
     Bury(Vec<u64>),
-    /// Their member begins to process them.
+    /// Reports that a member has started to process the events.
     Start(Vec<u64>),
-    /// The event with this number comes next.
+    /// Makes the event with this number the next one.
     Seek(u64),
-    /// The group is to be deleted.
+    /// Deletes the group.
     Remove,
 }
 
@@ -36,21 +36,21 @@ pub(super) struct Extent {
     pub(super) expired: u64,
     /// The channel's newest event.
     pub(super) last: u64,
-    /// The highest event that the group's members have got.
+    /// The highest event that was delivered to the group.
     pub(super) delivered: u64,
 }
 
 /// The state of an event up to a group's position.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EventState {
-    /// Unfinished, and handed back this often.
+    /// Unfinished, and handed back this many times.
     Unfinished(u32),
     Dead,
     Done,
 }
 
 impl GroupAction {
-    /// The write's effect on a group.
+    /// Computes the effect of the write on a group.
     pub(super) fn effect(
         &self,
         group: &GroupId,
@@ -108,7 +108,7 @@ impl GroupAction {
             };
             match self {
                 Self::Nack(..) => {
-                    // A dead letter begins anew.
+                    // A dead letter restarts with zero tries.
                     effect.waiting.insert(sequence, tries.unwrap_or(0));
                     counts.waiting += 1;
                 }
@@ -171,14 +171,15 @@ fn remove(
     Ok(effect)
 }
 
-/// The state of an event. If it is in a skipped run, this takes it out. Each event may be taken only once.
+/// Returns the state of an event, and removes it from its skipped run if it is in one. Call this at
+/// most once per event.
 fn take(
     group: &GroupId,
     view: &View<'_>,
     effect: &mut GroupEffect,
     sequence: u64,
 ) -> Result<EventState, Refusal> {
-    // This write's own change of a run comes before the stored run.
+    // This write's own change to a run takes precedence over the stored run.
     let changed =
         effect.skipped.range(sequence..).find_map(|(last, first)| Some(((*first)?, *last)));
     let run = match changed.filter(|(first, _)| *first <= sequence) {
@@ -203,7 +204,7 @@ fn dead_or_done(group: &GroupId, view: &View<'_>, sequence: u64) -> Result<Event
     Ok(if is_dead { EventState::Dead } else { EventState::Done })
 }
 
-/// Skipped events, or dead letters, that one response names at most.
+/// Maximum number of skipped events or dead letters that one response lists.
 const MAX_LISTED_EVENTS: usize = 10 * MAX_IN_FLIGHT;
 
 #[cfg(test)]
@@ -245,7 +246,7 @@ mod tests {
         assert_eq!(apply(GroupAction::Ack(vec![1, 3])), [(2, 0), (4, 0), (5, 0), (6, 0)]);
         assert_eq!(apply(GroupAction::Nack(vec![2, 4], 0)), [(2, 1), (4, 1), (5, 0), (6, 0)]);
         assert_eq!(apply(GroupAction::Bury(vec![2])), [(4, 1), (5, 0), (6, 0), (7, 0)]);
-        // What is done stays done, whatever comes late.
+        // A late write does not reopen a finished event.
         assert_eq!(apply(GroupAction::Nack(vec![1], 0)), [(4, 1), (5, 0), (6, 0), (7, 0)]);
         assert_eq!(group.dead(&index, 0, 9).unwrap().len(), 1);
         assert_eq!(apply(GroupAction::Nack(vec![2], 0)), [(2, 0), (4, 1), (5, 0), (6, 0)]);
@@ -253,7 +254,7 @@ mod tests {
             apply(GroupAction::Seek(3_000)),
             [(3_000, 0), (3_001, 0), (3_002, 0), (3_003, 0)]
         );
-        // Whoever was at work when the group was set back says what became of that, too.
+        // A member that was working during the seek still reports its old event.
         assert_eq!(apply(GroupAction::Seek(1)), [(1, 0), (2, 0), (3, 0), (4, 0)]);
         assert_eq!(apply(GroupAction::Ack(vec![1, 3_000])), [(2, 0), (3, 0), (4, 0), (5, 0)]);
         let unpublished =

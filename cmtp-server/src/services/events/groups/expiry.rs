@@ -16,11 +16,11 @@ use crate::services::state::Rows;
 /// The unfinished events of a group that expired since its last write. The next write records them.
 #[derive(Default)]
 pub(super) struct ExpiredRuns {
-    /// Ascending.
+    /// Runs of events, in ascending order.
     events: Vec<RangeInclusive<u64>>,
-    /// How many of them the group's `waiting` count includes.
+    /// Number of these events that the group's `waiting` count includes.
     waiting: u64,
-    /// The rows to change, as in [`Made`].
+    /// The rows to change, as in [`GroupEffect`].
     finished: Vec<u64>,
     skipped: BTreeMap<u64, Option<u64>>,
 }
@@ -33,7 +33,7 @@ impl ExpiredRuns {
         expired: u64,
     ) -> Result<Self, Refusal> {
         let mut expired_runs = Self::default();
-        // A new group begins with the first event that is left.
+        // A new group starts at the first remaining event.
         let Some(stored) = progress.stored.filter(|_| expired > 0) else { return Ok(expired_runs) };
         if progress.counts.is_none_or(|counts| counts.waiting > 0) {
             group.each(view, WAITING, 0..=expired, |sequence, _| {
@@ -56,18 +56,19 @@ impl ExpiredRuns {
         Ok(expired_runs)
     }
 
-    /// How many rows were read to find it.
+    /// Returns the number of rows that were read to find the runs.
     pub(super) fn rows(&self) -> u64 {
         (self.finished.len() + self.skipped.len()) as u64
     }
 
-    /// The group's totals once these events count as expired.
+    /// Returns the group's totals once these events count as expired.
     pub(super) fn counts(&self, stored: Counts) -> Counts {
         let waiting = stored.waiting.saturating_sub(self.waiting);
         Counts { waiting, expired: stored.expired + self.count(), ..stored }
     }
 
-    /// [GRP-10] The start of a write that records these events. Those that it acknowledges were delivered in time, and don't count.
+    /// [GRP-10] Returns the initial effect of a write that records these events. Events that the
+    /// write acknowledges were delivered in time, and don't count.
     pub(super) fn record(self, counts: &mut Counts, acknowledged: &[u64]) -> GroupEffect {
         let done = acknowledged.iter().filter(|it| self.contains(**it)).count() as u64;
         *counts = self.counts(*counts);
@@ -101,21 +102,22 @@ impl ExpiredRuns {
 #[derive(Default)]
 pub(crate) struct Expiring(HashMap<String, RangeInclusive<u64>>);
 
-/// The events that a sweep takes from one group.
+/// The events that one group loses in a sweep.
 pub(crate) struct Loss {
     group: GroupId,
     expired: Expired,
 }
 
 impl Expiring {
-    /// Adds an event. Those of a channel come in order.
+    /// Adds an event. The events of a channel must be added in order.
     pub(crate) fn add(&mut self, piece: &Record) {
         let Some((channel, sequence, _)) = published(piece) else { return };
         let events = self.0.entry(channel).or_insert(sequence..=sequence);
         *events = *events.start()..=sequence;
     }
 
-    /// The groups that have not finished all of these events. Call it before the index learns of the expiry.
+    /// Returns the groups that have not finished all of these events. Call it before the expiry is
+    /// applied to the index.
     pub(crate) fn losses(&self, rows: &Rows) -> Result<Vec<Loss>, Refusal> {
         let (view, mut losses) = (View::durable(rows.index()), Vec::new());
         for (channel, events) in &self.0 {

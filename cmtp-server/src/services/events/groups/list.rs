@@ -14,7 +14,7 @@ use crate::services::order::{View, key};
 use crate::services::service::{Call, Reply};
 
 impl Groups {
-    /// [GRP-6] A page of the channel's groups, and their progress.
+    /// [GRP-6] Returns a page of the channel's groups and their progress.
     pub(in crate::services::events) fn list(
         &self,
         call: &Call<'_>,
@@ -66,7 +66,7 @@ impl Groups {
         Ok(Reply::ok("application/json", page.to_string()))
     }
 
-    /// At least a page of the groups that have stored progress or members, in the order of their cursors.
+    /// Returns at least a page of the groups that have stored progress or members, in cursor order.
     fn groups_after(&self, channel: &str, after: Option<&str>) -> Result<Vec<GroupId>, Refusal> {
         let mut groups = GroupId::page(self.store.rows(), channel, after, PAGE_GROUPS)?;
         let active = self.registry.active(&GroupId::new(self.store.rows(), channel, ""));
@@ -77,7 +77,8 @@ impl Groups {
     }
 }
 
-/// Groups in a page of the list, at most.
+/// Maximum number of groups in a page.
 const PAGE_GROUPS: usize = 1000;
-/// Rows after which a page ends. Rows are read only if the group's last write has no counts, or events expired since.
+/// Number of scanned rows after which a page ends. Rows are read only if the group's last write has
+/// no counts, or if events have expired since.
 const MAX_SCANNED: u64 = 10_000;

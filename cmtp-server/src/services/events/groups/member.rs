@@ -24,15 +24,15 @@ pub(super) struct Member {
     queue: SharedQueue,
     signal: Signal,
     account: Arc<Account>,
-    /// When it may look again.
+    /// Earliest time of the next poll.
     next_poll: Instant,
 }
 
-/// The result of one look at the queue.
+/// The result of one poll of the queue.
 #[derive(Default)]
 struct Polled {
     events: Vec<Event>,
-    /// When to look again, even if nothing changes.
+    /// Time until the next poll, even if nothing changes.
     retry_in: Option<Duration>,
 }
 
@@ -49,10 +49,11 @@ impl Member {
         Self { groups: groups.clone(), group, membership, queue, signal, account, next_poll }
     }
 
-    /// The next events that nobody else has, once there are some.
+    /// Waits for the next events that no other member holds.
     pub(super) async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {
-            // Each publication wakes all members: one that looks through much does so less often.
+            // Each publication wakes all members, so a member with expensive polls polls less
+            // often.
             sleep_until(self.next_poll).await;
             self.signal.changes.mark_unchanged();
             let started = Instant::now();
@@ -61,13 +62,14 @@ impl Member {
             if !events.is_empty() {
                 return Ok(Some((events, self)));
             }
-            // The signal owns its sender, so this ends with news or with the delay.
+            // The signal owns its sender, so this returns only on a change or after the delay.
             let changed = self.signal.changes.changed();
             let _either = tokio::time::timeout(retry_in.unwrap_or(Duration::MAX), changed).await;
         }
     }
 
-    /// Claims as many events as the member has room for. The queue grows only when it has no more to offer.
+    /// Claims as many events as the member may hold. The queue grows only when it has no more to
+    /// offer.
     async fn poll(&self) -> Result<Polled, Refusal> {
         let mut queue = self.queue.lock().await;
         let free = self.claims(|claims| claims.free(self.membership));
@@ -112,7 +114,8 @@ impl Member {
                 (polled.retry_in, blocked_by) = (Some(FULL_RETRY), queue.first());
                 break;
             }
-            // [GRP-9] Events that can't be delivered yet are queued, and the search goes on after them.
+            // [GRP-9] Events that can't be delivered yet are queued, and the search continues after
+            // them.
             let event = self.event(pending.sequence, &mut ahead).await?;
             queue.push(pending, event.key);
             ahead.events.push_front(event);
@@ -152,11 +155,11 @@ fn delivery(event: Event, pending: UnfinishedEvent, lost: Lost) -> Event {
     event.with(more)
 }
 
-/// Events that one look adds to the queue, at most.
+/// Maximum number of events that one poll adds to the queue.
 const MAX_READS: usize = 1024;
 /// Another group may return its part of the budget, and nothing signals that.
 const FULL_RETRY: Duration = Duration::from_secs(1);
-/// How much longer than it looked a member waits until it looks again.
+/// Pause after a poll, as a multiple of the poll's duration.
 const PAUSE_FACTOR: u32 = 4;
-/// A look that waited for its turn at the journal did not work all that time.
+/// Upper limit of that pause, because a slow poll may only have been waiting for the journal.
 const MAX_PAUSE: Duration = Duration::from_millis(250);

@@ -18,36 +18,38 @@ use crate::storage::index::{Index, Row};
 pub(crate) struct GroupId {
     pub(crate) channel: String,
     pub(crate) name: String,
-    /// The prefix of its rows, half of it from the channel. Progress so outlasts the erasure of both names.
+    /// The prefix of its rows, half of which is derived from the channel. Using a hash lets
+    /// progress survive the erasure of both names.
     pub(super) hash: Digest,
 }
 
-/// An event that is to be given.
+/// An event that the group has yet to finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnfinishedEvent {
     pub(crate) sequence: u64,
-    /// How often it was handed back.
+    /// Number of times that it was handed back.
     pub(crate) tries: u32,
-    /// Microseconds since 1970; in a queue, by [`delay::now`](super::delay::now).
+    /// Earliest delivery time, in microseconds since 1970. In a queue, it is measured by
+    /// [`delay::now`](super::delay::now).
     pub(crate) not_before: u64,
 }
 
-/// An event that nobody is to be given any more.
+/// An event that is no longer delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeadLetter {
     pub(crate) sequence: u64,
     pub(crate) tries: u32,
-    /// The entry that has the reason.
+    /// The journal entry that contains the reason.
     pub(crate) entry: u64,
 }
 
-/// How far a group is.
+/// The progress of a group.
 pub(super) struct Progress {
-    /// Events after this one are unanswered and have not expired.
+    /// No event after this one has been settled or has expired.
     pub(super) position: u64,
     /// The position that the last write stored. A new group has none.
     pub(super) stored: Option<u64>,
-    /// Missing if the group's last write has none.
+    /// `None` if the group's last write has no counts.
     pub(super) counts: Option<Counts>,
 }
 
@@ -72,17 +74,18 @@ pub(super) struct Expired {
 /// The effect of a write on a group. It is the write's response, from which the index can be rebuilt.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupEffect {
-    /// The highest event that was answered or has expired, since the last seek.
+    /// The highest event that was settled or has expired since the last seek.
     pub(super) position: u64,
-    /// Those that are neither to be given nor dead any more.
+    /// Events that are no longer unfinished or dead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) finished: Vec<u64>,
-    /// Those that are to be given, with how often they were handed back.
+    /// Events to be delivered, with the number of times that each was handed back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) waiting: BTreeMap<u64, u32>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) dead: BTreeMap<u64, u32>,
-    /// Runs of events that the position passed unanswered: the first of each by its last, or `None` where a run is gone.
+    /// Runs of unsettled events that the position passed. Maps the last event of a run to its
+    /// first, or to `None` if the run is removed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) skipped: BTreeMap<u64, Option<u64>>,
     /// The totals after the write.
@@ -103,17 +106,17 @@ impl GroupId {
         Self { channel: channel.to_owned(), name: group.to_owned(), hash }
     }
 
-    /// A group of which a write was erased, and its names with it.
+    /// Returns a group known only by its hash, because the write with its names was erased.
     pub(super) const fn nameless(hash: Digest) -> Self {
         Self { channel: String::new(), name: String::new(), hash }
     }
 
-    /// The group that stands behind `0xEW:CHANNEL:GROUP`.
+    /// Returns the group that `0xEW:CHANNEL:GROUP` refers to.
     pub(super) fn of(rows: &Rows, target: &Fqmn) -> Option<Self> {
         key(target).rsplit_once(':').map(|(channel, group)| Self::new(rows, channel, group))
     }
 
-    /// Up to `max` groups of a channel, in the order of their hashes. `after` is a [`GroupId::cursor`].
+    /// Returns up to `max` groups of a channel, ordered by hash. `after` is a [`GroupId::cursor`].
     pub(super) fn page(
         rows: &Rows,
         channel: &str,
@@ -134,7 +137,7 @@ impl GroupId {
         Ok(groups.collect())
     }
 
-    /// The hashes that groups of this group's channel can have.
+    /// Returns the range of hashes of all groups in this group's channel.
     pub(super) fn channel_hashes(&self) -> RangeInclusive<Digest> {
         let (mut first, mut last) = (self.hash, self.hash);
         first.0[HALF..].fill(0);
@@ -142,12 +145,12 @@ impl GroupId {
         first..=last
     }
 
-    /// The position after this group in a listing. It is a keyed hash, and reveals no name.
+    /// Returns the position after this group in a listing. It is a keyed hash, and reveals no name.
     pub(super) fn cursor(&self) -> String {
         HEXLOWER.encode(&self.hash.0[HALF..])
     }
 
-    /// The group's progress in a channel whose events expired up to `expired`.
+    /// Returns the group's progress in a channel whose events have expired up to `expired`.
     pub(super) fn progress(&self, view: &View<'_>, expired: u64) -> Result<Progress, Refusal> {
         let Some(row) = view.get(&self.rows(&[POSITION]))? else {
             return Ok(Progress {
@@ -177,7 +180,7 @@ impl GroupId {
         Ok(counts)
     }
 
-    /// Calls `show` with the event number and the value of each row of one kind among `events`.
+    /// Calls `visit` with the event number and the value of each row of one kind among `events`.
     pub(super) fn each(
         &self,
         view: &View<'_>,
@@ -194,13 +197,13 @@ impl GroupId {
         Ok(())
     }
 
-    /// The first dead letter at or after an event.
+    /// Returns the first dead letter at or after `from`.
     pub(super) fn next_dead(&self, view: &View<'_>, from: u64) -> Result<Option<u64>, Refusal> {
         let found = view.first(&self.row(DEAD, from)..&prefix_end(self.rows(&[DEAD])))?;
         Ok(found.and_then(|(row, ..)| sequence_of(&row)))
     }
 
-    /// The first and the last event of the skipped run that contains `sequence`.
+    /// Returns the first and last event of the skipped run that contains `sequence`.
     pub(super) fn run_of(
         &self,
         view: &View<'_>,
@@ -213,7 +216,8 @@ impl GroupId {
         Ok(run.filter(|(first, _)| *first <= sequence))
     }
 
-    /// The first `max` unfinished events among `events`, which end with the channel's last.
+    /// Returns the first `max` unfinished events in `events`, which must end at the channel's last
+    /// event.
     pub(crate) fn unfinished(
         &self,
         index: &Index,
@@ -248,7 +252,7 @@ impl GroupId {
         Ok(found)
     }
 
-    /// The dead letters from a number on.
+    /// Returns up to `max` dead letters, starting at `from`.
     pub(crate) fn dead(
         &self,
         index: &Index,
@@ -265,7 +269,7 @@ impl GroupId {
         Ok(dead.collect())
     }
 
-    /// The rows that a write changes.
+    /// Returns the rows that a write changes.
     pub(super) fn changed(&self, effect: &GroupEffect, not_before: u64) -> Vec<Row> {
         let set = |kind, sequence, value| Row { key: self.row(kind, sequence), value };
         let counts = effect.counts.iter().flat_map(|it| [it.waiting, it.dead]);
@@ -284,7 +288,7 @@ impl GroupId {
             rows.push(set(SKIPPED, last, first.map(|first| first.to_be_bytes().into())));
         }
         for (&sequence, tries) in effect.waiting.iter().filter(|(it, _)| !effect.is_skipped(**it)) {
-            // What nobody handed back can be given at once.
+            // An event that was never handed back can be delivered immediately.
             let not_before = if *tries == 0 { 0 } else { not_before };
             let value = [&tries.to_be_bytes()[..], &not_before.to_be_bytes()].concat();
             rows.extend([set(DEAD, sequence, None), set(WAITING, sequence, Some(value))]);
@@ -296,7 +300,7 @@ impl GroupId {
         rows
     }
 
-    /// The key of the row of one kind for one event.
+    /// Returns the key of the row of one kind for one event.
     pub(super) fn row(&self, kind: u8, sequence: u64) -> Vec<u8> {
         self.rows(&[&[kind][..], &sequence.to_be_bytes()].concat())
     }
@@ -327,12 +331,12 @@ impl UnfinishedEvent {
     }
 }
 
-/// The event that a row of a group is about.
+/// Extracts the event number from the key of a group's row.
 pub(crate) fn sequence_of(row: &[u8]) -> Option<u64> {
     row.last_chunk().map(|sequence| u64::from_be_bytes(*sequence))
 }
 
-/// The first event of the run that ends with `last` and has this row.
+/// Decodes the first event of the run that ends at `last` from the value of its row.
 pub(super) fn run_start(value: &[u8], last: u64) -> u64 {
     value.first_chunk().map_or(last, |first| u64::from_be_bytes(*first))
 }
@@ -343,9 +347,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// Every event number.
 pub(super) const ALL: RangeInclusive<u64> = 0..=u64::MAX;
-/// Bytes of a group's hash that are its channel's.
+/// Number of leading bytes of a group's hash that are derived from its channel.
 const HALF: usize = 16;
-/// First bytes of the rows in the index, and what follows the hash of the group.
+/// Key prefixes of the group rows in the index, then the row kinds that follow a group's hash.
 pub(super) const GROUPS: u8 = b'p';
 const NAMES: u8 = b'm';
 pub(super) const POSITION: u8 = b'p';

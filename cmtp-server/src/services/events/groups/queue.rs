@@ -56,17 +56,17 @@ impl Queue {
         Self { end: 0, heads, ready, delayed, backlogs, runs: 0, budget, blocks }
     }
 
-    /// The last event that was pushed.
+    /// Returns the last event that was pushed.
     pub(super) const fn end(&self) -> u64 {
         self.end
     }
 
-    /// The oldest event.
+    /// Returns the oldest event.
     pub(super) fn first(&self) -> Option<u64> {
         self.heads.keys().next().copied()
     }
 
-    /// Makes room for one more event. Returns `false` if the queue is full.
+    /// Reserves capacity for one more event. Returns `false` if the queue is full.
     pub(super) fn reserve(&mut self) -> bool {
         let needed = self.len() / BLOCK;
         if self.blocks.len() < needed && needed < GROUP_BLOCKS {
@@ -97,7 +97,8 @@ impl Queue {
         self.insert(Head { event, key });
     }
 
-    /// The first event after `after` that no earlier event holds up and that is due at `now`.
+    /// Returns the first event after `after` that is due at `now` and not blocked by an earlier
+    /// one.
     pub(super) fn next_ready(&mut self, after: u64, now: u64) -> Option<UnfinishedEvent> {
         while let Some(&(due, sequence)) = self.delayed.first()
             && due <= now
@@ -108,7 +109,8 @@ impl Queue {
         Some(self.heads.get(self.ready.range(after + 1..).next()?)?.event)
     }
 
-    /// When the next delayed event is due, by [`delay::now`](super::delay::now).
+    /// Returns the due time of the next delayed event, measured by
+    /// [`delay::now`](super::delay::now).
     pub(super) fn next_due(&self) -> Option<u64> {
         self.delayed.first().map(|(due, _)| *due)
     }
@@ -147,7 +149,8 @@ impl Queue {
             match (self.remove(sequence), unfinished) {
                 (Some(head), Some(event)) => self.insert(Head { event, ..head }),
                 (Some(Head { key: Some(key), .. }), None) => self.advance(key, lookup)?,
-                // A dead letter is back, and its place among the events of its key is unknown.
+                // A dead letter was requeued, and its position among the events of its key is
+                // unknown.
                 (None, Some(_)) => return Ok(false),
                 (_, None) => {}
             }
@@ -195,7 +198,8 @@ impl Queue {
     }
 }
 
-/// Entries, which are heads and runs, in a block. The first block is free, so a group always sees its first 1,000 events.
+/// Number of entries (heads and runs) in a block. The first block is free, so a group always sees
+/// its first 1,000 events.
 const BLOCK: usize = MAX_IN_FLIGHT;
 /// A run takes about 32 bytes and a head 250, so a full queue takes 3 to 25 MB.
 const GROUP_BLOCKS: usize = 100;

@@ -1,4 +1,4 @@
-//! The state of groups that the node holds in memory.
+//! In-memory state of groups.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -62,7 +62,7 @@ impl Registry {
         }
     }
 
-    /// Calls `act` with a group's claims, which are empty if the node has none.
+    /// Calls `access` with a group's claims, which are empty if the node has none.
     pub(super) fn claims<T>(&self, group: &GroupId, access: impl FnOnce(&mut Claims) -> T) -> T {
         let RegistryState { active, idle, .. } = &mut *self.lock();
         if let Some(active) = active.get_mut(&group.hash) {
@@ -80,7 +80,7 @@ impl Registry {
         self.lock().active.get(&group.hash).map_or(0, |active| active.members)
     }
 
-    /// The groups that have members, of the same channel as `sibling`.
+    /// Returns the groups that have members and belong to the same channel as `sibling`.
     pub(super) fn active(&self, sibling: &GroupId) -> Vec<GroupId> {
         self.lock().active.range(sibling.channel_hashes()).map(|(_, it)| it.id.clone()).collect()
     }
@@ -107,7 +107,8 @@ impl Weighter<Digest, Claims> for ByLostEvents {
     }
 }
 
-/// Lost events that idle groups remember in all. At about 32 bytes each, they take 8 MB.
+/// Maximum total number of lost events that idle groups remember. At about 32 bytes each, they take
+/// 8 MB.
 const IDLE_WEIGHT: u64 = 250_000;
 /// The size of an idle group itself, in lost events.
 const GROUP_WEIGHT: u64 = 12;

@@ -1,4 +1,5 @@
-//! How far groups are, by what the journal has: their writes, and the notes of those that were erased or expired.
+//! Rebuilding of group progress from the journal: from group writes, and from the notes of erased
+//! or expired ones.
 
 use std::collections::HashSet;
 use std::io;
@@ -16,7 +17,7 @@ use crate::services::order::successful_write;
 use crate::services::state::Rows;
 use crate::storage::index::{Index, Row};
 
-/// What an entry makes of the index when the journal is opened.
+/// Returns the index rows of an entry during journal replay.
 pub(crate) fn replay(rows: &Rows, piece: &Record) -> Vec<Row> {
     written(rows, piece)
         .map(|(group, effect, time)| group.changed(&effect, time))
@@ -32,19 +33,21 @@ fn written(rows: &Rows, piece: &Record) -> Option<(GroupId, GroupEffect, u64)> {
     Some((group, effect, not_before(serve.time, delay)))
 }
 
-/// [GRP-5] What the note of its erasure keeps of a group's write.
+/// [GRP-5] Returns the parts of a group write that its erasure note preserves.
 pub(crate) fn erasure_summary(rows: &Rows, piece: &Record) -> Option<(Digest, u64, String)> {
     let (group, effect, not_before) = written(rows, piece)?;
     Some((group.hash, not_before, serde_json::to_string(&effect).ok()?))
 }
 
-/// What the write that is noted so makes of the index, in its own place.
+/// Returns the index rows of an erased group write from its note. Apply them at the position of the
+/// write.
 pub(crate) fn replay_erased(erasure: &Erasure) -> Option<Vec<Row>> {
     let (hash, not_before, effect) = erasure.group.as_ref()?;
     Some(GroupId::nameless(*hash).changed(&serde_json::from_str(effect).ok()?, *not_before))
 }
 
-/// What the note changes: the group has no name until its next write, and the note can be found by the erased one.
+/// Returns the index changes of an erasure note. They remove the group's name until its next write,
+/// and index the note by the erased write.
 pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let (Some((hash, ..)), Some(&write)) = (&erasure.group, erasure.pieces.first()) else {
         return Ok(Vec::new());
@@ -57,7 +60,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// What the entry `at` made of the index, where it is a group's write that was erased.
+/// Returns the index rows that entry `at` wrote, if it is an erased group write.
 pub(crate) fn erased(index: &Index, at: u64) -> io::Result<Option<Vec<Row>>> {
     let note = index.get(&erased_row(at))?;
     Ok(note.and_then(|it| replay_erased(&Erasure::from_text(str::from_utf8(&it.value).ok()?)?)))
@@ -67,7 +70,7 @@ fn erased_row(write: u64) -> Vec<u8> {
     [&[ERASED][..], &write.to_be_bytes()].concat()
 }
 
-/// Removes what writes that stay made of the index, and writes that expired took back.
+/// Returns the changes that remove rows which retained writes created and expired writes deleted.
 pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Row>> {
     let (settled, mut rows) = (expiry.settled.iter().collect::<HashSet<_>>(), Vec::new());
     if settled.is_empty() {
@@ -82,7 +85,7 @@ pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Ro
     Ok(rows)
 }
 
-/// Moves the rows of an index that has groups under their names.
+/// Migrates an older index that keys groups by name to keys by hash.
 pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
     let index = rows.index();
     for row in index.all(BY_NAME) {
@@ -101,7 +104,7 @@ pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
     Ok(())
 }
 
-/// First bytes of rows in the index.
+/// Key prefixes of rows in the index.
 const ERASED: u8 = b'r';
 const BY_NAME: u8 = b'q';
 

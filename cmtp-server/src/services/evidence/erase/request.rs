@@ -38,7 +38,7 @@ impl Request {
 impl Service for Eraser {
     fn call<'a>(&'a self, call: &'a Call<'a>) -> BoxFuture<'a, Result<Reply, Refusal>> {
         async {
-            // [ERA-7] Only the node's own root key may ask for it.
+            // [ERA-7] Only the node's root key may request an erasure.
             if call.caller != self.inner.node {
                 let detail = "only the operator of this node erases: cmtpd erase";
                 return Err(Refusal::new(Status::FORBIDDEN, detail));

@@ -1,6 +1,7 @@
-//! One pass over the journal, from its oldest file on: which messages expire.
+//! One pass over the journal, oldest file first, to find the messages that expire.
 //!
-//! An index that is made anew of what stays, and of the notes, has to be the one that the node has.
+//! Invariant: rebuilding the index from the remaining entries and the notes must reproduce the
+//! node's current index.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -22,31 +23,31 @@ use crate::storage::index::Row;
 use crate::storage::journal::Journal;
 use crate::storage::writes;
 
-/// A pass that is under way.
+/// A sweep in progress.
 pub(super) struct Sweep {
     state: State,
     settings: RetentionSettings,
     now: u64,
-    /// Entries of messages whose end was not read yet, by the first.
+    /// Entries of the messages whose end has not been read yet, keyed by first entry.
     open: HashMap<u64, Vec<u64>>,
-    /// Rows that are not those any more which writes of groups and contracts made that stay, with the entries of these.
+    /// Superseded rows of retained group and contract writes, with the entries of those writes.
     outdated: HashMap<Vec<u8>, Vec<u64>>,
     pieces: Vec<u64>,
     last: BTreeMap<Digest, u64>,
     due: Due,
-    /// Files in which nothing is left to expire, once all that is due was done.
+    /// Files in which nothing is left to expire once the due work is done.
     pub(super) swept: Vec<u64>,
 }
 
-/// What expires under one note.
+/// The work that one expiry note covers.
 #[derive(Default)]
 pub(super) struct Due {
     pub(super) expiry: Expiry,
-    /// What the index loses.
+    /// Changes that remove rows from the index.
     pub(super) rows: Vec<Row>,
-    /// Those that are worth being written anew.
+    /// Files that are worth compacting.
     pub(super) files: Vec<u64>,
-    /// The events among them.
+    /// The events among the expiring messages.
     pub(super) events: groups::Expiring,
 }
 
@@ -56,7 +57,7 @@ impl Sweep {
         Self { state, settings, now, open, outdated, pieces, last, due, swept }
     }
 
-    /// The time of the newest entry that may expire.
+    /// Returns the time of the newest entry that may expire.
     pub(super) fn until(&self) -> u64 {
         let age = self.settings.age.filter(|_| self.settings.versions.is_none());
         self.before(age.unwrap_or_default().max(RetentionSettings::AGE_MIN))
@@ -64,13 +65,14 @@ impl Sweep {
 
     /// Reads the next file.
     pub(super) fn read(&mut self, journal: &Journal, first: u64) -> Result<(), RetentionError> {
-        // Bytes of texts that have no key from now on, and of those that may lose theirs later.
+        // Bytes of ciphertext that have no key after this sweep, and bytes that may expire later.
         let (mut free, mut left) = (0, 0);
         for commit in journal.commits_of(first)? {
             let commit = commit?;
             let pieces = (commit.first..).zip(&commit.pieces);
             for (at, piece) in pieces.filter(|(_, piece)| !is_permanent(&piece.entry)) {
-                // What its note keeps of it stays for ever, so each sweep has to come by.
+                // The note of an erased group write is permanent, so every sweep must revisit this
+                // file.
                 left += usize::from(self.erased_progress(at, piece)?);
                 let is_free = piece.hidden.keys == Hidden::EMPTIED.keys || self.piece(at, piece)?;
                 *if is_free { &mut free } else { &mut left } +=
@@ -91,7 +93,7 @@ impl Sweep {
         self.pieces.len() >= NOTE_PIECES || self.due.rows.len() >= NOTE_ROWS
     }
 
-    /// What became due since this was last asked.
+    /// Takes the work that became due since the last call.
     pub(super) fn take(&mut self) -> Due {
         let (mut due, mut pieces) = (mem::take(&mut self.due), mem::take(&mut self.pieces));
         pieces.sort_unstable();
@@ -101,20 +103,20 @@ impl Sweep {
         due
     }
 
-    /// Takes a piece, and says whether its message expires with it.
+    /// Processes a piece, and returns whether its message expires with it.
     fn piece(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
         let entry = &piece.entry;
         if entry.entry_type == EntryType::CHANGES {
             return Ok(self.changes_expire(at, piece)?);
         }
-        // [RET-1] Only messages that have ended.
+        // [RET-1] Only complete messages expire.
         if !entry.ends_message() {
             self.open.entry(piece.begin).or_default().push(at);
             return Ok(false);
         }
         let before = self.open.remove(&piece.begin).unwrap_or_default();
         let is_write = entry.entry_type == EntryType::OUTCOME;
-        // [RET-2] Not before it is two `id-window` old: by then IDM-3 refuses its id.
+        // [RET-2] A message must be two `id-window` old. By then, IDM-3 rejects its id.
         if entry.time > self.until() || !self.expires(at, piece)? {
             return Ok(false);
         }
@@ -124,10 +126,11 @@ impl Sweep {
         Ok(true)
     }
 
-    /// Whether the message expires that ends so; what it made of the index is then taken back.
+    /// Returns whether the message that ends with `piece` expires. If so, queues the removal of its
+    /// index rows.
     fn expires(&mut self, at: u64, piece: &Record) -> Result<bool, RetentionError> {
         let is_old = self.is_old(piece);
-        // What has a piece before it was a stream, or dispatched to another service.
+        // A message with an earlier piece was a stream, or was dispatched to another service.
         if piece.begin != at {
             return Ok(is_old);
         }
@@ -147,7 +150,7 @@ impl Sweep {
         Ok(self.progress_expires(at, groups::replay(self.state.rows(), piece))?)
     }
 
-    /// A write to State expires once all versions do that it made.
+    /// Expires a State write if all versions that it created can expire.
     fn versions_expire(
         &mut self,
         at: u64,
@@ -161,7 +164,7 @@ impl Sweep {
                 KeyState::Removed(newest) | KeyState::Erased(newest) if newest >= *version => {
                     newest
                 }
-                // [RET-3] Not the write of a value that a key holds now.
+                // [RET-3] The write of a key's current value never expires.
                 _ => return Ok(false),
             };
             if !is_old && self.settings.versions.is_none_or(|max| newest - version < max) {
@@ -175,7 +178,8 @@ impl Sweep {
         Ok(true)
     }
 
-    /// [RET-3] A group's write expires once none of the rows is left that it made; other messages make none.
+    /// [RET-3] Expires a group write once none of its rows is current. Other messages have no rows
+    /// here, and so always expire.
     fn progress_expires(&mut self, at: u64, rows: Vec<Row>) -> io::Result<bool> {
         let (mut is_needed, mut outdated, mut settled) = (false, Vec::new(), Vec::new());
         for Row { key, value } in rows {
@@ -199,7 +203,8 @@ impl Sweep {
         Ok(!is_needed)
     }
 
-    /// Says whether this is a group's write that was erased, and notes its rows for whichever write removes them.
+    /// Returns whether `piece` is an erased group write. If so, records its rows for the later
+    /// write that removes them.
     fn erased_progress(&mut self, at: u64, piece: &Record) -> io::Result<bool> {
         if piece.entry.opcode != Opcode::EW || piece.hidden.keys.has_content() {
             return Ok(false);
@@ -212,7 +217,8 @@ impl Sweep {
         Ok(true)
     }
 
-    /// [CON-15] What a call changed expires once none of its rows stands, and it removes none that an entry made which stays.
+    /// [CON-15] Expires a call's changes once none of their rows is current, unless they remove a
+    /// row that a retained entry wrote.
     fn changes_expire(&mut self, at: u64, piece: &Record) -> io::Result<bool> {
         if piece.entry.time > self.until() || !self.is_old(piece) {
             return Ok(false);
@@ -239,15 +245,17 @@ impl Sweep {
     }
 }
 
-/// [RET-3] The node's own entries but `changes`, and writes to IAM and to the Registrar that were done.
+/// [RET-3] Whether an entry never expires: the node's own entries except `changes`, and successful
+/// writes to IAM and the Registrar.
 fn is_permanent(entry: &Entry) -> bool {
     let is_done = entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
     let is_own = !entry.is_of_message() && entry.entry_type != EntryType::CHANGES;
     is_own || is_done && matches!(entry.opcode, Opcode::IW | Opcode::RW)
 }
 
-/// Bytes that are copied, at most, for each that the disk gets back.
+/// Maximum number of bytes that compaction copies per byte reclaimed.
 const MAX_COPY_RATIO: usize = 3;
-/// Of a note, beside what its last file brings: entries, and rows, of which the index takes so many without making writes wait.
+/// Number of entries at which a note is full. The last file of a note may exceed this.
 const NOTE_PIECES: usize = 200_000;
+/// Number of rows at which a note is full. The index applies this many without delaying writes.
 const NOTE_ROWS: usize = 10_000;
