@@ -1,7 +1,6 @@
 //! Event streams: channels, consumer groups, change feeds and the audit stream.
 
 pub(crate) mod audit;
-mod beginning;
 mod changes;
 pub(crate) mod channels;
 pub(crate) mod groups;
@@ -13,4 +12,5 @@ mod options;
 mod position;
 mod publication;
 mod recent;
+mod start_point;
 pub(crate) mod store;

@@ -13,12 +13,12 @@ use futures::{StreamExt, stream};
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{FROM, StartPoint, time_of};
 use crate::services::events::changes::change::Write;
 use crate::services::events::changes::router::{Next, Router, Subscription, writes};
 use crate::services::events::lines::SEGMENT;
 use crate::services::events::position::{EventHistory, Times};
 use crate::services::events::recent::Recent;
+use crate::services::events::start_point::{FROM, StartPoint, time_of};
 use crate::services::fields::text;
 use crate::services::iam::standing::Standing;
 use crate::services::registrar;

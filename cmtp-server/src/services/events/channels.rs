@@ -9,7 +9,6 @@ use cmtp_spec::{FieldIndex, Status};
 use futures::stream;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{FROM, StartPoint};
 use crate::services::events::changes::Feeds;
 use crate::services::events::groups::{self, GroupCommand, Groups};
 use crate::services::events::implied::is_feed;
@@ -17,6 +16,7 @@ use crate::services::events::lines::Event;
 use crate::services::events::options;
 use crate::services::events::position::EventHistory;
 use crate::services::events::publication::published;
+use crate::services::events::start_point::{FROM, StartPoint};
 use crate::services::events::store::{self, EventStore, PAGE, Signal};
 use crate::services::fields::{GROUP, VERB, text};
 use crate::services::iam::standing::Standing;

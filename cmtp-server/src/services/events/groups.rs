@@ -21,7 +21,6 @@ use futures::stream;
 use serde_json::json;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::FROM;
 pub(super) use crate::services::events::groups::change::GroupCommand;
 pub(crate) use crate::services::events::groups::expiry::Expiring;
 use crate::services::events::groups::member::Member;
@@ -32,6 +31,7 @@ pub(crate) use crate::services::events::groups::replay::{
     erase, erased, erasure_summary, replay, replay_erased, replay_expiry, take_over,
 };
 use crate::services::events::lines::Event;
+use crate::services::events::start_point::FROM;
 use crate::services::events::store::EventStore;
 use crate::services::fields::{VERB, number, text};
 use crate::services::order::{key, unreadable};

@@ -3,9 +3,9 @@
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::FROM;
 use crate::services::events::implied::is_feed;
 use crate::services::events::position::PREVIOUS;
+use crate::services::events::start_point::FROM;
 use crate::services::fields::{GROUP, VERB, number, text};
 use crate::services::service::Call;
 

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use crate::clock::text_of;
 use crate::refusal::Refusal;
-use crate::services::events::beginning::FROM;
+use crate::services::events::start_point::FROM;
 use crate::services::fields::text;
 use crate::services::service::{Reply, Segments};
 use crate::storage::journal::Follower;

@@ -7,10 +7,10 @@ use cmtp_codec::journal::{Erasure, Record};
 use tokio::sync::watch;
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::{self, StartPoint};
 use crate::services::events::lines::{Event, Lines};
 use crate::services::events::position::Times;
 use crate::services::events::publication::published;
+use crate::services::events::start_point::{self, StartPoint};
 use crate::services::order::{View, prefix_end, unreadable};
 use crate::services::state::Rows;
 use crate::share::pot::Account;
@@ -102,14 +102,14 @@ impl EventStore {
             let from = [&rows[..], &sequence.to_be_bytes()].concat();
             let found = view.first(&from..&prefix_end(rows.clone()))?;
             let entry = found.and_then(|(_, entry, _)| entry);
-            entry.map_or(Ok(u64::MAX), |entry| beginning::time_of(&self.journal, entry))
+            entry.map_or(Ok(u64::MAX), |entry| start_point::time_of(&self.journal, entry))
         })
     }
 
     /// Returns the times of an event, or `None` if it has expired or does not exist.
     pub(super) fn times(&self, channel: &str, sequence: u64) -> Result<Option<Times>, Refusal> {
         let view = View::durable(self.rows.index());
-        let time_of = |entry| beginning::time_of(&self.journal, entry);
+        let time_of = |entry| start_point::time_of(&self.journal, entry);
         let row =
             view.first_with_prefix(&[&events(channel)[..], &sequence.to_be_bytes()].concat())?;
         if let Some((_, Some(entry), _)) = row {
@@ -171,7 +171,7 @@ impl EventStore {
 /// [EVT-1] Returns the publication time of the event that an erasure note names.
 fn published_at(journal: &Follower, note: &Record) -> Result<u64, Refusal> {
     let entry = Erasure::read(note).and_then(|erasure| erasure.pieces.first().copied());
-    entry.map_or(Ok(note.entry.time), |entry| beginning::time_of(journal, entry))
+    entry.map_or(Ok(note.entry.time), |entry| start_point::time_of(journal, entry))
 }
 
 /// Returns the rows that index an event and mark it as the newest of its channel.

@@ -4,10 +4,10 @@ use cmtp_codec::journal::Record;
 use cmtp_spec::{Opcode, Status};
 
 use crate::refusal::Refusal;
-use crate::services::events::beginning::StartPoint;
 use crate::services::events::groups::effect::{Extent, GroupAction};
 use crate::services::events::groups::progress::GroupId;
 use crate::services::events::groups::{Groups, MAX_IN_FLIGHT};
+use crate::services::events::start_point::StartPoint;
 use crate::services::fields::{number, text};
 use crate::services::order::{Command, Decision, View, successful_write};
 use crate::services::service::{Call, Reply};

@@ -7,9 +7,9 @@ use cmtp_spec::Opcode;
 
 use crate::clock::{self, micros};
 use crate::refusal::Refusal;
-use crate::services::events::beginning::time_of;
 use crate::services::events::groups::change::DELAY;
 use crate::services::events::groups::progress::{GroupId, UnfinishedEvent, WAITING};
+use crate::services::events::start_point::time_of;
 use crate::services::events::store::EventStore;
 use crate::services::fields::number;
 use crate::services::order::{successful_write, unreadable};
