@@ -23,7 +23,8 @@ pub(crate) fn number(origin: &Layer, name: &str) -> Result<Option<u64>, Refusal>
     text(origin, name)?.map(|text| text.parse().map_err(bad)).transpose()
 }
 
-/// [STT-13] A node MUST reject a request to State or to a channel that repeats one of their literal fields.
+/// [STT-13] A node MUST reject a request to State or to a channel that repeats one of their literal
+/// fields.
 pub(crate) fn check_unique(origin: &Layer) -> Result<(), Refusal> {
     let mut seen = [false; UNIQUE.len()];
     for field in origin.fields() {

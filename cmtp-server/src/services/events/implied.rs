@@ -29,7 +29,8 @@ pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
             let Some(((channel, _), _verb)) = group.zip(text(call.origin, VERB)?) else {
                 return Ok(None);
             };
-            // [GRP-1] A group's write has the target of a publication, so the right to publish is not enough.
+            // [GRP-1] A group's write has the target of a publication, so the right to publish is
+            // not enough.
             (format!("{}:{channel}", Opcode::E), "writing to a group")
         }
         (false, false) => match text(call.origin, GROUP)? {
@@ -37,7 +38,8 @@ pub(crate) fn target(call: &Call<'_>) -> Result<Option<Implied>, Refusal> {
             Some(name) if name.contains(':') => {
                 return Err(bad(format!("{name} is no name of a group: it contains a colon")));
             }
-            // [GRP-1] A member takes events from the others, so it MUST be allowed to acknowledge them.
+            // [GRP-1] A member takes events from the others, so it MUST be allowed to acknowledge
+            // them.
             Some(name) => (format!("{}:{path}:{name}", Opcode::EW), "reading as a group member"),
         },
     };

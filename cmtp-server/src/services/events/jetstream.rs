@@ -90,7 +90,8 @@ impl AuditStream {
             };
             match halt {
                 Halt::Closed => return,
-                // The first time, the message is usually in the stream and only its acknowledgement was lost.
+                // The first time, the message is usually in the stream and only its acknowledgement
+                // was lost.
                 Halt::Duplicate { first } if self.duplicate.replace(first) != Some(first) => {}
                 Halt::Link => {}
                 halt => self.report(&halt, &mut reported),

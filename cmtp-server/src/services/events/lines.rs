@@ -133,7 +133,8 @@ impl Lines {
         lines.try_flatten().boxed()
     }
 
-    /// [LIM-10] Reserves `size` bytes for a long line, unless the address holds it already, and only then fetches it.
+    /// [LIM-10] Reserves `size` bytes for a long line, unless the address holds it already, and
+    /// only then fetches it.
     async fn long(
         &self,
         sequence: u64,

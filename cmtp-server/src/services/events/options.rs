@@ -19,7 +19,8 @@ pub(super) fn check(call: &Call<'_>) -> Result<(), Refusal> {
     if !has(GROUP)? || has(VERB)? {
         return Ok(());
     }
-    // Clients of earlier releases send a number in `from` whenever a member reconnects, always with `at-once`.
+    // Clients of earlier releases send a number in `from` whenever a member reconnects, always with
+    // `at-once`.
     let is_reconnect = has("at-once")? && number(call.origin, FROM).is_ok();
     if has(PREVIOUS)? || has(FROM)? && !is_reconnect {
         return bad(

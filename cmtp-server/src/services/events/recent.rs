@@ -21,7 +21,8 @@ pub(super) trait Decoded: Clone + Send + 'static {
     fn weight(&self) -> usize;
 }
 
-/// A cache in front of the journal. However many followers want an entry, it is read and decrypted once.
+/// A cache in front of the journal. However many followers want an entry, it is read and decrypted
+/// once.
 pub(super) struct Recent<T> {
     journal: Follower,
     cache: Arc<Mutex<Cache<T>>>,

@@ -1,4 +1,5 @@
-//! Key destruction, shared by erasure and retention. `cmtp-spec/spec/17-journal.md`, section Erasure.
+//! Key destruction, shared by erasure and retention. See `cmtp-spec/spec/17-journal.md`, section
+//! Erasure.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ pub(crate) fn destroy_keys(
     journal.destroy_moved(pieces, degree)
 }
 
-/// Moves entries out of their log files, then calls [`destroy_keys`]. Returns the entries that still had a key.
+/// Moves entries out of their log files, then calls [`destroy_keys`]. Returns the entries that
+/// still had a key.
 pub(crate) async fn move_and_destroy(
     journal: &Arc<Journal>,
     index: &Arc<Index>,

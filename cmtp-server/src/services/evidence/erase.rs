@@ -73,7 +73,8 @@ impl Eraser {
         Self { inner: Arc::new(EraserInner { node, journal, writes, state, sessions, lock }) }
     }
 
-    /// Erases messages, with one result for each name. Fails as a whole if the journal or the index fails.
+    /// Erases messages, with one result for each name. Fails as a whole if the journal or the index
+    /// fails.
     pub(crate) async fn erase(
         &self,
         names: Vec<Named>,
@@ -151,7 +152,8 @@ impl EraserInner {
         Ok(noted.into_iter().map(|it| it.map(finish)).collect())
     }
 
-    /// Destroys the keys of entries whose rows are removed. Returns those that had one, in ascending order.
+    /// Destroys the keys of entries whose rows are removed. Returns those that had one, in
+    /// ascending order.
     async fn destroy(
         &self,
         pieces: impl Iterator<Item = &u64>,
@@ -192,9 +194,11 @@ impl EraserInner {
         Ok(noted.collect())
     }
 
-    /// Writes an erasure note for each message, and drops its values from memory. Blocks on the disk.
+    /// Writes an erasure note for each message, and drops its values from memory. Blocks on the
+    /// disk.
     ///
-    /// Both maps are keyed by a message's first entry. A note that fails does not stop the others, whose keys must be destroyed.
+    /// Both maps are keyed by a message's first entry. A note that fails does not stop the others,
+    /// whose keys must be destroyed.
     fn note(
         &self,
         messages: &BTreeMap<u64, &Found>,
@@ -251,7 +255,8 @@ impl EraserInner {
         self.state.rows().index().change(rows);
     }
 
-    /// Drafts the erasure note of a message from its first piece. Also returns the State keys that the message wrote.
+    /// Drafts the erasure note of a message from its first piece. Also returns the State keys that
+    /// the message wrote.
     fn draft(
         &self,
         found: &Found,
@@ -360,7 +365,8 @@ impl EraseError {
     }
 }
 
-/// Keeps a commit small: the index takes a commit's rows at once, and reading one entry reads its whole commit.
+/// Keeps a commit small: the index takes a commit's rows at once, and reading one entry reads its
+/// whole commit.
 const NOTES_PER_COMMIT: usize = 128;
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub(crate) struct Retention {
 /// The current retention settings.
 pub(crate) struct Rules {
     pub(crate) settings: RetentionSettings,
-    /// How long the clock must run steadily before retention follows a forward jump.
+    /// Time for which the clock must run steadily before retention follows a forward jump.
     pub(crate) clock_wait: Duration,
 }
 
@@ -62,7 +62,8 @@ impl Retention {
 
     /// Sweeps immediately, then hourly and whenever the settings change. Never returns.
     ///
-    /// `warn` is given a warning while retention does not follow the wall clock, and `None` otherwise.
+    /// `warn` is given a warning while retention does not follow the wall clock, and `None`
+    /// otherwise.
     pub(crate) async fn keep(mut self, rules: impl Fn() -> Rules, warn: impl Fn(Option<String>)) {
         let (mut last, mut steady) = (None, self.start_clock(rules().clock_wait).await);
         loop {
@@ -90,7 +91,8 @@ impl Retention {
         }
     }
 
-    /// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier starts under a wrong clock.
+    /// Starts from the newest entry that is at least `wait` old. Later ones may come from earlier
+    /// starts under a wrong clock.
     async fn start_clock(&self, wait: Duration) -> SteadyClock {
         let now = read_clocks();
         let before = now.wall.saturating_sub(micros(wait));
@@ -107,7 +109,7 @@ impl Retention {
         files.retain(|first| !self.swept.contains(first));
         for first in files {
             let is_log = !self.journal.is_moved(first);
-            // On a full disk the files before a log make the room that its move takes.
+            // On a full disk, expiring the earlier files frees the space needed to move a log file.
             if is_log || sweep.is_note_full() {
                 self.expire(sweep.take()).await?;
             }

@@ -1,6 +1,7 @@
 //! Lower bounds on the age of writes, which stay true when the clock is set back.
 //!
-//! A value that was written while the clock was ahead is dated in the future. By its date, its `ttl` would last too long.
+//! A value that was written while the clock was ahead is dated in the future. By its date, its
+//! `ttl` would last too long.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -8,7 +8,8 @@ use unicode_security::{RestrictionLevel, RestrictionLevelDetection};
 
 use crate::services::order::key;
 
-/// Converts a name to lower case and A-labels (UTS 46). Text that spells no valid name stays as it is.
+/// Converts a name to lower case and A-labels (UTS 46). Text that spells no valid name stays as it
+/// is.
 pub fn registered_form(name: &str) -> Cow<'_, str> {
     // [NAM-8] Early releases registered A-labels that UTS 46 rejects.
     let converted = match name.is_ascii() {

@@ -5,7 +5,8 @@ use cmtp_spec::{Status, binding};
 
 use crate::refusal::Refusal;
 
-/// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another service.
+/// [STT-11] A node MUST reject a request with `cmtp-expect: state` whose target leads to another
+/// service.
 pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     if !values(origin, binding::EXPECTED_SERVICE).any(|value| value == b"state") {
         return Ok(());
@@ -17,7 +18,8 @@ pub(crate) fn check_not_expected(target: &Fqmn, origin: &Layer) -> Result<(), Re
     Err(Refusal::new(Status::BAD_REQUEST, detail))
 }
 
-/// [STT-14] A node MUST reject a write with `content-range`, or with a `content-encoding` other than `identity`.
+/// [STT-14] A node MUST reject a write with `content-range`, or with a `content-encoding` other
+/// than `identity`.
 pub(crate) fn check_whole(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     if !target.is_write() {
         return Ok(());

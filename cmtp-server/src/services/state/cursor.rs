@@ -40,7 +40,8 @@ fn open(rows: &Rows, call: &Call<'_>, cursor: &str) -> Option<String> {
 }
 
 fn secret(rows: &Rows) -> Result<RandomizedNonceKey, Unspecified> {
-    // The hashes of keys and channels appear in the journal, but none of those names starts with the byte 0.
+    // The hashes of keys and channels appear in the journal, but none of those names starts with
+    // the byte 0.
     RandomizedNonceKey::new(&AES_256_GCM, &rows.hash("\0list cursor").0)
 }
 

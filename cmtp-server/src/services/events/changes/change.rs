@@ -20,7 +20,8 @@ use crate::services::state::{RecordedWrite, Written};
 pub(super) struct Write {
     time: u64,
     is_batch: bool,
-    /// Whether the entry is a write to State that can't be read any more, or the note of its erasure.
+    /// Whether the entry is a write to State that can't be read any more, or the note of its
+    /// erasure.
     pub(super) is_erased: bool,
     changes: Arc<[Change]>,
 }

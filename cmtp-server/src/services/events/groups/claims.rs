@@ -74,7 +74,8 @@ impl Claims {
             .min(MAX_IN_FLIGHT.saturating_sub(self.in_flight()))
     }
 
-    /// Claims an event for a member. Returns `None` if it is held, or has changed since [`Claims::take_changes`].
+    /// Claims an event for a member. Returns `None` if it is held, or has changed since
+    /// [`Claims::take_changes`].
     pub(super) fn claim(
         &mut self,
         Membership { member, .. }: Membership,

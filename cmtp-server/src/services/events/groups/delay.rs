@@ -1,4 +1,5 @@
-//! Retry delays on the monotonic clock, so that they keep their length when the wall clock is set back.
+//! Retry delays on the monotonic clock, so that they are unaffected when the wall clock is set
+//! back.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

@@ -72,7 +72,8 @@ impl GroupAction {
         if let Some(unpublished) = events.iter().find(|it| **it > last) {
             return Err(bad(format!("event {unpublished} is not published yet")));
         }
-        // [GRP-2] An event this far ahead was delivered before a seek, and is to be delivered again.
+        // [GRP-2] An event this far ahead was delivered before a seek, and is to be delivered
+        // again.
         let before = progress.position;
         let near = before + MAX_IN_FLIGHT as u64;
         let events = &events[..events.partition_point(|it| *it <= near.max(delivered))];
@@ -146,7 +147,8 @@ fn seek(group: &GroupId, view: &View<'_>, to: u64, counts: Counts) -> Result<Gro
     Ok(effect)
 }
 
-/// [GRP-11] Deletes a group. If it has too many dead letters for one write, this only discards the first of them.
+/// [GRP-11] Deletes a group. If it has too many dead letters for one write, this only discards the
+/// first of them.
 fn remove(
     group: &GroupId,
     view: &View<'_>,

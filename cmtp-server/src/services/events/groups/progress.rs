@@ -71,7 +71,8 @@ pub(super) struct Expired {
     pub(super) last: u64,
 }
 
-/// The effect of a write on a group. It is the write's response, from which the index can be rebuilt.
+/// The effect of a write on a group. It is the write's response, from which the index can be
+/// rebuilt.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupEffect {
     /// The highest event that was settled or has expired since the last seek.
@@ -234,7 +235,8 @@ impl GroupId {
             let (from, end) = (self.row(kind, first), prefix_end(self.rows(&[kind])));
             index.range(&from..&end, max).map_err(|error| unreadable(&error))
         };
-        // An event only moves from a run to a row of its own, so a write between these reads can't hide one.
+        // An event only moves from a run to a row of its own, so a write between these reads can't
+        // hide one.
         let runs = rows(SKIPPED)?;
         let handed_back = rows(WAITING)?;
         let runs = runs.iter().filter_map(|(row, stored)| {

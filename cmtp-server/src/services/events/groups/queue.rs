@@ -18,13 +18,15 @@ use crate::services::events::groups::progress::UnfinishedEvent;
 /// The unfinished events of a group, up to [`Queue::end`].
 pub(super) struct Queue {
     end: u64,
-    /// The first event of each key, and every event without a key. Each is in `ready` or in `delayed`.
+    /// The first event of each key, and every event without a key. Each is in `ready` or in
+    /// `delayed`.
     heads: BTreeMap<u64, Head>,
     /// Includes the events that members hold.
     ready: BTreeSet<u64>,
     /// Due time and event.
     delayed: BTreeSet<(u64, u64)>,
-    /// For each key that has a head, the runs of its later events. Some of these may be finished by now.
+    /// For each key that has a head, the runs of its later events. Some of these may be finished by
+    /// now.
     backlogs: HashMap<Digest, VecDeque<Range<u64>>>,
     runs: usize,
     budget: Budget,
