@@ -184,9 +184,9 @@ impl Sweep {
         let (mut is_needed, mut outdated, mut settled) = (false, Vec::new(), Vec::new());
         for Row { key, value } in rows {
             if value.is_none() {
-                let made = self.outdated.remove(&key).unwrap_or_default();
+                let writes = self.outdated.remove(&key).unwrap_or_default();
                 settled.extend(
-                    made.into_iter().filter_map(|at| Some((at, groups::sequence_of(&key)?))),
+                    writes.into_iter().filter_map(|at| Some((at, groups::sequence_of(&key)?))),
                 );
                 continue;
             }
@@ -223,14 +223,14 @@ impl Sweep {
         if piece.entry.time > self.until() || !self.is_old(piece) {
             return Ok(false);
         }
-        let (mut is_needed, mut made) = (false, Vec::new());
+        let (mut is_needed, mut superseded) = (false, Vec::new());
         for Row { key, value } in assembly::replay(piece) {
             let is_current = self.state.rows().index().get(&key)?.is_some_and(|it| it.entry == at);
             is_needed |= is_current || value.is_none() && self.outdated.remove(&key).is_some();
-            made.extend((value.is_some() && !is_current).then_some(key));
+            superseded.extend((value.is_some() && !is_current).then_some(key));
         }
         match is_needed {
-            true => self.outdated.extend(made.into_iter().map(|key| (key, vec![at]))),
+            true => self.outdated.extend(superseded.into_iter().map(|key| (key, vec![at]))),
             false => self.pieces.push(at),
         }
         Ok(!is_needed)
