@@ -307,7 +307,7 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     for number in 0..20 {
         write(&caller, &connection, &number.to_string()).await;
     }
-    until(|| says("is not of this journal")).await;
+    until(|| says("does not match this journal")).await;
     assert_eq!(stream.info().await.unwrap().state.last_sequence, before);
 }
 
