@@ -1,4 +1,4 @@
-//! The node's keys, on disk: a root key, and the online keys in the list that it signed.
+//! The node's keys on disk: a root key, and the online keys in the list that it signed. See
 //! `cmtp-spec/spec/25-node-keys.md`.
 
 mod current;
@@ -29,9 +29,10 @@ pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
 pub(crate) use crate::node_keys::rotate::rotate;
 
-/// What a node signs and hides with while it runs: an online key for each use, and the list that its root key signed.
+/// The keys and secrets of a running node: one online key per use, and the key list that its root
+/// key signed.
 ///
-/// A snapshot: where keys are replaced there is another one, and who holds this one goes on with it.
+/// This is a snapshot. A rotation creates a new one, and holders of this one continue to use it.
 #[derive(Debug)]
 pub struct NodeKeys {
     list: Verified<KeyList>,
@@ -42,7 +43,7 @@ pub struct NodeKeys {
     secrets: Secrets,
 }
 
-/// A seed, which nothing shows.
+/// A key seed that is redacted in debug output.
 struct Seed([u8; 32]);
 
 impl fmt::Debug for Seed {
@@ -51,10 +52,10 @@ impl fmt::Debug for Seed {
     }
 }
 
-/// Secrets that are no signing keys, for what must be the same at every start.
+/// The source of secrets that are not signing keys and must be stable across restarts.
 struct Secrets {
     secret: hmac::Key,
-    /// Those that a node had when they were derived from its root key.
+    /// Secrets that are stored by purpose, such as those once derived from the root key.
     kept: Vec<(String, [u8; 32])>,
 }
 
@@ -70,13 +71,13 @@ impl Secrets {
 }
 
 impl NodeKeys {
-    /// Whether the data directory `data` has a node's keys.
+    /// Returns whether the data directory `data` contains a node's keys.
     pub fn is_in(data: &Path) -> bool {
         data.join(online::FILE).exists() || data.join(root::FILE).exists()
     }
 
-    /// Reads the keys of the data directory `data`, and makes them where there are none, at the moment that a node with this root
-    /// key is at. The root key need not be there.
+    /// Loads the keys in the data directory `data`, or creates them if there are none. `moment`
+    /// gives the creation time for the node with this root key. The root key may be offline.
     pub(crate) fn load_or_create_at(
         data: &Path,
         moment: impl FnOnce(&PublicKey) -> Moment,
@@ -90,7 +91,7 @@ impl NodeKeys {
         };
         let online = match (Online::load(data)?, &root) {
             (Some(online), _) => online,
-            // Another process may be the first: whoever is second takes the other's keys.
+            // If two processes race, the second one uses the keys of the first.
             (None, Some(root)) => Online::create(data, root, is_new, moment(&root.public()))?,
             (None, None) => return Err(NodeKeysError::Lost { path: data.join(online::FILE) }),
         };
@@ -101,14 +102,15 @@ impl NodeKeys {
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
-    /// Reads the keys again that the data directory holds by now.
+    /// Reloads the keys from the data directory.
     pub(crate) fn load(data: &Path) -> Result<Self, NodeKeysError> {
         let path = || data.join(online::FILE);
         let online = Online::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path() })?;
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
-    /// What changes when the keys on the disk do; `None` where they can't be looked at.
+    /// Returns a value that changes when the keys on disk do, or `None` if the file's metadata
+    /// cannot be read.
     pub(crate) async fn stamp(data: &Path) -> Option<Stamp> {
         let found = tokio::fs::metadata(data.join(online::FILE)).await.ok()?;
         Some(Stamp {
@@ -118,7 +120,7 @@ impl NodeKeys {
         })
     }
 
-    /// `None` where the list is not signed, or does not have the keys.
+    /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
     fn new(online: Online) -> Result<Option<Self>, NodeKeysError> {
         let Online { seeds, secret, kept, list } = online;
         let Ok(list) = list.verify() else { return Ok(None) };
@@ -135,7 +137,8 @@ impl NodeKeys {
         Ok(is_whole.then_some(keys))
     }
 
-    /// One key for all uses but the log's, as nodes had it before they had lists of online keys; nothing is kept on disk.
+    /// Uses one key for everything but the log, as nodes did before key lists existed. Writes
+    /// nothing to disk.
     #[cfg(test)]
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeysError> {
         let root = RootKey::from_seed(*seed)?;
@@ -146,38 +149,38 @@ impl NodeKeys {
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 
-    /// Who the node is: its root key.
+    /// Returns the node's identity: its public root key.
     pub fn public(&self) -> PublicKey {
         self.list.root
     }
 
-    /// The key list that the node serves.
+    /// Returns the key list that the node serves.
     pub fn key_list(&self) -> KeyList {
         (*self.list).clone()
     }
 
-    /// The same, as what was checked.
+    /// Returns the key list as a verified value.
     pub const fn list(&self) -> &Verified<KeyList> {
         &self.list
     }
 
-    /// Whether the node uses this key now.
+    /// Returns whether the node currently uses this key.
     pub fn is_current(&self, listed: &ListedKey) -> bool {
         USES.contains(&listed.key_use) && self.current(listed.key_use) == listed.key
     }
 
-    /// By which others verify the checkpoints of the log with this number.
+    /// Returns the key that verifies the checkpoints of log `number`.
     ///
     /// # Errors
     /// [`NodeKeysError::Crypto`].
     pub fn log_key(&self, number: u32) -> Result<VerifierKey, NodeKeysError> {
         let origin = log_origin(&self.public(), number);
-        // An origin is a name, and the key has been made.
+        // Cannot fail: an origin is a valid name, and the key was already constructed.
         VerifierKey::new(&origin, NoteKind::Ed25519, self.log.0)
             .map_err(|_name| NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 
-    /// [LOG-21] Signs the checkpoints of the log with this number, by a key that signs nothing else.
+    /// [LOG-21] Returns the checkpoint signer for log `number`. Its key signs nothing else.
     pub(crate) fn log_signer(&self, number: u32) -> Result<NoteSigner, NodeKeysError> {
         let origin = log_origin(&self.public(), number);
         let signer =
@@ -195,21 +198,23 @@ impl NodeKeys {
         &self.token
     }
 
-    /// The layer keys that sealed at any time.
+    /// Returns all current and former layer keys.
     pub(crate) fn sealers(&self) -> Vec<PublicKey> {
         let listed = self.list.keys.iter().filter(|listed| listed.key_use == KeyUse::LAYER);
         listed.map(|listed| listed.key).collect()
     }
 
-    /// A secret of the node's own for one purpose, the same until keys are replaced that may be in other hands.
+    /// Derives the node's secret for one purpose. It is stable until possibly compromised keys are
+    /// replaced.
     pub(crate) fn derived(&self, purpose: &str) -> [u8; 32] {
         self.secrets.derived(purpose)
     }
 
-    /// Who the node is where it calls, itself or others, and its operator where it is asked how it is.
+    /// Returns the node's own persona. The node uses it to call itself or other nodes, and its
+    /// operator uses it to query the node's status.
     ///
     /// # Errors
-    /// [`NodeKeysError::Crypto`]; no seed is known that is refused.
+    /// [`NodeKeysError::Crypto`], although no seed is known to cause it.
     pub fn identity(&self) -> Result<Identity, NodeKeysError> {
         let recovery = SigningKey::from_seed(&self.derived("own recovery"))?;
         let identity = Identity::from_seed(&self.derived(OWN_PERSONA));
@@ -217,13 +222,13 @@ impl NodeKeys {
         Ok(identity.committed(RecoveryCommitment::to(&recovery.public())))
     }
 
-    /// [NKY-13] Personas that the node had itself, and whose keys may be in other hands.
+    /// [NKY-13] Returns the node's former personas, whose keys may be compromised.
     pub(crate) fn retired_personas(&self) -> impl Iterator<Item = PublicKey> {
         let retired = self.secrets.kept.iter().filter(|(purpose, _)| purpose == RETIRED);
         retired.map(|(_, persona)| PublicKey(*persona))
     }
 
-    /// The key of the certificate.
+    /// Returns the public key of the TLS certificate.
     pub(crate) const fn tls_key(&self) -> PublicKey {
         self.tls.public()
     }
@@ -249,7 +254,7 @@ impl fmt::Debug for Secrets {
     }
 }
 
-/// When a file was made, and which.
+/// A file's inode, size and modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     file: u64,
@@ -261,7 +266,7 @@ fn derive(secret: &hmac::Key, purpose: &str) -> [u8; 32] {
     keyed_hash(secret, format!("cmtpd/0 {purpose}").as_bytes()).0
 }
 
-/// A hash that only who has the secret can make.
+/// Computes the HMAC of `text`, which requires knowing the secret.
 pub(crate) fn keyed_hash(secret: &hmac::Key, text: &[u8]) -> Digest {
     let mut hash = [0; 32];
     hash.copy_from_slice(hmac::sign(secret, text).as_ref());
@@ -274,13 +279,13 @@ fn random() -> Result<[u8; 32], NodeKeysError> {
     Ok(seed)
 }
 
-/// What the node itself signs.
+/// The key uses for which the node has a key of its own.
 const USES: [KeyUse; 4] = [KeyUse::TLS, KeyUse::TOKEN, KeyUse::LAYER, KeyUse::LOG];
-/// What the seed of the node's own persona is derived for.
+/// Derivation purpose of the seed for the node's own persona.
 pub(crate) const OWN_PERSONA: &str = "own persona";
-/// Where a secret is kept by its purpose: the public key of a persona that the node had.
+/// Purpose under which the public key of a former persona is stored among the secrets.
 const RETIRED: &str = "retired persona";
-/// What the log's key was derived for, when all keys were.
+/// Derivation purpose of the log key, from the time when all keys were derived.
 const LOG_KEY: &str = "log key";
 
 #[cfg(test)]

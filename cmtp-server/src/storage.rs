@@ -1,4 +1,4 @@
-//! What is kept on the disk, and what is known by it.
+//! Durable storage: the journal, and the index and transparency log that are derived from it.
 
 pub(crate) mod index;
 pub(crate) mod journal;
@@ -9,8 +9,10 @@ pub(crate) mod writes;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What threads share, such as a queue or a table: each change of it is a single step, so that it is sound even where one of them
-/// panicked.
+/// Locks a mutex, ignoring poisoning.
+///
+/// Only for data such as queues and tables, where each update is a single step. Such data is still
+/// consistent after a thread panics.
 pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

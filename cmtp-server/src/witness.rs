@@ -1,7 +1,9 @@
-//! A witness of logs: what it has seen once it lets no log take back. `cmtp-spec/spec/18-log.md`.
+//! A witness for transparency logs, which prevents a log from retracting entries that the witness
+//! has seen. See `cmtp-spec/spec/18-log.md`.
 //!
-//! A process and a key of its own, and no part of a node: C2SP tlog-witness over HTTP. It cosigns a checkpoint where the tree
-//! begins with the one that it cosigned last, and never otherwise. What it remembers is on the disk before it answers.
+//! A witness is not part of a node. It has its own process and key, and serves C2SP tlog-witness
+//! over HTTP. It cosigns a checkpoint only if the tree extends the last one that it cosigned. It
+//! stores each checkpoint durably before it responds.
 
 mod http;
 mod key;
@@ -25,18 +27,19 @@ pub use crate::witness::http::WitnessHttp;
 pub use crate::witness::key::WitnessKey;
 use crate::witness::memory::{Lock, Remembered};
 
-/// A witness: its key, the logs that it watches, and what it saw of each.
+/// A witness: its key, the logs that it watches, and the last checkpoint of each.
 ///
-/// All of it may block on the disk.
+/// Any method may block on the disk.
 #[derive(Debug)]
 pub struct Witness {
     data: PathBuf,
     signer: NoteSigner,
-    /// Those of the policy.
+    /// The log keys in the policy.
     keys: Vec<VerifierKey>,
-    /// By the name that the log has in a URL.
+    /// Watched logs, by the name used in URLs.
     logs: RwLock<BTreeMap<String, Arc<Watched>>>,
-    /// Held as long as it lives: two that remember apart would cosign two stories.
+    /// Held for the witness's lifetime. Two processes with separate state could cosign a split
+    /// view.
     _lock: Lock,
 }
 
@@ -47,10 +50,11 @@ struct Watched {
 }
 
 impl Witness {
-    /// Opens the witness whose memory is in `data`, for the logs of `policy`.
+    /// Opens the witness whose state is in `data`, for the logs in `policy`.
     ///
     /// # Errors
-    /// [`WitnessError`] names the file and the cure. What can't be read is never taken for nothing seen.
+    /// [`WitnessError`] names the file and the fix. An unreadable checkpoint is an error, and is
+    /// never treated as an unseen log.
     pub fn open(data: &Path, signer: NoteSigner, policy: &Policy) -> Result<Self, WitnessError> {
         if policy.logs.is_empty() {
             return Err(WitnessError::NoLog);
@@ -65,8 +69,8 @@ impl Witness {
         Ok(witness)
     }
 
-    /// The keys by which a log is known: those of the policy, and for a log that follows one of them, as a node begins it when
-    /// it was restored, that one's.
+    /// Returns the keys for a log. These are its keys in the policy or, for a log that a restored
+    /// node started after a log in the policy, the keys of that earlier log.
     fn keys_of(&self, origin: &str) -> Vec<VerifierKey> {
         let named: Vec<_> = self.keys.iter().filter(|it| it.name() == origin).cloned().collect();
         let Some((node, number)) = parse_log_origin(origin).filter(|_| named.is_empty()) else {
@@ -80,7 +84,7 @@ impl Witness {
         before.filter_map(|key| VerifierKey::new(origin, key.kind(), key.key()).ok()).collect()
     }
 
-    /// Begins with a log, or goes on with what is remembered of it.
+    /// Starts watching a log, resuming from its stored checkpoint if there is one.
     fn watch(&self, origin: &str, keys: Vec<VerifierKey>) -> Result<Arc<Watched>, WitnessError> {
         let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
         let name = log_name(origin);
@@ -98,12 +102,12 @@ impl Witness {
         Ok(watched)
     }
 
-    /// Goes on with the logs that followed one of the policy's before this process began.
+    /// Resumes watching the stored logs that follow a log in the policy.
     fn watch_followers(&self) -> Result<(), WitnessError> {
         let io = |source| WitnessError::Io { path: self.data.clone(), source };
         for folder in fs::read_dir(&self.data).map_err(io)? {
             let file = folder.map_err(io)?.path().join(CHECKPOINT);
-            // What is damaged is said of the logs that the policy names.
+            // Damage is reported only for the logs that the policy names.
             let note = fs::read_to_string(file).ok();
             let note = note.and_then(|note| SignedCheckpoint::parse_foreign(&note).ok());
             let Some(note) = note else { continue };
@@ -116,15 +120,16 @@ impl Witness {
         Ok(())
     }
 
-    /// By which others verify what it signs.
+    /// Returns the key that verifies the witness's cosignatures.
     pub const fn public(&self) -> &VerifierKey {
         self.signer.public()
     }
 
-    /// Takes the body of an add-checkpoint at a time, seconds since 1970, and gives its signature line.
+    /// Handles the body of an add-checkpoint request, and returns the cosignature line. `now` is in
+    /// seconds since 1970.
     ///
     /// # Errors
-    /// [`Refused`] says why it is not cosigned; nothing changed then.
+    /// [`Refused`] if the checkpoint is not cosigned. Nothing has changed in that case.
     pub fn add_checkpoint(&self, body: &str, now: u64) -> Result<String, Refused> {
         let growth = Growth::parse_foreign(body)?;
         let claimed = growth.checkpoint.untrusted();
@@ -132,37 +137,39 @@ impl Witness {
         if keys.is_empty() {
             return Err(Refused::UnknownLog);
         }
-        // Nothing is made for who can't sign for the log.
+        // Create no state for a sender that cannot sign for the log.
         let key = verify(&growth.checkpoint, &keys).map_err(Refused::NotTrusted)?;
         let watched = self.watch(&claimed.origin, keys.clone()).map_err(io::Error::other)?;
         if growth.old > claimed.size {
             return Err(Refused::OldBeyond { old: growth.old, size: claimed.size });
         }
-        // [LOG-22] Looking, remembering and answering are one: nobody else is asked of this log meanwhile.
+        // [LOG-22] Checking, storing and responding are atomic. No other request for this log runs
+        // in between.
         watched.remembered.replace(|known| {
             if growth.old != known.size {
                 return Err(Refused::OtherSize { known: known.size });
             }
-            // [LOG-24] … nor one that was not proved to begin with it; as large and not the same, too.
+            // [LOG-24] Reject a tree that is not proved to extend the known one, including a
+            // different tree of the same size.
             growth.verify(Some(known), key).map_err(Refused::Inconsistent)?;
             let line = self.signer.cosign(&growth.checkpoint, now);
-            // Lines of others are not for a witness to keep, whatever name they have.
+            // Store no signature lines from other parties, whatever name they use.
             let signed = growth.checkpoint.signed_only_by(key).map_err(Refused::NotTrusted)?;
             let kept = signed.with_signatures(&line)?;
-            // The next start has to find in it what this one did.
+            // The next start must be able to verify the stored note too.
             verify(&kept, &watched.keys).map_err(Refused::NotTrusted)?;
             Ok((kept, line))
         })
     }
 
-    /// The last checkpoint that it cosigned of the log that has this name in a URL.
+    /// Returns the last cosigned checkpoint of the log that has this name in URLs.
     pub fn checkpoint(&self, name: &str) -> Option<String> {
         let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
         logs.get(name)?.remembered.note()
     }
 }
 
-/// The log's key among `keys` that signed a note.
+/// Returns the key among `keys` that signed the note.
 fn verify<'a>(
     note: &SignedCheckpoint,
     keys: impl IntoIterator<Item = &'a VerifierKey>,
@@ -177,10 +184,10 @@ fn verify<'a>(
     Err(fault)
 }
 
-/// What this witness cosigned once, as it stands on its disk.
+/// Verifies a checkpoint that this witness stored earlier.
 ///
-/// It cosigns only what the log signed, so that its own signature alone shows what it saw: earlier releases could keep
-/// another line than the log's.
+/// The witness cosigns only what the log signed, so its own signature is enough to prove what it
+/// saw. Earlier releases could store another line in place of the log's.
 fn recognize(
     note: SignedCheckpoint,
     logs: &[VerifierKey],
@@ -195,92 +202,92 @@ fn recognize(
     tracing::warn!(
         %origin,
         size,
-        "the log's signature is missing beside the witness's own; the log's next checkpoint brings one"
+        "the stored checkpoint has the witness's signature but not the log's; the log's next checkpoint will replace it"
     );
     Ok(cosigned)
 }
 
-/// Why a witness does not cosign.
+/// The reason that a witness did not cosign a checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// Not the body of an add-checkpoint.
+    /// The body is not a valid add-checkpoint request.
     #[error("{0}")]
     Malformed(#[from] GrowthError),
     /// The note would be too long with another signature.
     #[error("there is no room for another signature: {0}")]
     TooLong(#[from] CheckpointError),
-    /// No log of the policy.
+    /// The log is not in the policy.
     #[error("this witness does not know the log")]
     UnknownLog,
-    /// Not by the log.
+    /// The checkpoint was not signed by the log.
     #[error("{0}")]
     NotTrusted(CheckpointError),
-    /// A proof from more leaves than there are.
+    /// The proof starts from a size larger than the checkpoint's.
     #[error("the proof is from {old} entries, and the checkpoint has {size}")]
     OldBeyond {
-        /// What the proof begins with.
+        /// The size that the proof starts from.
         old: u64,
-        /// What the checkpoint says.
+        /// The checkpoint's size.
         size: u64,
     },
-    /// A proof from another size than the one that was cosigned last.
+    /// The proof does not start from the last cosigned size.
     #[error("{known} entries are known here")]
     OtherSize {
-        /// What was cosigned last.
+        /// The last cosigned size.
         known: u64,
     },
-    /// The tree does not begin with the one that was cosigned last.
+    /// The tree does not extend the last cosigned tree.
     #[error("{0}")]
     Inconsistent(GrowthError),
-    /// It can't be remembered, so it is not signed.
+    /// The checkpoint cannot be stored, so it is not cosigned.
     #[error("the witness can't remember it: {0}")]
     Io(#[from] io::Error),
 }
 
-/// Why a witness can't begin.
+/// An error starting a witness.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WitnessError {
-    /// More logs followed those of the policy than anybody needs.
+    /// Too many logs follow those in the policy.
     #[error(
-        "more than {FOLLOWING} logs followed those that the policy names; name the newest there"
+        "more than {FOLLOWING} logs follow those in the policy; list the newest logs in the policy"
     )]
     TooMany,
-    /// No log to watch.
-    #[error("the policy has no `log KEY` line, so that there is nothing to witness")]
+    /// The policy lists no log.
+    #[error("the policy has no `log KEY` line, so there is nothing to witness")]
     NoLog,
-    /// A file.
-    #[error("witness {}: {source}; --data has to be a directory that cmtpd can write", path.display())]
+    /// A file cannot be read or written.
+    #[error("witness {}: {source}; --data must be a directory that cmtpd can write to", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another process has it.
-    #[error("witness {}: another cmtpd witness uses it; stop that one first, or choose another --data", folder.display())]
+    /// Another process is using the data directory.
+    #[error("witness {}: in use by another cmtpd witness; stop it first, or choose another --data", folder.display())]
     InUse {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
     },
-    /// The key's file holds something else.
+    /// The key file does not contain a witness key.
     #[error("witness key {}: not a witness key; restore it from a backup", path.display())]
     Key {
         /// The file.
         path: PathBuf,
     },
-    /// The name can't be that of a key.
+    /// The name is not a valid key name.
     #[error("--name: {0}")]
     Name(#[from] VerifierKeyError),
-    /// What was seen can't be read.
+    /// A stored checkpoint is invalid.
     #[error(
-        "witness {}: {fault}; restore the file from a backup: without it the log could tell another story", path.display()
+        "witness {}: {fault}; restore the file from a backup: without it, the log could present a split view", path.display()
     )]
     Memory {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason that it is invalid.
         fault: CheckpointError,
     },
     /// The crypto library failed.
@@ -288,17 +295,17 @@ pub enum WitnessError {
     Crypto(#[from] SignatureError),
 }
 
-/// Writes a file so that it is whole and durable, or not there.
+/// Writes a file atomically and durably.
 fn write(path: &Path, text: &str, existing: Existing) -> io::Result<()> {
     write_whole(path, text.as_bytes(), existing)
 }
 
-/// The name of a witness that was given none.
+/// Returns the name for a witness that was not given one.
 pub(crate) fn default_name(key: &cmtp_codec::PublicKey) -> String {
     format!("cmtp-witness/{}", key.multibase())
 }
 
-/// Logs that may follow one of the policy: nobody restores a node so often.
+/// Maximum number of logs that may follow those in the policy. No node is restored this often.
 const FOLLOWING: usize = 256;
-/// What its signatures are over.
+/// The type of signature that a witness makes.
 const KIND: NoteKind = NoteKind::Cosignature;

@@ -1,4 +1,4 @@
-//! The keys that a node has now, for all who have to see when they are replaced.
+//! A shared handle to the node's current keys, with notification of rotations.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::node_keys::{NodeKeys, OWN_PERSONA};
 
-/// A node's keys as they are now. Clones see the same.
+/// The node's current keys. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct CurrentKeys {
     did: PublicKey,
@@ -19,12 +19,13 @@ impl CurrentKeys {
         Self { did: keys.public(), keys: watch::Sender::new(keys) }
     }
 
-    /// Who the node is: its root key, which is never replaced.
+    /// Returns the node's identity: its root key, which is never replaced.
     pub(crate) const fn did(&self) -> PublicKey {
         self.did
     }
 
-    /// Whether somebody is the node's operator, by its root key or by what is kept beside its online keys.
+    /// Returns whether `caller` is the node's operator: either the root key, or the persona derived
+    /// from the secret stored with the online keys.
     pub(crate) fn are_of(&self, caller: &PublicKey) -> bool {
         let own = || self.with(|keys| SigningKey::from_seed(&keys.derived(OWN_PERSONA)));
         *caller == self.did || own().is_ok_and(|own| own.public() == *caller)
@@ -34,12 +35,12 @@ impl CurrentKeys {
         Arc::clone(&self.keys.borrow())
     }
 
-    /// Looks at them for a moment, and keeps nothing.
+    /// Borrows the keys briefly, without cloning them.
     pub(crate) fn with<T>(&self, look: impl FnOnce(&NodeKeys) -> T) -> T {
         look(&self.keys.borrow())
     }
 
-    /// Sees when they are replaced.
+    /// Subscribes to key rotations.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<NodeKeys>> {
         self.keys.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Why there are no keys, and why none are replaced.
+//! Errors in loading and rotating the node's keys.
 
 use std::error::Error;
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use cmtp_codec::{PublicKey, SignatureError};
 use cmtp_spec::{KeyUse, limits};
 
-/// What to do where a file can't be read or written: `usual`, unless it is another user's.
+/// Returns the advice for a file error: `usual`, unless the file belongs to another user.
 fn cure(path: &Path, error: &io::Error, usual: &str) -> String {
     let own = rustix::process::geteuid().as_raw();
     let foreign = path.metadata().ok().map(|file| file.uid()).filter(|&owner| owner != own);
@@ -22,49 +22,49 @@ fn cure(path: &Path, error: &io::Error, usual: &str) -> String {
 }
 
 const DATA: &str = "the data directory (--data) has to be one that cmtpd can write";
-const DATA_OR_ELSEWHERE: &str = "the data directory (--data) has to be one that cmtpd can write, and a file outside of it one \
-    that can be read, or that is not there yet";
+const DATA_OR_ELSEWHERE: &str = "the data directory (--data) must be writable by cmtpd, and a file outside it must be \
+    readable or not exist yet";
 
-/// Why there are no node keys.
+/// An error loading or storing the node's keys.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeKeysError {
-    /// The root key's file.
+    /// The root key is unavailable.
     #[error(transparent)]
     Root(#[from] RootKeyError),
-    /// A file can't be read or written.
+    /// A file cannot be read or written.
     #[error("node keys {}: {source}; {}", path.display(), cure(path, source, DATA))]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file holds something else.
+    /// The file does not contain valid online keys.
     #[error("node keys {}: not the online keys of a node; restore the file from a backup", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
     },
-    /// What was to be written could not be read back.
-    #[error("node keys {}: the new ones would not be whole; those of before stay", path.display())]
+    /// The new keys were not stored, because they could not have been read back.
+    #[error("node keys {}: the new keys could not be read back; the old keys are unchanged", path.display())]
     Unfit {
         /// The file.
         path: PathBuf,
     },
-    /// The keys are of another node than the root key.
+    /// The online keys and the root key belong to different nodes.
     #[error("node keys {}: they are of another node than node.key beside it; restore both from one backup", path.display())]
     OtherRoot {
         /// The file.
         path: PathBuf,
     },
-    /// The root key is elsewhere, and the online keys are gone.
+    /// The online keys are missing, and the root key is offline.
     #[error("node keys {}: the file is gone, and without the root key no others can be made; restore it from a backup", path.display())]
     Lost {
         /// The file.
         path: PathBuf,
     },
-    /// The system gives no random numbers.
+    /// The system provides no random numbers.
     #[error("no random numbers from the system")]
     NoEntropy,
     /// The crypto library failed.
@@ -72,58 +72,58 @@ pub enum NodeKeysError {
     Crypto(#[from] SignatureError),
 }
 
-/// Why the root key is not at hand.
+/// An error loading or exporting the root key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RootKeyError {
-    /// The file can't be read or written.
+    /// The file cannot be read or written.
     #[error("root key {}: {source}; {}", path.display(), cure(path, source, DATA_OR_ELSEWHERE))]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// There is none.
-    #[error("root key {}: there is none; say where it is: --root FILE", path.display())]
+    /// The file does not exist.
+    #[error("root key {}: file not found; give its location with --root FILE", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
-    /// It was taken out of the data directory.
+    /// The key was exported from the data directory.
     #[error(
-        "the root key of {node} is offline: it was exported to {file}; say where it is now: --root FILE"
+        "the root key of {node} is offline: it was exported to {file}; give its current location with --root FILE"
     )]
     Offline {
-        /// The node.
+        /// The node's DID.
         node: String,
-        /// The file that it was written to.
+        /// The file that the key was exported to.
         file: String,
     },
-    /// The file holds something else.
-    #[error("root key {}: not a node key; restore it from a backup, or move it away to make a new node", path.display())]
+    /// The file does not contain a root key.
+    #[error("root key {}: not a node key; restore it from a backup, or move it away to create a new node", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
     },
-    /// The passphrase is not the one.
-    #[error("root key {}: it does not open: {reason}; is the passphrase right?", path.display())]
+    /// The passphrase is wrong.
+    #[error("root key {}: cannot unlock it: {reason}; check the passphrase", path.display())]
     Locked {
         /// The file.
         path: PathBuf,
-        /// What the library says.
+        /// The encryption library's error message.
         reason: String,
     },
-    /// What was written is not what is read.
-    #[error("root key {}: what was written there is not read back; nothing was removed, export it to another place", path.display())]
+    /// The exported file did not read back as the same key.
+    #[error("root key {}: the exported file could not be read back; the key was not removed, so export it to another location", path.display())]
     NotReadBack {
         /// The file.
         path: PathBuf,
     },
-    /// Nobody gave a passphrase.
+    /// No passphrase was provided.
     #[error("no passphrase for the root key: {0}; set CMTP_PASSPHRASE")]
     NoPassphrase(#[source] io::Error),
-    /// The system gives no random numbers.
+    /// The system provides no random numbers.
     #[error("no random numbers from the system")]
     NoEntropy,
     /// The crypto library failed.
@@ -131,51 +131,51 @@ pub enum RootKeyError {
     Crypto(#[from] SignatureError),
 }
 
-/// Why no keys were replaced.
+/// An error rotating keys.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RotateError {
-    /// The checkpoint that is to be marked.
+    /// The checkpoint to mark cannot be read.
     #[error("{0}")]
     Marked(#[source] Box<dyn Error + Send + Sync>),
-    /// The key that signs checkpoints.
+    /// The key that signs checkpoints cannot be replaced.
     #[error(
-        "the log's key is not replaced: witnesses and policies know the log by it, and a checkpoint has no time, so that a \
-         replaced key would count for ever; leave out --use log"
+        "the log key cannot be replaced: witnesses and policies identify the log by it, and checkpoints have no time, so the \
+         old key would never expire; omit --use log"
     )]
     Log,
-    /// A use that a node has no key for.
-    #[error("a node has no key of its own for use {}; expected tls, token or layer", key_use.0)]
+    /// Nodes have no key for this use.
+    #[error("a node has no key for use {}; expected tls, token or layer", key_use.0)]
     Use {
         /// The use.
         key_use: KeyUse,
     },
-    /// Another node's root key.
+    /// The root key belongs to another node.
     #[error(
-        "the root key is that of {shown}, and the node is {node}; name the file with its root key: --root FILE"
+        "the root key belongs to {shown}, but this node is {node}; give this node's root key with --root FILE"
     )]
     OtherRoot {
-        /// The node.
+        /// The node whose keys were to be replaced.
         node: PublicKey,
-        /// Whose key it is.
+        /// The node that the root key belongs to.
         shown: PublicKey,
     },
     /// The list is full.
     #[error(
-        "the key list would have {keys} keys, and {} is the most: its layer keys must stay, because what they sealed is \
-         verified by them; keys of use tls and token can still be replaced with --now",
+        "the key list would have {keys} keys, but the limit is {}: old layer keys must stay listed to verify their seals; \
+         keys of use tls and token can still be replaced with --now",
         limits::KEYS_MAX
     )]
     Full {
-        /// How many it would have.
+        /// The number of keys that the list would have.
         keys: usize,
     },
-    /// There is nothing to replace.
+    /// There are no online keys to replace.
     #[error(
-        "there are no online keys here; start the node once, or say where its data is: --data or --config"
+        "no online keys found; start the node once, or give its data directory with --data or --config"
     )]
     NoKeys,
-    /// A file.
+    /// The keys cannot be loaded or stored.
     #[error(transparent)]
     Keys(#[from] NodeKeysError),
 }

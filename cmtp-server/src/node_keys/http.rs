@@ -1,4 +1,5 @@
-//! The key by which the node tells services that speak HTTP who calls. `cmtp-spec/spec/26-http.md`.
+//! The key with which the node attests a caller's identity to HTTP services. See
+//! `cmtp-spec/spec/26-http.md`.
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use cmtp_codec::{Digest, SignatureError};
@@ -7,17 +8,17 @@ use serde_json::{Value, json};
 
 use crate::node_keys::NodeKeys;
 
-/// [HTP-11] A key that signs nothing but requests to such services.
+/// [HTP-11] A key that signs only requests to HTTP services.
 pub struct HttpKey {
     pair: Ed25519KeyPair,
     id: String,
 }
 
 impl NodeKeys {
-    /// The key by which the node signs for services that speak HTTP.
+    /// Returns the key that signs requests to HTTP services.
     ///
     /// # Errors
-    /// [`SignatureError`]; no seed is known that is refused.
+    /// [`SignatureError`], although no seed is known to cause it.
     pub fn http_key(&self) -> Result<HttpKey, SignatureError> {
         HttpKey::from_seed(&self.derived("http key"))
     }
@@ -28,7 +29,7 @@ impl HttpKey {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed)
             .map_err(|_refused| SignatureError::Mismatch)?;
         let mut key = Self { pair, id: String::new() };
-        // Its thumbprint: RFC 7638, the members that are required, in the order of their names.
+        // The id is the RFC 7638 thumbprint: a hash of the required members, sorted by name.
         let members = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, key.public());
         key.id = BASE64URL_NOPAD.encode(&Digest::of(members.as_bytes()).0);
         Ok(key)
@@ -38,7 +39,7 @@ impl HttpKey {
         BASE64URL_NOPAD.encode(self.pair.public_key().as_ref())
     }
 
-    /// By which a service finds it in the set.
+    /// Returns the key id, by which a service finds the key in the JWK Set.
     pub(crate) fn id(&self) -> &str {
         &self.id
     }
@@ -47,7 +48,7 @@ impl HttpKey {
         self.pair.sign(text).as_ref().to_vec()
     }
 
-    /// What services check by: a JWK Set (RFC 7517).
+    /// Returns the JWK Set (RFC 7517) that services verify signatures with.
     pub fn jwk_set(&self) -> Value {
         json!({"keys": [{
             "kty": "OKP", "crv": "Ed25519", "x": self.public(), "kid": self.id, "use": "sig", "alg": "EdDSA",

@@ -1,5 +1,7 @@
-//! The file of the online keys: seeds, secrets, and the signed list. One file, because they have to agree, and two can't be
-//! replaced at once.
+//! The online keys file: seeds, secrets and the signed key list.
+//!
+//! They share one file because they must be consistent, and two files cannot be replaced
+//! atomically.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,17 +16,17 @@ use crate::node_keys::error::NodeKeysError;
 use crate::node_keys::root::RootKey;
 use crate::node_keys::{LOG_KEY, OWN_PERSONA, RETIRED, Secrets, random};
 
-/// What the file holds; the list's signature is not checked yet.
+/// The contents of the file. The list's signature has not been verified yet.
 pub(super) struct Online {
     pub(super) seeds: Seeds,
-    /// For secrets of new purposes.
+    /// The secret from which those for new purposes are derived.
     pub(super) secret: [u8; 32],
-    /// Secrets of purposes that a node had before it had this file.
+    /// Secrets that are stored by purpose, such as those that a node had before it had this file.
     pub(super) kept: Vec<(String, [u8; 32])>,
     pub(super) list: KeyList,
 }
 
-/// Of the keys that are used now.
+/// The seeds of the current keys.
 pub(super) struct Seeds {
     pub(super) tls: [u8; 32],
     pub(super) token: [u8; 32],
@@ -37,7 +39,7 @@ impl Seeds {
         Ok(Self { tls: random()?, token: random()?, layer: random()?, log: random()? })
     }
 
-    /// The seed for a use; `None` for a use that the node itself has not.
+    /// Returns the seed for a use, or `None` if the node has no key for that use.
     pub(super) const fn of(&mut self, key_use: KeyUse) -> Option<&mut [u8; 32]> {
         match key_use {
             KeyUse::TLS => Some(&mut self.tls),
@@ -50,7 +52,7 @@ impl Seeds {
 }
 
 impl Online {
-    /// Reads the file of the data directory, if there is one.
+    /// Reads the file in the data directory, if it exists.
     pub(super) fn load(data: &Path) -> Result<Option<Self>, NodeKeysError> {
         let path = data.join(FILE);
         let text = match fs::read_to_string(&path) {
@@ -61,8 +63,8 @@ impl Online {
         Self::parse(&text).map(Some).ok_or(NodeKeysError::Malformed { path })
     }
 
-    /// Makes the first online keys of a node, and keeps them unless another process was faster. A node whose root key was
-    /// there before goes on with what it had: `[NKY-2]`.
+    /// Creates and stores a node's first online keys, unless another process was faster. A node
+    /// that already had a root key retains its earlier keys and secrets (`[NKY-2]`).
     pub(super) fn create(
         data: &Path,
         root: &RootKey,
@@ -78,7 +80,7 @@ impl Online {
         Self::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: data.join(FILE) })
     }
 
-    /// [NKY-1] A key of its own for each use.
+    /// [NKY-1] Generates a separate key for each use.
     fn first(root: &RootKey, moment: Moment) -> Result<Self, NodeKeysError> {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
@@ -86,15 +88,16 @@ impl Online {
         Ok(Self { seeds, secret: random()?, kept: Vec::new(), list })
     }
 
-    /// The keys of a node whose root key stood for all uses but the log's, and whose secrets were derived from it.
+    /// Upgrades a node that used its root key for everything but the log, and derived its secrets
+    /// from it.
     fn upgraded(root: &RootKey, moment: Moment) -> Result<Self, NodeKeysError> {
         let mut seeds = Seeds { log: root.derived(LOG_KEY), ..Seeds::random()? };
         let mut keys = current(&mut seeds, moment)?;
-        // The log's key has been the same from its first checkpoint on.
+        // The log key stays the same from the first checkpoint on.
         keys.retain(|listed| listed.key_use != KeyUse::LOG);
         keys.extend(before(root)?.into_iter().filter_map(|listed| match listed.key_use {
             KeyUse::LOG => Some(listed),
-            // No handshake is under way: the node has not begun to listen.
+            // No handshake is in flight, because the node is not listening yet.
             KeyUse::TLS => None,
             other => Some(ListedKey { not_after: moment.usual_end(other), ..listed }),
         }));
@@ -103,7 +106,8 @@ impl Online {
         Ok(Self { seeds, secret: random()?, kept: kept.collect(), list })
     }
 
-    /// [NKY-13] Takes another secret: all that was made of the old one ends, but for what knows by hashes what was erased.
+    /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
+    /// the hash keys that identify erased data.
     pub(super) fn replace_secret(&mut self) -> Result<(), NodeKeysError> {
         let secrets = Secrets::new(&self.secret, self.kept.clone());
         let own = SigningKey::from_seed(&secrets.derived(OWN_PERSONA))?.public();
@@ -115,10 +119,10 @@ impl Online {
         Ok(())
     }
 
-    /// Writes the file, whole or not at all.
+    /// Writes the file atomically.
     pub(super) fn save(&self, data: &Path, existing: Existing) -> Result<(), NodeKeysError> {
         let (path, text) = (data.join(FILE), self.to_text());
-        // What could not be read back must not take the place of what can.
+        // Never replace a readable file with one that could not be read back.
         if Self::parse(&text).is_none() {
             return Err(NodeKeysError::Unfit { path });
         }
@@ -168,48 +172,50 @@ impl Online {
     }
 }
 
-/// Held by who reads the keys to replace them, so that no two lists have one number.
+/// Takes the lock that is held while keys are read and replaced, so that no two lists get the same
+/// number.
 pub(super) fn lock(data: &Path) -> Result<File, NodeKeysError> {
     let path = data.join(LOCK);
     let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
     locked.map_err(|source| NodeKeysError::Io { path, source })
 }
 
-/// When keys are replaced: by the machine's clock, and by the journal's last entry. One of them may be off. Microseconds since
-/// 1970.
+/// The time of a rotation, by the system clock and by the journal's last entry, in microseconds
+/// since 1970. Either may be wrong.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     pub(crate) now: u64,
-    /// 0 where there is no entry.
+    /// 0 if the journal has no entries.
     pub(crate) last_entry: u64,
 }
 
 impl Moment {
-    /// Whether a time is over.
+    /// Returns whether `time` has passed.
     pub(super) const fn is_over(self, time: u64) -> bool {
         time <= self.now
     }
 
-    /// The end of a key so many seconds from now.
+    /// Returns the expiry time for a key that stays valid for `seconds` more.
     pub(super) fn end(self, key_use: KeyUse, seconds: u64) -> u64 {
         let from = match key_use {
             KeyUse::TLS | KeyUse::TOKEN => self.now,
-            // [NKY-14] What it sealed until now stays whole, whatever the clock says.
+            // [NKY-14] Everything that it has sealed so far stays valid, whatever the clock says.
             _ => self.now.max(self.last_entry),
         };
         from + seconds * SECOND
     }
 
-    /// [NKY-3] When a key that is replaced now ends.
+    /// [NKY-3] Returns the normal expiry time for a key that is replaced now.
     pub(super) fn usual_end(self, key_use: KeyUse) -> u64 {
         let is_token = key_use == KeyUse::TOKEN;
         self.end(key_use, if is_token { limits::TOKEN_LIFETIME_MAX } else { limits::KEYS_OVERLAP })
     }
 
-    /// A new key.
+    /// Returns the list row for a new key.
     pub(super) fn listed(self, key_use: KeyUse, key: PublicKey) -> ListedKey {
         let not_before = match key_use {
-            // [NKY-14] Nothing can have been sealed by it before the last entry, and that is by the same clock as the next.
+            // [NKY-14] It cannot have sealed anything before the last entry, whose time is from the
+            // same clock as the next entry's.
             KeyUse::LAYER => {
                 self.now.min(self.last_entry).saturating_sub(limits::CLOCK_SKEW_MAX * SECOND)
             }
@@ -219,7 +225,7 @@ impl Moment {
     }
 }
 
-/// What a node's list was before it had online keys, as list 1.
+/// Returns the keys that a node had before online keys existed. They count as list 1.
 pub(super) fn before(root: &RootKey) -> Result<Vec<ListedKey>, NodeKeysError> {
     let log = SigningKey::from_seed(&root.derived(LOG_KEY))?.public();
     let listed = |key_use| ListedKey {
@@ -255,11 +261,11 @@ const LOG: &str = "log";
 const SECRET: &str = "secret";
 const KEPT: &str = "derived";
 const LIST: &str = "list";
-/// Of the first list.
+/// Number of the first list.
 const FIRST: u64 = 1;
-/// What secrets were derived for from the root key.
+/// Purposes for which secrets were derived from the root key.
 const DERIVED: [&str; 4] = ["stateless reset", "connection ids", "erased State", "erased writes"];
-/// What erased writes and values are known by for ever.
+/// Purposes of the secrets that identify erased writes and values. They are never replaced.
 const ERASED: [&str; 2] = ["erased State", "erased writes"];
-/// Microseconds.
+/// One second in microseconds.
 const SECOND: u64 = 1_000_000;

@@ -1,4 +1,4 @@
-//! The root key: in the data directory, or in a file that is kept elsewhere.
+//! The root key, stored in the data directory or exported to an offline file.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use crate::node_keys::Seed;
 use crate::node_keys::error::RootKeyError;
 
-/// The key that a node is. It signs key lists, and what the node's operator asks of the node.
+/// The key that identifies a node. It signs key lists and the operator's requests to the node.
 #[derive(Debug)]
 pub struct RootKey {
     seed: Seed,
@@ -29,10 +29,10 @@ impl RootKey {
         Ok(Self { key: SigningKey::from_seed(&seed)?, seed: Seed(seed) })
     }
 
-    /// The root key that the data directory `data` has.
+    /// Loads the root key from the data directory `data`.
     ///
     /// # Errors
-    /// [`RootKeyError::Offline`] where it was taken out, and where to.
+    /// [`RootKeyError::Offline`] if the key was exported. The error names the destination.
     pub fn in_data(data: &Path) -> Result<Self, RootKeyError> {
         let path = data.join(FILE);
         match read(&path) {
@@ -51,7 +51,7 @@ impl RootKey {
         }
     }
 
-    /// The root key that a file has; `ask` is asked for its passphrase, where it has one.
+    /// Loads the root key from a file. Calls `ask` for the passphrase if the file is encrypted.
     ///
     /// # Errors
     /// [`RootKeyError`] names the file.
@@ -66,7 +66,7 @@ impl RootKey {
         let passphrase = ask().map_err(RootKeyError::NoPassphrase)?;
         let open = |spelling: &str| {
             let mut identity = age::scrypt::Identity::new(spelling.into());
-            // A file that was made to be slow is no reason to wait for hours.
+            // Limit the work factor, so that a crafted file cannot make decryption take hours.
             identity.set_max_work_factor(WORK_MAX);
             age::decrypt(&identity, text.as_bytes())
         };
@@ -80,7 +80,8 @@ impl RootKey {
         Self::parse(&String::from_utf8_lossy(&opened), path)
     }
 
-    /// Makes the root key of a data directory; where another process was faster its key is read.
+    /// Creates the root key in a data directory. If another process was faster, loads its key
+    /// instead.
     pub(super) fn create(data: &Path) -> Result<Self, RootKeyError> {
         let mut seed = [0; 32];
         aws_lc_rs::rand::fill(&mut seed).map_err(|_no_entropy| RootKeyError::NoEntropy)?;
@@ -94,11 +95,15 @@ impl RootKey {
         Self::in_data(data)
     }
 
-    /// Takes the root key out of the data directory `data`: writes it to the new file `to`, under a passphrase where there is
-    /// one, reads it back, and only then removes it. The node runs without it.
+    /// Moves the root key from the data directory `data` to the new file `to`, encrypted if a
+    /// passphrase is given.
+    ///
+    /// The original is removed only after the new file has been written and read back. The node
+    /// runs without the root key.
     ///
     /// # Errors
-    /// [`RootKeyError`]; unless it is of the removal, the key is where it was.
+    /// [`RootKeyError`]. The key is still in the data directory, unless the error came from
+    /// removing it.
     pub fn export(
         data: &Path,
         to: &Path,
@@ -125,7 +130,7 @@ impl RootKey {
             let (path, note) = (data.join(FILE), data.join(NOTE));
             let file = std::path::absolute(to).unwrap_or_else(|_nowhere| to.to_owned());
             let said = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
-            // The note first: a crash between both leaves the key where it was.
+            // Write the note first, so that a crash between the two steps leaves the key in place.
             write_whole(&note, said.as_bytes(), Existing::Replace)
                 .map_err(|source| io(&note, source))?;
             let removed =
@@ -136,17 +141,17 @@ impl RootKey {
         Err(RootKeyError::NotReadBack { path: to.to_owned() })
     }
 
-    /// Who the node is.
+    /// Returns the public key, which is the node's identity.
     pub const fn public(&self) -> PublicKey {
         self.key.public()
     }
 
-    /// The node as a caller: what only the node's operator may ask is asked so.
+    /// Returns the node's identity as a caller, for requests that only its operator may make.
     ///
     /// # Errors
     /// [`RootKeyError::Crypto`].
     pub fn identity(&self) -> Result<Identity, RootKeyError> {
-        // A seed is all that can be wrong with an identity that is not kept.
+        // For an identity that is not stored, only the seed can be invalid.
         Identity::from_seed(&self.seed.0).map_err(|_refused| SignatureError::Mismatch.into())
     }
 
@@ -159,7 +164,7 @@ impl RootKey {
         &self.key
     }
 
-    /// What nodes derived from their root key before they had online keys.
+    /// Derives a secret from the root key, as nodes did before online keys existed.
     pub(super) fn derived(&self, purpose: &str) -> [u8; 32] {
         super::derive(&hmac::Key::new(hmac::HMAC_SHA256, &self.seed.0), purpose)
     }
@@ -187,7 +192,7 @@ fn read(path: &Path) -> Result<String, RootKeyError> {
 }
 
 pub(super) const FILE: &str = "node.key";
-/// Says where the root key went.
+/// Name of the file that records where the root key was exported to.
 const NOTE: &str = "node.key.offline";
 const HEADER: &str = "cmtp-node-key-v0 ";
 const NOTE_HEADER: &str = "cmtp-node-key-offline-v0 ";

@@ -1,4 +1,5 @@
-//! A new list, with new keys in place of those that are used now. `cmtp-spec/spec/25-node-keys.md`.
+//! Key rotation: replaces online keys and signs the next key list. See
+//! `cmtp-spec/spec/25-node-keys.md`.
 
 use std::path::Path;
 
@@ -11,17 +12,17 @@ use crate::node_keys::online::{Moment, Online, lock};
 use crate::node_keys::random;
 use crate::node_keys::root::RootKey;
 
-/// Which keys are to be replaced, and how.
+/// Options for a key rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// The uses of the keys.
+    /// The uses whose keys are replaced.
     pub uses: Vec<KeyUse>,
-    /// Whether somebody else may have them, so that they are to count no longer than they must.
+    /// Whether the old keys may be compromised, and must therefore expire as soon as possible.
     pub at_once: bool,
 }
 
-/// Makes new online keys for the node of the data directory `data`, and has its root key sign the next list; `log` is what the
-/// node's log has under its last checkpoint.
+/// Creates new online keys in the data directory `data`, and signs the next key list with the root
+/// key. `log` is the tree of the log's last checkpoint.
 pub(crate) fn rotate(
     data: &Path,
     root: &RootKey,
@@ -43,9 +44,11 @@ pub(crate) fn rotate(
     if rotation.at_once {
         online.replace_secret()?;
         if rotation.uses.contains(&KeyUse::LAYER) {
-            // [NKY-12] Who has the old key can write any time into a seal, but nothing into this tree.
+            // [NKY-12] A holder of the old key can put any time in a seal, but cannot add to this
+            // tree.
             let mark = KeyList::mark(log, moment.end(KeyUse::LAYER, TAKEN_OVER));
-            // A log that did not grow since the last time has one mark, and a list has no row twice.
+            // If the log has not grown since the last rotation, it already has this mark. A list
+            // cannot have duplicate rows.
             let of_same = |it: &ListedKey| {
                 (it.key_use, it.key, it.not_before) == (mark.key_use, mark.key, mark.not_before)
             };
@@ -69,27 +72,27 @@ pub(crate) fn rotate(
     Ok(online.list.verify().map_err(NodeKeysError::from)?)
 }
 
-/// What is left of the keys of a list when those of `rotation` are replaced.
+/// Returns the listed keys that remain after `rotation`, with their expiry times updated.
 fn retire(keys: &[ListedKey], rotation: &Rotation, moment: Moment) -> Vec<ListedKey> {
     let retired = |listed: &ListedKey| {
         let key_use = listed.key_use;
         let has_past = !matches!(key_use, KeyUse::TLS | KeyUse::TOKEN);
         if !rotation.uses.contains(&key_use) {
-            // [NKY-2] A key of use `tls` or `token` that is not valid any more has no past to verify.
+            // [NKY-2] An expired key of use `tls` or `token` is not needed to verify old data.
             return (has_past || !moment.is_over(listed.not_after)).then_some(*listed);
         }
         let not_after = match (rotation.at_once, has_past) {
-            // [NKY-3] Keys of use `tls` and `token` that are or were current are not listed any more.
+            // [NKY-3] Current and former keys of use `tls` and `token` are removed from the list.
             (true, false) => return None,
             (true, true) => moment.end(key_use, TAKEN_OVER),
             (false, _) => moment.usual_end(key_use),
         };
-        // [NKY-2] What a list said of a key's end MUST NOT be made later.
+        // [NKY-2] An expiry that a list has stated is never extended.
         let listed = ListedKey { not_after: listed.not_after.min(not_after), ..*listed };
         (has_past || !moment.is_over(listed.not_after)).then_some(listed)
     };
     keys.iter().filter_map(retired).collect()
 }
 
-/// By then a node that runs has taken the list over. Seconds.
+/// Seconds within which a running node picks up a new list.
 const TAKEN_OVER: u64 = 2;

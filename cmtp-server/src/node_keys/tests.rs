@@ -1,4 +1,4 @@
-//! Keys on a disk: made, upgraded, replaced, taken offline.
+//! Tests of creating, upgrading, rotating and exporting keys on disk.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ use crate::clock;
 const SEED: [u8; 32] = [7; 32];
 const SECOND: u64 = 1_000_000;
 
-/// A data directory as nodes had it before they had online keys.
+/// Creates a data directory in the format from before online keys existed.
 fn old_folder() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     let text = format!("cmtp-node-key-v0 {}\n", HEXLOWER.encode(&SEED));
@@ -90,13 +90,13 @@ fn a_folder_of_before_is_upgraded_and_keeps_its_past() {
     let keys = load(data.path());
     assert_eq!(keys.public(), before.public());
     assert!(keys.list.number > before.list.number);
-    // The log goes on, and what the journal knows by hashes is known.
+    // The log continues, and the hashes in the journal still match.
     assert_eq!(keys.log_key(3).unwrap(), before.log_key(3).unwrap());
     for purpose in ["erased State", "erased writes", "stateless reset", "connection ids"] {
         assert_eq!(keys.derived(purpose), before.derived(purpose), "{purpose}");
     }
     assert_ne!(keys.derived("a new purpose"), before.derived("a new purpose"));
-    // What the root key sealed is verified, and nothing that it seals from now on.
+    // The root key's old seals remain valid, but its future ones do not.
     let (root, now) = (keys.public(), clock::now());
     assert!(keys.list.allows(KeyUse::LAYER, &root, 1));
     assert!(!keys.list.allows(KeyUse::LAYER, &root, now + limits::KEYS_OVERLAP * SECOND + SECOND));
@@ -104,7 +104,7 @@ fn a_folder_of_before_is_upgraded_and_keeps_its_past() {
     assert!(!keys.list.lists(KeyUse::TLS, &root));
     assert_ne!(keys.layer_key().public(), root);
     assert_eq!(load(data.path()).list, keys.list);
-    // A crash before the online keys were written: they are made at the next start.
+    // After a crash before the online keys were written, the next start creates them.
     fs::remove_file(data.path().join(online::FILE)).unwrap();
     assert_eq!(load(data.path()).list.number, keys.list.number);
 }
@@ -129,7 +129,7 @@ fn a_replaced_key_ends_and_stays_where_it_has_a_past() {
         assert!(!second.list.allows(key_use, &key, now + seconds * SECOND), "{key_use:?}");
         assert!(second.list.allows(key_use, &second.current(key_use), now));
     }
-    // The end of a key is never put off; without a past it is left out when it came.
+    // An expiry is never extended. Expired keys that verify no old data are removed.
     let later = now + 2 * limits::TOKEN_LIFETIME_MAX * SECOND;
     let third = rotated(data.path(), &all(false), later);
     assert!(!third.list.lists(KeyUse::TLS, &first.tls.public()));
@@ -146,7 +146,7 @@ async fn keys_are_replaced_under_a_clock_that_is_off() {
     let first = load(data.path());
     let any_time =
         |listed: &ListedKey| (listed.not_before, listed.not_after) == (0, KeyList::NO_END);
-    assert!(first.list.keys.iter().all(any_time), "nobody had keys before");
+    assert!(first.list.keys.iter().all(any_time), "the first keys are valid at any time");
     crate::Node::open(&crate::Config::new(data.path())).await.unwrap().close();
     let last = crate::storage::journal::last_time(
         &data.path().join(crate::config::JOURNAL),
@@ -173,7 +173,7 @@ fn a_stolen_key_ends_at_once() {
     let second = rotated(data.path(), &all(false), now);
     let begun = std::time::Instant::now();
     let third = rotated(data.path(), &all(true), now + SECOND);
-    // The list was made once the log had been waited for.
+    // The list was signed after waiting for the log.
     let made = now + SECOND + begun.elapsed().as_micros() as u64;
     for keys in [&first, &second] {
         assert!(!third.list.lists(KeyUse::TLS, &keys.tls.public()));
@@ -221,7 +221,7 @@ fn a_full_list_and_a_log_key_are_refused() {
     assert!(matches!(try_to(&[KeyUse::LAYER], false), Err(RotateError::Full { .. })));
     assert!(matches!(try_to(&[KeyUse::TOKEN], false), Err(RotateError::Full { .. })));
     assert_eq!(load(data.path()).list, full.list);
-    // A stolen token key is replaced all the same.
+    // A stolen token key can still be replaced.
     try_to(&[KeyUse::TOKEN, KeyUse::TLS], true).unwrap();
 }
 
@@ -234,7 +234,7 @@ fn nobody_else_replaces_keys() {
     let stranger = RootKey::from_seed(SEED).unwrap();
     let refused = crate::rotate(data.path(), &stranger, &all(false), now);
     assert!(matches!(refused, Err(RotateError::OtherRoot { .. })));
-    // Nor does a list count that the root key did not sign.
+    // A list that the root key did not sign is rejected too.
     let mut forged = Online::load(data.path()).unwrap().unwrap();
     let signer = SigningKey::from_seed(&SEED).unwrap();
     let list = KeyList::sign(&signer, 9, keys.list.keys.clone());
@@ -270,7 +270,7 @@ fn the_root_key_goes_and_the_node_stays() {
     crate::rotate(data.path(), &root, &all(false), now).unwrap();
     assert_eq!(load(data.path()).list.number, keys.list.number + 1);
 
-    // Without the online keys nothing is made in place of the node.
+    // Without the online keys, loading fails and does not create a new node.
     fs::remove_file(data.path().join(online::FILE)).unwrap();
     let lost = NodeKeys::load_or_create(data.path());
     assert!(matches!(lost, Err(NodeKeysError::Lost { .. })));

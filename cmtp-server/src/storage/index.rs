@@ -1,7 +1,9 @@
-//! The index: small rows in the order of their keys, each made by an entry of the journal, from which all of them can be made anew.
+//! The index: an ordered key-value table of small rows. Journal entries produce the rows, so the
+//! index can always be rebuilt from the journal.
 //!
-//! What came last is in memory, the rest in one file, which is written in large sorted parts by a thread of its own. The file says
-//! up to which entry it holds the journal, so that a start reads what came behind it and no more.
+//! Recent changes are in memory. A background thread writes them to a single file in large sorted
+//! batches. The file records how many journal entries it covers, so startup replays only the later
+//! ones.
 
 mod check;
 mod checksums;
@@ -28,19 +30,20 @@ use crate::storage::index::file::{RowsFile, Snapshot};
 use crate::storage::index::flush::{Flusher, Pace};
 use crate::storage::index::layered::layered;
 
-/// Rows of what is durable. Their keys begin with a byte for whoever keeps them.
+/// Rows derived from durable entries. The first byte of a key identifies the component that owns
+/// the row.
 ///
-/// By default they are in memory only. Dropping it writes what the file lacks.
+/// The default index is in memory only. Dropping an index writes its pending changes to the file.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     view: Arc<RwLock<View>>,
     flusher: Option<Flusher>,
-    /// Of the file.
+    /// Path of the file, if any.
     path: Option<PathBuf>,
     damage: Damage,
 }
 
-/// What an entry changes in the index.
+/// A change to one row of the index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) key: Vec<u8>,
@@ -55,27 +58,29 @@ impl Row {
     }
 }
 
-/// What stands under a key.
+/// The value stored under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Kept {
-    /// The entry that made the row.
+    /// Index of the entry that wrote the row.
     pub(crate) entry: u64,
     pub(crate) value: Vec<u8>,
 }
 
-/// Says F of an entry of the journal, once that is durable; `None` where there is no such entry.
+/// Returns the seal hash F of a journal entry once the entry is durable, or `None` if it does not
+/// exist.
 pub(crate) type Seals = dyn Fn(u64) -> io::Result<Option<Digest>> + Send;
 
-/// Rows that were changed; `None` where one was removed.
+/// Changed rows. `None` marks a removal.
 type Changes = BTreeMap<Vec<u8>, Option<Kept>>;
 
-/// All that a reader sees, the newest first: exchanged as a whole, so that no row is missing while it moves on.
+/// The layers that a reader sees, newest first. They are swapped under one lock, so a row is never
+/// missing while it moves between layers.
 #[derive(Debug, Default)]
 struct View {
     fresh: Changes,
-    /// The number of entries up to the last whose changes are in `fresh`.
+    /// The number of entries covered, including those whose changes are in `fresh`.
     next: u64,
-    /// What is being written to the file.
+    /// The changes that are being written to the file.
     frozen: Arc<Changes>,
     file: Option<Arc<Snapshot>>,
     /// Whether rows may be missing. If so, no rewrite of the file may survive a restart.
@@ -83,10 +88,11 @@ struct View {
 }
 
 impl Index {
-    /// Opens the file at `path`; one that is damaged, or does not belong to the journal with these seals, is made anew.
+    /// Opens the file at `path`. Replaces it with an empty one if it is damaged or does not match
+    /// the journal's seals.
     ///
     /// # Errors
-    /// What the system says.
+    /// If the file cannot be opened or created.
     pub(crate) fn open(path: &Path, seals: Box<Seals>) -> io::Result<Self> {
         Self::with_pace(path, seals, Pace::default())
     }
@@ -106,23 +112,24 @@ impl Index {
         &self.damage
     }
 
-    /// Has the next start make the index anew: it can't be read, and so may miss what an entry changed.
+    /// Makes the next start rebuild the index. Call it after a read error, because an entry's
+    /// changes may have been missed.
     pub(crate) fn distrust(&self, error: &io::Error) {
         let Some(path) = &self.path else { return };
         write(&self.view).is_distrusted = true;
-        // Who has it open goes on with it.
+        // Open handles keep working after the file is removed.
         if fs::remove_file(path).is_ok() {
             let path = path.display();
-            tracing::error!(%error, %path, "the index can't be read, and is removed: the next start makes it anew");
+            tracing::error!(%error, %path, "cannot read the index; removed it, and the next start will rebuild it");
         }
     }
 
-    /// The number of entries whose changes it has: a start goes on from there.
+    /// Returns the number of entries that the index covers. Replay at startup resumes there.
     pub(crate) fn next(&self) -> u64 {
         read(&self.view).next
     }
 
-    /// What stands under `key`.
+    /// Returns the value stored under `key`.
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
         self.damage.check()?;
         let (frozen, file) = {
@@ -139,7 +146,7 @@ impl Index {
         }
     }
 
-    /// Rows whose keys are in `keys`, ascending, `max` at most.
+    /// Returns up to `max` rows whose keys are in `keys`, in ascending order.
     pub(crate) fn range(&self, keys: Range<&[u8]>, max: usize) -> io::Result<Vec<(Vec<u8>, Kept)>> {
         self.damage.check()?;
         if keys.is_empty() {
@@ -147,7 +154,7 @@ impl Index {
         }
         let (fresh, frozen, file) = {
             let view = read(&self.view);
-            // Behind so many that are there, no other is among the first.
+            // After `max` rows that are not removals, no further change can affect the result.
             let mut left = max;
             let fresh = changes(&view.fresh, &keys).take_while(|(_, kept)| {
                 let is_wanted = left > 0;
@@ -166,7 +173,8 @@ impl Index {
         there.take(max).collect()
     }
 
-    /// The greatest of `keys` that has a row, or had one a moment ago: a removal counts until the file has it.
+    /// Returns the greatest key in `keys` that has a row. A removed row counts until its removal is
+    /// written to the file.
     pub(crate) fn last(&self, keys: Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
         self.damage.check()?;
         if keys.is_empty() {
@@ -180,12 +188,13 @@ impl Index {
         Ok(recent.max(file.map(|file| file.last(&keys)).transpose()?.flatten()))
     }
 
-    /// All rows whose keys begin with `kind`, ascending, a page at a time.
+    /// Iterates in ascending order over all rows whose keys start with `kind`, reading a page at a
+    /// time.
     pub(crate) fn all(&self, kind: u8) -> impl Iterator<Item = io::Result<(Vec<u8>, Kept)>> + '_ {
         let mut from = Some(vec![kind]);
         let pages = std::iter::from_fn(move || {
             let page = self.range(from.as_deref()?..&[kind + 1], PAGE);
-            // The next page begins behind the last key; a short one was the last.
+            // The next page starts after the last key. A short page is the last one.
             let last = page.as_ref().ok().filter(|page| page.len() == PAGE);
             from = last.and_then(|page| page.last()).map(|(key, _)| [&key[..], &[0]].concat());
             Some(page)
@@ -196,20 +205,22 @@ impl Index {
         })
     }
 
-    /// Takes what entries change, all of it at once; `next` is the number of entries up to the last of them.
+    /// Applies the changes of some entries atomically. `next` is the index after the last of those
+    /// entries.
     ///
-    /// Waits for the file where it is a whole part behind.
+    /// Blocks if the file is a whole batch behind.
     pub(crate) fn merge(&self, rows: impl IntoIterator<Item = (u64, Row)>, next: u64) {
         self.take(rows, Some(next));
     }
 
-    /// Changes rows by what no entry says, such as that the time of some is over. It is done again where a crash comes before it is
-    /// written.
+    /// Applies changes that come from no entry, such as expiry. They have to be repeated if the
+    /// node crashes before they are written.
     pub(crate) fn change(&self, rows: impl IntoIterator<Item = Row>) {
         self.take(rows.into_iter().map(|row| (0, row)), None);
     }
 
-    /// So many entries are still to come at a start. Says whether that is many: then the file is written in larger parts.
+    /// Announces how many entries startup has to replay. Returns `true` if there are many, in which
+    /// case the file is written in larger batches.
     pub(crate) fn lacks(&self, entries: u64) -> bool {
         if let Some(flusher) = &self.flusher {
             flusher.in_bulk(entries > MANY);
@@ -237,7 +248,8 @@ impl Index {
         }
     }
 
-    /// Waits until the file has all that was merged or changed before. On a disk that is full that comes later.
+    /// Waits until all earlier changes are written to the file. If the disk is full, it returns
+    /// anyway and they are written later.
     pub(crate) fn keep(&self) {
         if let Some(flusher) = &self.flusher {
             flusher.keep();
@@ -249,7 +261,7 @@ impl Index {
             let mut view = write(&self.view);
             for (entry, Row { key, value }) in rows {
                 match value {
-                    // Nothing is below that the removal has to hide.
+                    // Without a file, there is no lower layer for a tombstone to hide.
                     None if self.flusher.is_none() => view.fresh.remove(&key),
                     value => view.fresh.insert(key, value.map(|value| Kept { entry, value })),
                 };
@@ -263,7 +275,7 @@ impl Index {
     }
 }
 
-/// Changes of rows whose keys are in `keys`, ascending.
+/// Iterates in ascending order over the changes whose keys are in `keys`.
 fn changes<'a>(
     changes: &'a Changes,
     keys: &Range<&[u8]>,
@@ -283,7 +295,7 @@ fn write(view: &RwLock<View>) -> RwLockWriteGuard<'_, View> {
 
 /// Bytes of a row's entry number and offsets.
 const ROW_OVERHEAD: usize = 16;
-/// Rows that are read at a time.
+/// Number of rows read at a time.
 const PAGE: usize = 1 << 12;
-/// More entries than a start after a crash has to read.
+/// Replay length that counts as bulk loading: more entries than a start after a crash has to read.
 const MANY: u64 = 50_000;

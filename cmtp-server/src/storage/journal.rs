@@ -1,8 +1,13 @@
-//! The journal: what was promised is here, and is here before the promise. `cmtp-spec/spec/17-journal.md`.
+//! The journal: a durable record of the messages that the node signs receipts for. See
+//! `cmtp-spec/spec/17-journal.md`.
 //!
-//! Exchanges hand in pieces of messages and wait; a clerk gathers them, one thread takes all that came, signs it once (R0),
-//! writes it once, makes it durable once, and lets them go. Behind it the log is moved to segments, where entries, records
-//! and keys have a file of their own each. It never acknowledges what is not durable, and never drops what it acknowledged.
+//! An exchange submits a piece of a message and waits. The batcher groups the submissions. The
+//! writer thread turns each group into one commit, with one signature (R0), one write to the
+//! write-ahead log (WAL) and one sync, and then acknowledges them. In the background, the mover
+//! moves finished WAL files to segments, which have one file each for entries, records and keys.
+//!
+//! In mode `wal`, the journal never acknowledges an entry before it is durable, and never drops an
+//! entry that it acknowledged. Mode `async` acknowledges first and syncs afterwards.
 
 mod body;
 mod clerk;
@@ -59,7 +64,7 @@ use crate::storage::journal::store::Store;
 pub(crate) use crate::storage::journal::store::{EntryBytes, last_time};
 use crate::storage::journal::writer::Submission;
 
-/// The journal of a node. Closing it makes all of it durable.
+/// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {
     clerk: Arc<Clerk>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -72,20 +77,20 @@ pub(crate) struct Journal {
     reserve: Reserve,
     node: PublicKey,
     folder: PathBuf,
-    /// The keys that sign now.
+    /// The current signing keys.
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
     lock: Mutex<Option<File>>,
 }
 
-/// An entry's index, and its time in microseconds since 1970.
+/// An entry's index and its time, in microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dated {
     pub(crate) index: u64,
     pub(crate) time: u64,
 }
 
-/// Sees the entries that are durable, in their order.
+/// A read handle that follows the durable entries in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
     store: Arc<Store>,
@@ -93,27 +98,28 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// The number of entries that are durable now.
+    /// Returns the number of durable entries.
     pub(crate) fn durable(&self) -> u64 {
         *self.durable.borrow()
     }
 
-    /// The number of entries that were written, durable or not.
+    /// Returns the number of entries written, durable or not.
     pub(crate) fn written(&self) -> u64 {
         self.store.written().max(self.durable())
     }
 
-    /// Number of the log that is being written.
+    /// Returns the number of the current transparency log.
     pub(crate) fn log(&self) -> u32 {
         self.store.log_of(u64::MAX)
     }
 
-    /// Waits until more than `seen` entries are durable, and says how many; `None` once the journal is closed.
+    /// Waits until more than `seen` entries are durable, and returns their number. Returns `None`
+    /// once the journal is closed.
     pub(crate) async fn beyond(&mut self, seen: u64) -> Option<u64> {
         self.durable.wait_for(|&durable| durable > seen).await.ok().map(|durable| *durable)
     }
 
-    /// The piece of the entry `index`.
+    /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
         self.store.piece(index)
     }
@@ -141,12 +147,13 @@ impl Follower {
         readers::run(None, read).await
     }
 
-    /// A number that changes whenever keys were destroyed. Content that was decoded under another number may be erased.
+    /// Returns a counter that changes whenever keys are destroyed. Content that was decoded under a
+    /// different value may have been erased since.
     pub(crate) fn erasures(&self) -> u64 {
         self.store.erasures()
     }
 
-    /// The newest durable entry that is not later than `time`. Blocks on the disk.
+    /// Returns the newest durable entry that is not later than `time`. Blocks on the disk.
     pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<Dated>> {
         let (mut first, mut end, mut found) = (0, self.durable(), None);
         while first < end {
@@ -163,7 +170,8 @@ impl Follower {
         Ok(found)
     }
 
-    /// Durable entries from `from` on, `max` at most; none where there is none yet. Reads files where they are old.
+    /// Returns up to `max` durable entries, starting at `from`. The result is empty if there are
+    /// none yet. Blocks on the disk for old entries.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let left = usize::try_from(self.durable().saturating_sub(from)).unwrap_or(usize::MAX);
         if left == 0 {
@@ -174,7 +182,7 @@ impl Follower {
         Ok(entries)
     }
 
-    /// The same without keeping the thread waiting for the disk.
+    /// Like [`Self::entries`], but does not block the calling thread.
     pub(crate) async fn read(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let follower = self.clone();
         let read = tokio::task::spawn_blocking(move || follower.entries(from, max));
@@ -182,11 +190,11 @@ impl Follower {
     }
 }
 
-/// A piece to be journalled: what its entry says, and what it hides.
+/// A piece to journal: the fields of its entry and its encrypted content.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
     pub(crate) mode: JournalMode,
-    /// Whether it may take the room that is kept on the disk for what must not wait.
+    /// Whether it may use the reserved disk space.
     pub(crate) is_urgent: bool,
     pub(crate) entry_type: EntryType,
     pub(crate) opcode: Opcode,
@@ -195,16 +203,16 @@ pub(crate) struct Draft {
     pub(crate) layers: u32,
     pub(crate) message_id: [u8; 16],
     pub(crate) seal: Digest,
-    /// The key in F; `None` where there is none in it.
+    /// The key in the seal hash F, if F includes one.
     pub(crate) sealed_by: Option<PublicKey>,
     pub(crate) begin: Option<u64>,
     pub(crate) hidden: Hidden,
-    /// What it changes in the index; only in mode `wal`.
+    /// Index changes to apply with the entry. Only in mode `wal`.
     pub(crate) rows: Vec<Row>,
 }
 
 impl Draft {
-    /// That the log with this number was opened.
+    /// Creates the note that opens transparency log `number`.
     pub(crate) fn opened(
         number: u32,
         content: &[u8],
@@ -212,7 +220,8 @@ impl Draft {
         Ok(Self { layers: number, ..Self::note(EntryType::OPENED, content)? })
     }
 
-    /// A note of the node's own: an entry that stands for no message. F is the digest of what it says.
+    /// Creates a note: an entry that the node writes for itself, not for a message. Its F is the
+    /// digest of `content`.
     pub(crate) fn note(
         entry_type: EntryType,
         content: &[u8],
@@ -237,18 +246,19 @@ impl Draft {
 }
 
 impl Draft {
-    /// Bytes that it takes in the journal, about.
+    /// Returns its approximate size in the journal, in bytes.
     pub(crate) fn size(&self) -> usize {
         Entry::LENGTH + self.hidden.size()
     }
 
-    /// Without its time, which is the commit's.
+    /// Returns the entry without its time, which the commit sets.
     const fn entry(&self) -> Entry {
         let Self { entry_type, opcode, flags, status, layers, message_id, seal, .. } = *self;
         Entry { entry_type, opcode, flags, status, layers, time: 0, message_id, seal }
     }
 
-    /// A note that the message whose last entry is `erased` was erased: the entry names the message, as its own did.
+    /// Creates an erasure note for the message whose last entry is `erased`. The note has the same
+    /// opcode, message id and seal as that entry.
     pub(crate) fn erasure(
         degree: Degree,
         erased: &Entry,
@@ -260,17 +270,17 @@ impl Draft {
     }
 }
 
-/// What was journalled.
+/// The receipt and index of a journalled entry.
 #[derive(Debug)]
 pub(crate) struct Recorded {
     pub(crate) receipt: Receipt,
     pub(crate) index: u64,
 }
 
-/// What who handed in is told: R0, and the index where the entry has one by then.
+/// The result of a submission: the receipt R0, and the entry's index if it has one yet.
 type Acknowledged = Result<(Receipt, Option<u64>), JournalError>;
 
-/// Why something was not journalled.
+/// An error journalling an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum JournalError {
     #[error("the journal's disk is full")]
@@ -286,7 +296,7 @@ pub(crate) enum JournalError {
 }
 
 impl Journal {
-    /// Journals a piece; in mode `wal` it is durable when what is given back is ready.
+    /// Journals a piece. In mode `wal`, it is durable when the future resolves.
     pub(crate) fn record(
         &self,
         draft: Draft,
@@ -298,7 +308,8 @@ impl Journal {
         }
     }
 
-    /// Journals a message of one piece that nobody looks up by its place: in mode `async` its receipt comes before it is written.
+    /// Journals a single-piece message whose index is not needed. In mode `async`, the receipt may
+    /// be returned before the entry is written.
     pub(crate) fn receipt(
         &self,
         draft: Draft,
@@ -307,7 +318,7 @@ impl Journal {
         async move { Ok(recorded.await?.0) }
     }
 
-    /// Journals pieces in this order, in one commit of mode `wal`: all of them or none.
+    /// Journals pieces atomically and in order, in one commit of mode `wal`.
     pub(crate) fn record_whole(
         &self,
         drafts: Vec<Draft>,
@@ -340,18 +351,20 @@ impl Journal {
         let handed_in = self.clerk.hand_in(submission);
         async move {
             handed_in?;
-            // Where the writer ended there is nobody to acknowledge.
+            // The sender is dropped if the writer has exited.
             recorded.await.unwrap_or(Err(JournalError::Failed))
         }
     }
 
-    /// The keys that sign now: who seals has to use them.
+    /// Returns the current signing keys. Every seal must use them.
     pub(crate) fn signing(&self) -> Arc<NodeKeys> {
         Arc::clone(&self.signing.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// [NKY-5] Has these keys sign from here on. The notes, which are of the node's own, come before all else that they sign;
-    /// where the disk has no room for them, nothing is signed before it has.
+    /// [NKY-5] Switches to these signing keys.
+    ///
+    /// The notes are journalled before anything else that the keys sign. If the disk has no space
+    /// for the notes, nothing is signed until it has.
     pub(crate) fn begin(&self, keys: Arc<NodeKeys>, notes: Vec<Draft>) {
         let notes = notes.into_iter().map(|note| (note.entry(), None, note.hidden)).collect();
         self.clerk.begin(Begin { keys: Some(keys), notes, noted: None });
@@ -364,7 +377,7 @@ impl Journal {
         done.await.unwrap_or(Err(JournalError::Failed))
     }
 
-    /// Reads the message whose pieces these entries are, in ascending order.
+    /// Reads the message made of these entries, which are in ascending order.
     pub(crate) fn read(&self, pieces: &[u64]) -> Result<MessageReader, ReadError> {
         let mut message = MessageReader::new(self.signing().sealers());
         for &index in pieces {
@@ -380,30 +393,31 @@ impl Journal {
         Ok(message)
     }
 
-    /// The time of the newest entry, microseconds since 1970. A clock that is behind it was set back, or ran ahead before.
+    /// Returns the time of the newest entry, in microseconds since 1970. If the clock shows an
+    /// earlier time, it was set back or had run ahead.
     pub(crate) fn last_time(&self) -> u64 {
         self.store.last_time()
     }
 
-    /// Number of the log that is being written.
+    /// Returns the number of the current transparency log.
     pub(crate) fn log_number(&self) -> u32 {
         self.store.log_of(u64::MAX)
     }
 
-    /// What follows the journal entry by entry, in threads and tasks of its own.
+    /// Returns a handle for following the journal from another thread or task.
     pub(crate) fn follow(&self) -> Follower {
         Follower { store: Arc::clone(&self.store), durable: self.durable.clone() }
     }
 
-    /// Waits for the first failure, and says what failed.
+    /// Waits for the first failure, and returns its reason.
     pub(crate) async fn failed(&self) -> String {
         let mut failed = self.failed.clone();
         let writer = async {
             match failed.wait_for(Option::is_some).await.map(|reason| reason.clone()) {
                 Ok(reason) => reason.unwrap_or_default(),
-                // A writer that ends before it was told to has panicked.
-                Err(_ended) if self.clerk.is_open() => "its writer ended".to_owned(),
-                Err(_ended) => std::future::pending().await,
+                // A writer that exits before the journal is closed has panicked.
+                Err(_closed) if self.clerk.is_open() => "the writer thread exited".to_owned(),
+                Err(_closed) => std::future::pending().await,
             }
         };
         tokio::select! {
@@ -412,28 +426,28 @@ impl Journal {
         }
     }
 
-    /// What failed, if something did.
+    /// Returns the reason for the journal's failure, if it has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failed.borrow().clone().or_else(|| self.index_damage.reason())
     }
 
-    /// Whether its disk takes what is written.
+    /// Returns the health of the journal's disk.
     pub(crate) fn condition(&self) -> &Condition {
         &self.condition
     }
 
-    /// The room on its disk.
+    /// Returns the reserved disk space.
     pub(crate) const fn reserve(&self) -> &Reserve {
         &self.reserve
     }
 
-    /// Makes durable what was handed in, and ends.
+    /// Makes all submitted entries durable, and stops the journal's threads.
     pub(crate) fn close(&self) {
         self.clerk.close();
         let threads =
             std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
-            // A thread that panicked said so.
+            // The panic hook has already reported a panic.
             let _panicked = thread.join();
         }
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -446,7 +460,7 @@ impl Drop for Journal {
     }
 }
 
-/// What the writer gets of a draft, and where it says what came of it.
+/// Converts a draft to a submission and the receiver for its result.
 fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver<Acknowledged>) {
     let (reply, recorded) = oneshot::channel();
     let entry = draft.entry();
@@ -466,7 +480,7 @@ fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver
     (submission, recorded)
 }
 
-/// Why a message can't be read back.
+/// An error reading a message from the journal.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ReadError {
@@ -476,7 +490,7 @@ pub(crate) enum ReadError {
     Record(#[from] RecordError),
 }
 
-/// Hides cores and content of a piece under fresh keys.
+/// Encrypts the cores and content of a piece with new random keys.
 pub(crate) fn hide(
     cores: &[u8],
     content: &[u8],
@@ -487,19 +501,19 @@ pub(crate) fn hide(
     Hidden::hide(EncryptionKeys(keys), cores, content, seal)
 }
 
-/// How a journal is kept.
+/// Journal settings.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalConfig {
     pub(crate) folder: PathBuf,
-    /// Bytes of a log file, which is how much is moved at a time.
+    /// Size of a WAL file in bytes. Each WAL file becomes one segment.
     pub(crate) segment_bytes: u64,
-    /// Seconds within which an entry will be under a checkpoint.
+    /// Maximum delay before a checkpoint covers an entry, in seconds.
     pub(crate) merge_delay: u16,
     pub(crate) metrics: JournalMetrics,
-    /// Where the rows go that its entries bring.
+    /// The index to update with the rows of each entry.
     pub(crate) index: Arc<Index>,
     pub(crate) learn: Learn,
 }
 
-/// Says what an entry that was journalled changes in the index, beside what was handed in with it.
+/// Derives index changes from a journalled entry, in addition to those submitted with it.
 pub(crate) type Learn = fn(&Index, u64, &Record) -> io::Result<Vec<Row>>;

@@ -1,4 +1,5 @@
-//! What a node has promised, and what it may promise yet: its journal, the writes that are known, and the room that callers have.
+//! The request pipeline's interface to storage: the journal, the table of known writes, and
+//! callers' quotas.
 
 use std::io;
 use std::sync::Arc;
@@ -17,18 +18,19 @@ use crate::storage::journal::{
 use crate::storage::quota::{Payer, Quota};
 use crate::storage::writes::{self, Claimed, Writes};
 
-/// The journal, and what is known by it.
+/// The journal, together with write deduplication and quotas.
 pub(crate) struct Ledger {
     pub(crate) journal: Arc<Journal>,
     pub(crate) writes: Arc<Writes>,
     quota: Quota,
-    /// Where a log was followed: until then writes may come that were executed and are not known any more. Microseconds since
-    /// 1970.
+    /// Set if this log follows another. Until this time, in microseconds since 1970, a write may
+    /// arrive that was already executed but whose record was lost.
     no_writes_until: Option<u64>,
 }
 
 impl Ledger {
-    /// `no_writes_until` is for a log that follows another, of which some may be lost: microseconds since 1970.
+    /// Creates a ledger. `no_writes_until`, in microseconds since 1970, is for a log that follows
+    /// another whose last entries may be lost.
     pub(crate) const fn new(
         journal: Arc<Journal>,
         writes: Arc<Writes>,
@@ -38,7 +40,7 @@ impl Ledger {
         Self { journal, writes, quota, no_writes_until }
     }
 
-    /// Journals a piece of what a caller asked for, and charges it to its networks.
+    /// Journals a piece of a caller's message, and charges it to the caller's networks.
     pub(crate) async fn record(
         &self,
         payer: &Payer,
@@ -47,7 +49,7 @@ impl Ledger {
         self.charge(payer, draft.size(), self.journal.record(draft)).await
     }
 
-    /// The same for a message of one piece, which nobody looks up by its place.
+    /// Like [`Self::record`], for a single-piece message whose index is not needed.
     pub(crate) fn receipt(
         &self,
         payer: &Payer,
@@ -56,7 +58,7 @@ impl Ledger {
         self.charge(payer, draft.size(), self.journal.receipt(draft))
     }
 
-    /// [JRN-21] What callers of one address add is counted, once it is in the journal.
+    /// [JRN-21] Charges `bytes` to the payer's quota once `recording` has succeeded.
     pub(crate) async fn charge<T>(
         &self,
         payer: &Payer,
@@ -68,7 +70,7 @@ impl Ledger {
         Ok(recorded)
     }
 
-    /// Journals a note of the node's own.
+    /// Journals one of the node's own notes.
     pub(crate) async fn note(
         &self,
         entry_type: EntryType,
@@ -78,14 +80,16 @@ impl Ledger {
         Ok(())
     }
 
-    /// Notes counted refusals, in mode `async`: nothing waits for them.
+    /// Journals a summary of rejected requests. Uses mode `async`, because nothing depends on it.
     pub(crate) async fn note_refusals(&self, text: &str) -> Result<(), RebuildError> {
         let note = Draft::note(EntryType::SUMMARY, text.as_bytes())?;
         self.journal.record(Draft { mode: JournalMode::ASYNC, is_urgent: false, ..note }).await?;
         Ok(())
     }
 
-    /// Seconds to wait with a write whose id may be one that was executed in what was lost, or forgotten while the clock was ahead.
+    /// Returns the seconds that a write must wait if its id may already have been executed. The
+    /// record of that execution may have been lost in a restore, or dropped while the clock was
+    /// ahead.
     pub(crate) fn writes_after(&self, message_id: &[u8; 16], now: u64) -> Option<u64> {
         let wait = |until| writes::wait(until, writes::id_time(message_id), now);
         // Dropped ids are about to be read again, so the client should retry and not give up.
@@ -94,7 +98,7 @@ impl Ledger {
         wait(self.no_writes_until.unwrap_or(0)).max(for_dropped)
     }
 
-    /// That no writes are taken yet, for who runs the node.
+    /// Returns a warning for the operator while writes are rejected.
     pub(crate) fn wait(&self, now: u64) -> Option<String> {
         if let Some(seconds) = writes::wait(self.writes.forgotten(), now, now) {
             return Some(format!(
@@ -107,24 +111,27 @@ impl Ledger {
         Some(format!("the data were restored: no writes are taken for {minutes} minutes more"))
     }
 
-    /// [JRN-21] The refusal of what comes from this payer, where one of its networks added as much to the journal as it may.
+    /// [JRN-21] Returns the error for this payer if one of its networks has used up its journal
+    /// quota.
     pub(crate) fn over_quota(&self, payer: &Payer, now: u64) -> Option<Refusal> {
         self.quota.refusal(payer, now)?;
-        // There may be room again since the last log, and no other is begun while all are refused.
+        // Measure again: space may have been freed since the last WAL rotation, and none happens
+        // while all requests are rejected.
         self.journal.reserve().look();
         self.quota.refusal(payer, now)
     }
 
-    /// Who was refused of late for adding too much, for who runs the node.
+    /// Returns a warning for the operator if a caller recently exceeded its quota.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.quota.trouble()
     }
 
-    /// Ends a message that has no final seal, because a crash came or the disk was full; its entries are given back.
+    /// Closes a message that has no final seal because of a crash or a full disk. Returns all of
+    /// its entries.
     pub(crate) async fn close_message(&self, pieces: &[u64]) -> Result<Vec<u64>, RebuildError> {
         let recorded = loop {
             match self.try_close(pieces).await {
-                // The node's keys were replaced meanwhile.
+                // The node's keys were replaced in the meantime, so retry.
                 Err(RebuildError::Journal(JournalError::OtherKey)) => {}
                 closed => break closed?,
             }
@@ -134,20 +141,22 @@ impl Ledger {
         Ok(closed)
     }
 
-    /// [IDM-2] Ends the writes whose outcome the journal did not take, once it takes something again.
+    /// [IDM-2] Closes the writes whose outcome could not be journalled, once the journal accepts
+    /// entries again.
     pub(crate) async fn close_unclosed(&self) {
         if self.journal.condition().shortage().is_some() {
             return;
         }
         for (claimed, pieces) in self.writes.take_unclosed() {
-            // Those that are left are given back by being dropped, and the next look closes them.
+            // Dropping the remaining claims requeues them for the next call.
             if self.close_write(claimed, &pieces).await.is_err() {
                 return;
             }
         }
     }
 
-    /// [IDM-3] Drops the records of writes whose ids nobody may send any more, and restores those that a wrong clock dropped.
+    /// [IDM-3] Drops the records of writes whose ids have expired, and restores those that a wrong
+    /// clock dropped.
     pub(crate) async fn forget_writes(&self) {
         let (writes, journal) = (Arc::clone(&self.writes), Arc::clone(&self.journal));
         let dropping = tokio::task::spawn_blocking(move || {
@@ -155,18 +164,19 @@ impl Ledger {
             writes.drop_over(clock::now())
         });
         if let Ok(Err(error)) = dropping.await {
-            tracing::warn!(%error, "records of old writes can't be dropped or restored");
+            tracing::warn!(%error, "cannot drop or restore the records of old writes");
         }
     }
 
-    /// [IDM-2] Ends a write that was dispatched and has no outcome, as these entries say: the closed one is its record.
+    /// [IDM-2] Closes a write that was dispatched, as `pieces` record, but has no outcome. The
+    /// closed message becomes the write's record.
     pub(crate) async fn close_write(
         &self,
         claimed: Claimed,
         pieces: &[u64],
     ) -> Result<Vec<u64>, JournalError> {
         let closed = self.close_message(pieces).await;
-        let warn = |error: &_| tracing::warn!(%error, "a write of unknown outcome can't be closed");
+        let warn = |error: &_| tracing::warn!(%error, "cannot close a write of unknown outcome");
         match closed.inspect_err(warn) {
             Ok(closed) => {
                 claimed.settled();
@@ -180,7 +190,8 @@ impl Ledger {
         }
     }
 
-    /// A message may have many pieces: the last one says all that its end needs.
+    /// Appends the closing entry. Reads only the last piece, which has everything needed, because a
+    /// message may have many.
     async fn try_close(&self, pieces: &[u64]) -> Result<u64, RebuildError> {
         let missing = || ReadError::Io(io::ErrorKind::NotFound.into());
         let (begin, last) = pieces.first().copied().zip(pieces.last()).ok_or_else(missing)?;
@@ -204,7 +215,7 @@ impl Ledger {
     }
 }
 
-/// The core of the last layer of a piece, which may be the first of its message.
+/// Returns the core of a piece's last layer. `is_first` is whether the piece starts its message.
 fn last_core(piece: &Record, is_first: bool) -> Result<Core, RecordError> {
     let cores = piece.hidden.cores(&piece.entry.seal).ok_or(RecordError::Erased)?;
     match read_links(cores, u32::from(!is_first))?.pop() {
@@ -213,7 +224,7 @@ fn last_core(piece: &Record, is_first: bool) -> Result<Core, RecordError> {
     }
 }
 
-/// The end of the message that began with the entry `begin` and has this one and this core as its last, sealed by `key`.
+/// Builds the draft that closes this message with a final layer, sealed by `key`.
 fn closing(
     key: PublicKey,
     (last, core): (&Entry, Core),
@@ -247,33 +258,33 @@ fn closing(
     })
 }
 
-/// Why what the journal holds can't be taken up again.
+/// An error rebuilding the node's state from the journal.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RebuildError {
-    /// The journal can't be read.
+    /// The journal cannot be read.
     #[error(transparent)]
     Open(#[from] JournalOpenError),
-    /// What is known of the journal can't be read.
+    /// The index cannot be read.
     #[error("the index: {0}")]
     Index(#[from] io::Error),
-    /// A message can't be read.
+    /// A message cannot be read.
     #[error("a message in the journal: {0}")]
-    #[expect(private_interfaces, reason = "it is shown, not taken apart")]
+    #[expect(private_interfaces, reason = "the source is only displayed")]
     Read(#[from] ReadError),
-    /// An entry can't be written.
+    /// An entry cannot be written.
     #[error("{0}; make room in the data directory")]
-    #[expect(private_interfaces, reason = "it is shown, not taken apart")]
+    #[expect(private_interfaces, reason = "the source is only displayed")]
     Journal(#[from] JournalError),
-    /// A revocation that can't be read.
+    /// A revocation cannot be read.
     #[error(
-        "the journal's revocation {0} can't be read, and what it revoked would be accepted; restore its keys from a backup"
+        "cannot read revocation {0} in the journal, so the revoked credentials would be accepted; restore its keys from a backup"
     )]
     Revocation(Digest),
-    /// No randomness.
+    /// The system provides no random numbers.
     #[error(transparent)]
     Randomness(#[from] entropy::NoEntropy),
-    /// Nothing can be hidden.
+    /// Encryption failed.
     #[error("the crypto library can't encrypt")]
     Encryption(#[from] aws_lc_rs::error::Unspecified),
 }

@@ -1,8 +1,8 @@
-//! The transparency log: the journal's entries as the leaves of one tree, for anybody to audit.
-//! `cmtp-spec/spec/18-log.md`.
+//! The transparency log: a publicly auditable Merkle tree whose leaves are the journal's entries.
+//! See `cmtp-spec/spec/18-log.md`.
 //!
-//! It follows the journal and never goes before it: only what is durable there becomes a leaf. What it signs once it never
-//! contradicts.
+//! The log never runs ahead of the journal: only durable entries become leaves. It never signs a
+//! checkpoint that contradicts an earlier one.
 
 mod cosigners;
 pub(crate) mod edge;
@@ -38,17 +38,18 @@ pub use crate::storage::log::marked::marked_proof;
 pub(crate) use crate::storage::log::marked::marked_tree;
 pub(crate) use crate::storage::log::past::{Past, newest as newest_checkpoint};
 
-/// The log of a node: what is asked of it while its thread lets it grow.
+/// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
+/// thread extends the tree.
 pub(crate) struct Log {
     folder: Folder,
     published: watch::Receiver<Checkpointed>,
     recent: Arc<Mutex<Recent>>,
     running: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
-    /// Whether a caller may be heard who says that there once was more.
+    /// Whether to warn if a caller reports having seen a larger tree.
     hears: AtomicBool,
 }
 
-/// A tree that was signed.
+/// A signed tree head.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpointed {
     pub(crate) size: u64,
@@ -58,29 +59,29 @@ pub(crate) struct Checkpointed {
 }
 
 impl Checkpointed {
-    /// What is signed of a log that has no checkpoint yet.
+    /// Returns the empty tree, for a log that has no checkpoint yet.
     pub(crate) fn nothing() -> Self {
         Self { size: 0, root: EMPTY_HASH, note: "".into() }
     }
 }
 
-/// How a log is kept.
+/// Transparency log settings.
 pub(crate) struct LogConfig<'a> {
-    /// Its number.
+    /// The log's number.
     pub(crate) number: u32,
-    /// The folder of this log, `DATA/log/NUMBER`.
+    /// The log's directory, `DATA/log/NUMBER`.
     pub(crate) folder: &'a Path,
-    /// Time between two checkpoints, at least.
+    /// Minimum time between two checkpoints.
     pub(crate) interval: Duration,
-    /// What the journal has to continue.
+    /// The earlier checkpoints that the journal must be consistent with.
     pub(crate) past: &'a Past,
 }
 
 impl Log {
-    /// Opens the log that the files in a folder hold, or begins one, and lets it grow from then on.
+    /// Opens or creates the log in a directory, and starts its sequencer thread.
     ///
     /// # Errors
-    /// [`LogError`]: the journal is not the one of which the last checkpoint was signed.
+    /// [`LogError`] if the journal does not match the last signed checkpoint.
     pub(crate) fn open(
         config: &LogConfig<'_>,
         signer: NoteSigner,
@@ -116,26 +117,28 @@ impl Log {
         let thread = thread::Builder::new().name("cmtpd-log".to_owned());
         let thread = thread.spawn(move || keeper.run(&stopped))?;
         let running = Mutex::new(Some((stop, thread)));
-        // Of a log that followed another a caller may know the one before, which had more.
+        // If this log follows another, a caller may know the earlier one, which had more entries.
         let hears = AtomicBool::new(config.number == 0);
         Ok(Self { folder, published, recent, running, hears })
     }
 
-    /// The tree that was signed last.
+    /// Returns the latest checkpoint.
     pub(crate) fn checkpoint(&self) -> Checkpointed {
         self.published.borrow().clone()
     }
 
-    /// A caller was shown `size` entries once. Where there are fewer now the data were restored, and only callers know it: the
-    /// operator is told, once.
+    /// Handles a caller's report that it has seen `size` entries.
+    ///
+    /// If the log now has fewer, its data was restored from a backup, which only callers can know.
+    /// Warns the operator once.
     pub(crate) fn heard_of(&self, size: u64) {
         let has = self.checkpoint().size;
         if size > has && self.hears.swap(false, Ordering::Relaxed) {
             tracing::warn!(
                 said = size,
                 has,
-                "a caller says that this log had more entries, and refuses the node; if its data were restored from a backup, start \
-                 it once with --follow-log"
+                "a caller has seen more entries than this log has, and rejects the node; if the data was restored from a backup, \
+                 start the node once with --follow-log"
             );
         }
     }
@@ -146,29 +149,30 @@ impl Log {
         published.wait_for(|it| it.size > size).await.ok().map(|it| it.clone())
     }
 
-    /// The index of a recent entry with this F.
+    /// Returns the index of a recent entry with the seal hash F.
     pub(crate) fn find(&self, seal: &Digest) -> Option<u64> {
         lock(&self.recent).find(seal)
     }
 
-    /// [LOG-9] The proof that entry `index` is in `tree`, reads files.
+    /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
     pub(crate) fn proof(&self, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
         prove(&self.folder, tree, index)
     }
 
-    /// [LOG-7] The proof that `tree` begins with the `old` leaves that it had once; reads files.
+    /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
     pub(crate) fn growth(&self, tree: &Checkpointed, old: u64) -> Result<Growth, LogError> {
         let path = consistency(&self.folder, tree, old)?;
         let checkpoint = SignedCheckpoint::parse(&tree.note)?;
         Ok(Growth { old, path, checkpoint })
     }
 
-    /// Signs what is durable by now, and ends. To be called when the journal was closed.
+    /// Signs a final checkpoint over the durable entries, and stops the thread. Call it after
+    /// closing the journal.
     pub(crate) fn close(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some((stop, thread)) = running {
             drop(stop);
-            // A thread that panicked said so.
+            // The panic hook has already reported a panic.
             let _panicked = thread.join();
         }
     }
@@ -180,7 +184,7 @@ impl Drop for Log {
     }
 }
 
-/// [LOG-9] The proof that entry `index` is in `tree`, by the files of a log.
+/// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the log's tiles.
 fn prove(folder: &Folder, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
     let reader = TileHashReader::new(tree.size, tree.root, folder);
     let path = digests(prove_record(tree.size, index, &reader))?;
@@ -188,14 +192,15 @@ fn prove(folder: &Folder, tree: &Checkpointed, index: u64) -> Result<LogProof, L
     Ok(LogProof { index, path, checkpoint })
 }
 
-/// Reads a checkpoint that this log signed once.
+/// Parses and verifies a checkpoint that this log signed.
 pub(crate) fn read(note: &str, log: &VerifierKey) -> Result<Checkpointed, LogError> {
     let checkpoint = SignedCheckpoint::parse(note)?.verify(log)?;
     let root = tlog::Hash(checkpoint.root.0);
     Ok(Checkpointed { size: checkpoint.size, root, note: note.into() })
 }
 
-/// [LOG-7] The hashes of that proof: none where the earlier tree had no leaf, or as many. Reads files.
+/// [LOG-7] Returns the hashes of a consistency proof from `old` leaves to `tree`. There are none if
+/// `old` is 0 or the size of `tree`. Blocks on the disk.
 fn consistency(folder: &Folder, tree: &Checkpointed, old: u64) -> Result<Vec<Digest>, LogError> {
     if old == 0 || old == tree.size {
         return Ok(Vec::new());
@@ -208,95 +213,96 @@ fn digests(proof: Result<Vec<tlog::Hash>, tlog::Error>) -> Result<Vec<Digest>, L
     Ok(proof.into_iter().map(|hash| Digest(hash.0)).collect())
 }
 
-/// Why the log can't be opened, or does not grow.
+/// An error opening or extending the transparency log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// A file.
+    /// A file cannot be read or written.
     #[error("transparency log: {0}")]
     Io(#[from] io::Error),
-    /// The last checkpoint is not one of this node.
+    /// The last checkpoint was not signed by this node.
     #[error(
-        "transparency log: the last checkpoint is not one that this node signed: {0}; restore log/ from a backup"
+        "transparency log: the last checkpoint was not signed by this node: {0}; restore log/ from a backup"
     )]
     Checkpoint(#[from] CheckpointError),
-    /// The log's key.
+    /// The log's key is unavailable.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
     /// The journal is older than the log.
     #[error(
-        "transparency log: {size} entries were signed and the journal has {entries}: it was restored from a backup, or copied by \
-         other means than `cmtpd backup` while the node ran; start once with --follow-log to begin a new log that says so, or \
-         restore a newer journal"
+        "transparency log: the last checkpoint has size {size}, but the journal has size {entries}: it was restored from a backup, \
+         or copied without `cmtpd backup` while the node ran; start once with --follow-log to start a new log that records this, \
+         or restore a newer journal"
     )]
     Smaller {
-        /// Leaves that were signed.
+        /// Size of the signed tree.
         size: u64,
-        /// Entries of the journal.
+        /// Number of entries in the journal.
         entries: u64,
     },
-    /// The journal is another one.
+    /// The journal does not match the signed tree.
     #[error(
-        "transparency log: the journal's first {size} entries are not those that were signed; restore the data directory from a \
-         newer backup, or start once with --follow-log to begin a new log that says so"
+        "transparency log: the journal does not match the signed checkpoint of size {size}; restore the data directory from a \
+         newer backup, or start once with --follow-log to start a new log that records this"
     )]
     Other {
-        /// Leaves that were signed.
+        /// Size of the signed tree.
         size: u64,
     },
-    /// The log was followed by another, of which the journal knows nothing.
+    /// A newer log exists that the journal has no record of.
     #[error(
-        "transparency log: {who} has a checkpoint of log {number}, and the journal is still at log {current}: it was restored from \
-         a backup; start once with --follow-log to begin a new log that says so, or restore a newer data directory"
+        "transparency log: {who} has a checkpoint of log {number}, but the journal is still at log {current}: it was restored from \
+         a backup; start once with --follow-log to start a new log that records this, or restore a newer data directory"
     )]
     Newer {
-        /// Who knows.
+        /// The holder of the checkpoint: a witness or the data directory.
         who: String,
-        /// The log's number.
+        /// The newer log's number.
         number: u32,
-        /// That of the journal.
+        /// The journal's log number.
         current: u32,
     },
-    /// A witness knows more than the journal.
+    /// A witness has cosigned more entries than the journal has.
     #[error(
-        "transparency log: witness {witness} cosigned {size} entries and the journal has {entries}: it was restored from a backup; \
-         start once with --follow-log to begin a new log that says so, or restore a newer data directory"
+        "transparency log: witness {witness} cosigned size {size}, but the journal has size {entries}: it was restored from a backup; \
+         start once with --follow-log to start a new log that records this, or restore a newer data directory"
     )]
     WitnessAhead {
-        /// The name of its key.
+        /// The name of the witness's key.
         witness: String,
-        /// Leaves that it cosigned.
+        /// Size of the cosigned tree.
         size: u64,
-        /// Entries of the journal.
+        /// Number of entries in the journal.
         entries: u64,
     },
-    /// A witness knows another tree.
+    /// A witness has cosigned a different tree.
     #[error(
-        "transparency log: witness {witness} cosigned {size} entries that are not the journal's first {size}: another copy of this \
-         node went on; stop that one, and start this one once with --follow-log to begin a new log, or restore its data directory"
+        "transparency log: witness {witness} cosigned a tree of size {size} that does not match the journal: another copy of this \
+         node has extended the log; stop that copy and start this node once with --follow-log to start a new log, or restore \
+         that copy's data directory"
     )]
     WitnessOther {
-        /// The name of its key.
+        /// The name of the witness's key.
         witness: String,
-        /// Leaves that it cosigned.
+        /// Size of the cosigned tree.
         size: u64,
     },
-    /// The new tree does not continue the old one.
+    /// The new tree is not consistent with the previous one.
     #[error(
-        "transparency log: a tree of {size} does not continue that of {before}, so it is not signed: {error}"
+        "transparency log: not signing the tree of size {size}, which is inconsistent with the tree of size {before}: {error}"
     )]
     Different {
-        /// Leaves of the new tree.
+        /// Size of the new tree.
         size: u64,
-        /// Leaves of the old one.
+        /// Size of the previous tree.
         before: u64,
-        /// What does not fit.
+        /// A description of the mismatch.
         error: String,
     },
-    /// Tiles that are not of the tree.
+    /// The tiles do not match the tree.
     #[error("transparency log: {error}")]
     Tiles {
-        /// What does not fit.
+        /// A description of the mismatch.
         error: String,
     },
 }

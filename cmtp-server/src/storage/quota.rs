@@ -1,4 +1,4 @@
-//! What callers add to the journal in a day, by the networks of their addresses: `[JRN-21]`.
+//! Daily quotas on the bytes that callers add to the journal, per network. `[JRN-21]`
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,22 +12,23 @@ use crate::refusal::Refusal;
 use crate::share::networks::Network;
 use crate::storage::lock;
 
-/// Counts what each network added, and knows what it may. It asks the disk nothing.
+/// Journal usage and limits per network. Does no I/O.
 #[derive(Debug)]
 pub(crate) struct Quota {
     /// Bytes that one address may add in a day.
     most: u64,
-    /// Where less is free than that, the disk is about to be full, which is said to everybody, whoever filled it.
+    /// Free bytes below which the disk counts as full. All callers then get that error, no matter
+    /// which of them filled it.
     least: u64,
-    /// Bytes that are free on the journal's disk, as of the last look.
+    /// Free bytes on the journal's disk, as last measured.
     free: Arc<AtomicU64>,
     used: Mutex<HashMap<Network, Arc<Mutex<Used>>>>,
-    /// Who was refused last, and why.
+    /// Time and description of the last rejection.
     refused: Mutex<Option<(Instant, String)>>,
 }
 
-/// Who is charged: a caller's address, and once it has journalled something what its networks used, so that a request looks up
-/// nothing.
+/// A caller's address, to which journal usage is charged. After the first charge it caches its
+/// networks' counters, so that a request needs no lookup.
 #[derive(Debug)]
 pub(crate) struct Payer {
     address: IpAddr,
@@ -35,13 +36,13 @@ pub(crate) struct Payer {
 }
 
 impl Payer {
-    /// Nothing was looked up yet.
+    /// Creates a payer with no cached counters.
     pub(crate) const fn new(address: IpAddr) -> Self {
         Self { address, networks: OnceLock::new() }
     }
 }
 
-/// What a network added since its day began, microseconds since 1970.
+/// A network's usage in its current day, which started at `since` (microseconds since 1970).
 #[derive(Clone, Copy, Debug)]
 struct Used {
     bytes: u64,
@@ -53,7 +54,7 @@ impl Quota {
         Self { most, least, free, used: Mutex::default(), refused: Mutex::default() }
     }
 
-    /// The refusal of whatever comes from this payer, where the quota of one of its networks is used up.
+    /// Returns the error for this payer's requests if one of its networks has used up its quota.
     pub(crate) fn refusal(&self, payer: &Payer, now: u64) -> Option<Refusal> {
         let (detail, seconds) = match payer.networks.get() {
             Some(networks) => self.over(networks.iter().map(|used| Some(*lock(used))), now),
@@ -68,13 +69,14 @@ impl Quota {
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 
-    /// Why one of these networks may add no more, and for how many seconds; the narrowest comes first.
+    /// Finds the first network that is over its quota, and returns the reason and the seconds to
+    /// wait. `networks` is ordered from narrowest to widest.
     fn over(
         &self,
         networks: impl Iterator<Item = Option<Used>>,
         now: u64,
     ) -> Option<(&'static str, u64)> {
-        // [JRN-21] Not more than stays free for others.
+        // [JRN-21] A network may not add more than remains free for others.
         let free = Some(self.free.load(Ordering::Relaxed)).filter(|&free| free >= self.least);
         let widths = (0..).map(|wider| limits::WIDER_NETWORK.saturating_pow(wider));
         networks.zip(widths).find_map(|(used, width)| {
@@ -82,19 +84,19 @@ impl Quota {
             if used.bytes > self.most.saturating_mul(width) {
                 return Some((TOO_MUCH, (used.since + DAY - now).div_ceil(SECOND)));
             }
-            // There may be more room at any time.
+            // Space may be freed at any time.
             free.is_some_and(|free| used.bytes > free).then_some((NO_ROOM, LOOK_AGAIN))
         })
     }
 
-    /// Who was refused of late, for who runs the node.
+    /// Returns a warning for the operator about the last rejection, if it was recent.
     pub(crate) fn trouble(&self) -> Option<String> {
         let refused = lock(&self.refused);
         let (at, why) = refused.as_ref()?;
         (at.elapsed() < LATE).then(|| format!("refused in the last minute, {why}"))
     }
 
-    /// Counts what was journalled for a payer.
+    /// Charges journalled bytes to a payer.
     pub(crate) fn count(&self, payer: &Payer, bytes: usize, now: u64) {
         for used in payer.networks.get_or_init(|| self.networks(payer.address, now)) {
             let mut used = lock(used);
@@ -122,12 +124,13 @@ impl Quota {
 
 impl Used {
     const fn is_over(self, now: u64) -> bool {
-        // It began in the future where the clock was set back since.
+        // The start is in the future if the clock was set back.
         now >= self.since + DAY || now + DAY <= self.since
     }
 }
 
-/// Forgets those whose day is over; where there are too many still, those that added least. One that a connection counts on stays.
+/// Evicts networks whose day is over. If there are still too many, evicts those that added the
+/// least. Counters that a connection holds are never evicted.
 fn forget_some(all: &mut HashMap<Network, Arc<Mutex<Used>>>, now: u64) {
     let is_held = |used: &Arc<Mutex<Used>>| Arc::strong_count(used) > 1;
     all.retain(|_, used| is_held(used) || !lock(used).is_over(now));
@@ -139,9 +142,9 @@ fn forget_some(all: &mut HashMap<Network, Arc<Mutex<Used>>>, now: u64) {
 
 const SECOND: u64 = 1_000_000;
 const DAY: u64 = 24 * 60 * 60 * SECOND;
-/// Seconds until a refusal for want of room may be none any more.
+/// Seconds after which to retry a request that was rejected for lack of disk space.
 const LOOK_AGAIN: u64 = 60;
-/// For how long a refusal is told.
+/// Duration for which a rejection is reported to the operator.
 const LATE: Duration = Duration::from_secs(60);
 const TOO_MUCH: &str = "this network added as much to the node's journal as it may in a day (address-journal-max under [limits])";
 const NO_ROOM: &str =
@@ -175,7 +178,7 @@ mod tests {
         assert_eq!(refusal.retry_after, Some(LOOK_AGAIN));
         assert!(quota.trouble().unwrap().contains("callers from 192.0.2.1: this network added"));
         assert!(may("192.0.2.1", DAY));
-        // A full disk is nobody's in particular: the journal refuses them all.
+        // A full disk is not blamed on one network. The journal rejects all of them.
         free.store(0, Ordering::Relaxed);
         assert!(may("192.0.2.1", 0));
     }

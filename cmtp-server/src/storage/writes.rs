@@ -1,6 +1,7 @@
-//! What writes are known: the same bytes are executed once. `cmtp-spec/spec/14-idempotency.md`.
+//! Write deduplication: the same request is executed only once. See
+//! `cmtp-spec/spec/14-idempotency.md`.
 //!
-//! Those that are executed now are in memory, those that the journal holds in the index.
+//! Writes in flight are tracked in memory. Journalled writes are tracked in the index.
 
 mod recall;
 mod rows;
@@ -23,40 +24,40 @@ use crate::storage::lock;
 use crate::storage::writes::rows::Known;
 pub(crate) use crate::storage::writes::rows::{forgotten, forgotten_row, id_of, rows, unfinished};
 
-/// A write is known by its caller and its message id.
+/// The identity of a write: its caller and its message id.
 type Id = (PublicKey, [u8; 16]);
 
-/// The writes of the last id windows.
+/// The table of writes from the most recent id windows.
 #[derive(Debug)]
 pub(crate) struct Writes {
     index: Arc<Index>,
     running: Mutex<Running>,
-    /// Writes that may be executed at a time.
+    /// Maximum number of writes in flight.
     max: u64,
-    /// Makes the hashes by which erased writes are known.
+    /// The key for the hashes that identify erased writes.
     secret: hmac::Key,
-    /// The latest time of an id whose record was dropped, microseconds since 1970. A clock that ran ahead drops some that may
-    /// still be sent.
+    /// The latest time of an id whose record was dropped, in microseconds since 1970. A clock that
+    /// ran ahead drops ids that may still be sent.
     forgotten: AtomicU64,
-    /// The last record that was dropped: what stands before it in the index needs no second look.
+    /// Key of the last dropped record. Earlier keys need not be scanned again.
     dropped: Mutex<Vec<u8>>,
     /// The last attempt to restore dropped records.
     recalled: Mutex<Option<recall::Attempt>>,
 }
 
-/// Writes that the journal has no outcome of.
+/// Writes that have no outcome in the journal.
 #[derive(Debug, Default)]
 struct Running {
     writes: HashMap<Id, Write>,
     holders: Holders,
-    /// Writes that were dispatched and whose outcome the journal did not take, with their entries.
+    /// Dispatched writes whose outcome could not be journalled, with their entries.
     unclosed: HashMap<Id, Vec<u64>>,
 }
 
 #[derive(Clone, Debug)]
 struct Write {
     origin: Digest,
-    /// Where it came from.
+    /// The caller's address.
     address: IpAddr,
     state: Progress,
 }
@@ -64,44 +65,47 @@ struct Write {
 #[derive(Clone, Debug)]
 enum Progress {
     Running(watch::Receiver<()>),
-    /// It was dispatched, as these entries say, and what came of it could not be recorded.
+    /// The write was dispatched, as these entries record, but its outcome could not be journalled.
     Unknown(Vec<u64>),
 }
 
-/// What is known of a write that came in.
+/// The result of claiming the id of an incoming write.
 #[derive(Debug)]
 pub(crate) enum Claim {
-    /// Nothing: it is to be executed, and the id is taken until the claim is dropped.
+    /// The write is new and should be executed. The id is held until the claim is dropped.
     Fresh(Claimed),
-    /// The id belongs to other bytes.
+    /// The id belongs to a different request.
     Other,
-    /// It is being executed; the receiver wakes when it is not any more.
+    /// The write is in flight. The receiver wakes when it no longer is.
     Running(watch::Receiver<()>),
-    /// Its answer is recorded in these entries.
+    /// The write's response is recorded in these entries.
     Recorded(Vec<u64>),
-    /// It was erased.
+    /// The write was erased.
     Erased,
-    /// It was dispatched, as these entries say, and has no outcome: the claim is there to record one.
+    /// The write was dispatched, as these entries record, but has no outcome. The holder of the
+    /// claim should record one.
     Unknown(Claimed, Vec<u64>),
-    /// There is no room for another of this caller, or from there.
+    /// This caller or address has no capacity left for another write.
     Full,
 }
 
-/// An id that is taken. Dropped without more it is free again, `[IDM-5]`, unless the journal holds the write.
+/// A claim on a write's id. Dropping it frees the id (`[IDM-5]`), unless the write is in the
+/// journal.
 #[derive(Debug)]
 pub(crate) struct Claimed {
     writes: Arc<Writes>,
-    /// `None` where it has no record.
+    /// `None` for a write that gets no record.
     id: Option<Id>,
     dispatched: Option<Vec<u64>>,
     _running: watch::Sender<()>,
 }
 
 impl Writes {
-    /// Those that `index` has. Erased ones are known by hashes under `secret`; `max` may be executed at a time.
+    /// Opens the table stored in `index`. Erased writes are identified by hashes keyed with
+    /// `secret`. At most `max` writes may be in flight.
     ///
     /// # Errors
-    /// What the system says of the index.
+    /// If the index cannot be read.
     pub(crate) fn open(index: Arc<Index>, secret: &[u8; 32], max: u64) -> io::Result<Self> {
         let forgotten = AtomicU64::new(rows::forgotten(&index)?);
         let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
@@ -112,7 +116,7 @@ impl Writes {
     /// Claims the id of a write from `address` whose origin hashes to `origin`.
     ///
     /// # Errors
-    /// What the system says of the index.
+    /// If the index cannot be read.
     pub(crate) fn claim(
         self: &Arc<Self>,
         (caller, address): (PublicKey, IpAddr),
@@ -129,7 +133,7 @@ impl Writes {
             let mut known = self.running();
             if let Some(write) = known.writes.get_mut(&id) {
                 return Ok(match &write.state {
-                    // [IDM-1] A write with a known id and another L_0 MUST be refused with 422.
+                    // [IDM-1] A write with a known id and a different L_0 is rejected with 422.
                     _ if write.origin != origin => Claim::Other,
                     Progress::Running(running) => Claim::Running(running.clone()),
                     Progress::Unknown(pieces) => {
@@ -140,17 +144,17 @@ impl Writes {
                     }
                 });
             }
-            // [IDM-4] Nobody has more in hand than are left free.
+            // [IDM-4] No caller may hold more slots than remain free.
             let free = self.max.saturating_sub(known.writes.len() as u64);
             let has_room = known.holders.allow((caller, Some(address)), free);
             known.insert(id, Write { origin, address, state: Progress::Running(running) });
             (claimed(None), has_room)
         };
-        // Nobody else executes it from here on, so that what the index says now holds.
+        // No other task can execute this write now, so the index lookup cannot become stale.
         self.recorded(claimed, (caller, message_id), origin, has_room)
     }
 
-    /// What the index says of a write that is claimed, and is free again where that is dropped.
+    /// Looks up a claimed write in the index. The claim is released unless the result contains it.
     fn recorded(
         &self,
         mut claimed: Claimed,
@@ -179,7 +183,8 @@ impl Writes {
         })
     }
 
-    /// Takes the writes whose outcome the journal did not take, for who records one now.
+    /// Claims the writes whose outcome could not be journalled, so that the caller can record one
+    /// now.
     pub(crate) fn take_unclosed(self: &Arc<Self>) -> Vec<(Claimed, Vec<u64>)> {
         let mut known = self.running();
         let unclosed = std::mem::take(&mut known.unclosed);
@@ -194,16 +199,17 @@ impl Writes {
         unclosed.into_iter().map(take).collect()
     }
 
-    /// [IDM-7] For what may be done twice without harm: it is done without a record.
+    /// [IDM-7] Returns a claim without a record, for a write that is safe to repeat.
     pub(crate) fn unrecorded(self: &Arc<Self>) -> Claimed {
         let (writes, (_running, _)) = (Arc::clone(self), watch::channel(()));
         Claimed { writes, id: None, dispatched: None, _running }
     }
 
-    /// Drops records of writes whose ids nobody may send any more, a second's worth at most; reads the index.
+    /// Drops the records of writes whose ids have expired, at most one second's worth per call.
+    /// Reads the index.
     ///
     /// # Errors
-    /// What the system says.
+    /// If the index cannot be read.
     pub(crate) fn drop_over(&self, now: u64) -> io::Result<()> {
         let mut dropped = lock(&self.dropped);
         for _ in 0..PAGES {
@@ -219,12 +225,14 @@ impl Writes {
         Ok(())
     }
 
-    /// Up to which id's time a write may have been executed that is not known any more.
+    /// Returns the latest id time for which a write may have been executed but no longer has a
+    /// record.
     pub(crate) fn forgotten(&self) -> u64 {
         self.forgotten.load(Ordering::Acquire)
     }
 
-    /// What is noted of a write that is erased: the hash of its caller and id, and that of these and L_0.
+    /// Returns the hashes that identify an erased write: one of its caller and id, and one of those
+    /// and L_0.
     pub(crate) fn hashes(
         &self,
         caller: &PublicKey,
@@ -242,12 +250,14 @@ impl Writes {
 }
 
 impl Claimed {
-    /// The write is about to be given to a service: from here on its id is not free again by itself.
+    /// Marks the write as about to be sent to a service. From now on, dropping the claim does not
+    /// free the id.
     pub(crate) fn dispatched(&mut self, intent: Vec<u64>) {
         self.dispatched = Some(intent);
     }
 
-    /// The journal has what came of the write, or nobody can record it any more: from here on the index says what is known.
+    /// Releases the claim after the outcome was journalled, or if it can never be. From now on, the
+    /// index is authoritative.
     pub(crate) fn settled(mut self) {
         self.dispatched = None;
     }
@@ -264,7 +274,7 @@ impl Drop for Claimed {
                 }
                 known.unclosed.insert(id, pieces);
             }
-            // [IDM-5] A refusal MUST NOT claim an id.
+            // [IDM-5] A rejected request does not claim its id.
             None => known.remove(&id),
         }
     }
@@ -283,29 +293,32 @@ impl Running {
     }
 }
 
-/// The time in a message id, microseconds since 1970.
+/// Returns the time in a message id, in microseconds since 1970.
 pub(crate) fn id_time(message_id: &[u8; 16]) -> u64 {
     let mut milliseconds = [0; 8];
     milliseconds[2..].copy_from_slice(&message_id[..6]);
     u64::from_be_bytes(milliseconds).saturating_mul(1000)
 }
 
-/// [LOG-19] Seconds until a write may be served, where records of writes were lost that may have had an id of a time up to
-/// `until`; all times in microseconds since 1970. A caller's clock may be ahead of the node's or behind it.
+/// [LOG-19] Returns the seconds until a write may be served, given that records were lost for ids
+/// with times up to `until`.
+///
+/// All times are in microseconds since 1970. The caller's clock may be ahead of the node's or
+/// behind it.
 pub(crate) fn wait(until: u64, id_time: u64, now: u64) -> Option<u64> {
     let earlier = id_time.min(now);
     (earlier <= until).then(|| (until - earlier).div_ceil(1_000_000).max(1))
 }
 
-/// [IDM-3] Records of writes are kept longer than the id window: until the node would refuse the id, and an hour of
-/// clock corrections beyond.
+/// [IDM-3] Returns the time at which a write's record expires. Records outlast the id window: they
+/// are stored until the node would reject the id, plus an hour for clock corrections.
 pub(crate) fn expiry(message_id: &[u8; 16]) -> u64 {
     id_time(message_id).saturating_add(KEPT)
 }
 
-/// Microseconds for which a record is kept after its id's time.
+/// Lifetime of a record after its id's time, in microseconds.
 const KEPT: u64 = 2 * limits::ID_WINDOW * 1_000_000;
-/// Records that are dropped at a time, and how many times in a second: more than a node can make.
+/// Records dropped per page, and pages per second. The product is more than a node can create.
 const PAGE: usize = 1 << 12;
 const PAGES: usize = 16;
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::doors::http::server::{Bounds, serve};
 use crate::witness::{Refused, Witness};
 
-/// Answers logs, and who asks what was seen of them.
+/// A witness's HTTP server. It cosigns checkpoints for logs, and serves the latest ones to anyone.
 #[derive(Debug)]
 pub struct WitnessHttp {
     listener: TcpListener,
@@ -31,20 +31,20 @@ impl WitnessHttp {
     /// Binds the TCP address.
     ///
     /// # Errors
-    /// What the system says.
+    /// If the address cannot be bound.
     pub async fn bind(witness: Arc<Witness>, listen: SocketAddr) -> io::Result<Self> {
         Ok(Self { listener: TcpListener::bind(listen).await?, witness })
     }
 
-    /// The address that was bound.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// What the system says.
+    /// If the system cannot report the socket's address.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Serves until the process ends.
+    /// Serves requests until the process exits.
     pub async fn run(self) -> Infallible {
         let pages = Router::new()
             .route("/add-checkpoint", post(add_checkpoint))
@@ -55,7 +55,7 @@ impl WitnessHttp {
 }
 
 async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Body) -> Response {
-    // The bound holds while it is read, and so does the time.
+    // Both the size limit and the timeout apply while the body is read.
     let body = match timeout(READ, to_bytes(body, BODY_MAX)).await {
         Ok(Ok(body)) => body,
         Ok(Err(_too_long)) => return StatusCode::PAYLOAD_TOO_LARGE.into_response(),
@@ -65,7 +65,7 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Body) -> Resp
         return (StatusCode::BAD_REQUEST, "not text\n").into_response();
     };
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    // It waits for the disk, and ends also where nobody waits for its answer any more.
+    // This blocks on the disk, and runs to completion even if the client disconnects.
     let judged = spawn_blocking(move || witness.add_checkpoint(&body, since.as_secs())).await;
     match judged {
         Ok(Ok(line)) => (StatusCode::OK, line).into_response(),
@@ -92,7 +92,7 @@ async fn checkpoint(State(witness): State<Arc<Witness>>, Path(log): Path<String>
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
         let status = match &self {
-            // Only a size, so that the log can send the proof from there.
+            // Send only the size, so that the log can send a proof from there.
             Self::OtherSize { known } => {
                 let size = [(header::CONTENT_TYPE, SIZE)];
                 return (StatusCode::CONFLICT, size, format!("{known}\n")).into_response();
@@ -103,11 +103,11 @@ impl IntoResponse for Refused {
             Self::UnknownLog => StatusCode::NOT_FOUND,
             Self::NotTrusted(_) => StatusCode::FORBIDDEN,
             Self::Inconsistent(error) => {
-                tracing::warn!(%error, "a log asked for a cosignature that would contradict the last one");
+                tracing::warn!(%error, "a log requested a cosignature that would contradict the last one");
                 StatusCode::UNPROCESSABLE_ENTITY
             }
             Self::Io(error) => {
-                tracing::error!(%error, "the witness can't remember, so it signs nothing");
+                tracing::error!(%error, "the witness cannot store checkpoints, so it signs none");
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };
@@ -115,9 +115,9 @@ impl IntoResponse for Refused {
     }
 }
 
-/// `old`, 63 hashes and the checkpoint.
+/// Maximum body size: the `old` line, 63 hashes and the checkpoint.
 const BODY_MAX: usize = 64 * 45 + 32 + SignedCheckpoint::FOREIGN_MAX;
-/// For a body of a few kilobytes.
+/// Timeout for reading a body of a few kilobytes.
 const READ: Duration = Duration::from_secs(10);
 const TEXT: &str = "text/plain; charset=utf-8";
 const SIZE: &str = "text/x.tlog.size";

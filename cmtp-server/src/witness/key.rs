@@ -11,15 +11,16 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::witness::{KIND, WitnessError, default_name, write};
 
-/// The key, under a name.
+/// A witness's named signing key.
 #[derive(Debug)]
 pub struct WitnessKey(NoteSigner);
 
 impl WitnessKey {
-    /// Reads the key in `data`, and makes one where there is none. Without a name it gets one of its own.
+    /// Loads the key in `data`, or creates it if there is none. Without `name`, the name is derived
+    /// from the key.
     ///
     /// # Errors
-    /// [`WitnessError`] names the file, or says what a name may be.
+    /// [`WitnessError`] if the file is unusable or the name is invalid.
     pub fn load_or_create(data: &Path, name: Option<&str>) -> Result<Self, WitnessError> {
         let path = data.join(FILE);
         let io = |source| WitnessError::Io { path: path.clone(), source };
@@ -30,7 +31,7 @@ impl WitnessKey {
                 fs::create_dir_all(data).map_err(io)?;
                 let text = format!("{HEADER}{}\n", HEXLOWER_PERMISSIVE.encode(&seed));
                 match write(&path, &text, Existing::Keep) {
-                    // Whoever is second takes the other's key.
+                    // If two processes race, the second one uses the key of the first.
                     Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                     written => written.map_err(io)?,
                 }
@@ -44,7 +45,7 @@ impl WitnessKey {
         Ok(Self(NoteSigner::new(name, KIND, key)?))
     }
 
-    /// What signs.
+    /// Converts the key to a signer.
     pub fn into_signer(self) -> NoteSigner {
         self.0
     }

@@ -1,4 +1,5 @@
-//! What a witness saw of a log: on the disk, and only then in an answer.
+//! Durable storage of a witness's checkpoints. A checkpoint is on disk before any response depends
+//! on it.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
@@ -12,18 +13,18 @@ use cmtp_codec::log::{Checkpoint, CheckpointError, SignedCheckpoint};
 use crate::storage::log::CHECKPOINT;
 use crate::witness::{Refused, WitnessError, write};
 
-/// The last checkpoint of one log that was cosigned; in a file that is served as it is.
+/// The last cosigned checkpoint of one log, in a file that is served unchanged.
 #[derive(Debug)]
 pub(crate) struct Remembered {
     file: PathBuf,
-    /// What is known of a log of which nothing is.
+    /// The empty tree, which is used until the first checkpoint.
     nothing: Checkpoint,
     last: Mutex<Option<SignedCheckpoint>>,
 }
 
 impl Remembered {
-    /// Reads what a folder holds of the log with this origin, as far as `recognize` knows it again, and makes the folder where
-    /// there is none.
+    /// Loads the stored checkpoint of the log with this origin, and verifies it with `recognize`.
+    /// Creates the directory if it does not exist.
     pub(crate) fn open(
         folder: PathBuf,
         origin: String,
@@ -49,12 +50,13 @@ impl Remembered {
         Ok(Self { file, nothing, last: Mutex::new(last) })
     }
 
-    /// The note that was remembered last.
+    /// Returns the last stored note.
     pub(crate) fn note(&self) -> Option<String> {
         self.last().as_ref().map(|last| last.note().to_owned())
     }
 
-    /// Lets `judge` see what is known, remembers the note that it gives, and only then gives its answer.
+    /// Passes the known checkpoint to `verify`, and stores the note that it returns. Returns its
+    /// response only after that.
     pub(crate) fn replace<T>(
         &self,
         judge: impl FnOnce(&Checkpoint) -> Result<(SignedCheckpoint, T), Refused>,
@@ -68,12 +70,12 @@ impl Remembered {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<SignedCheckpoint>> {
-        // It is replaced as a whole, and after the disk.
+        // Poisoning is harmless: the value is replaced in one step, after the disk write.
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// That one process alone uses a folder.
+/// An exclusive lock on a data directory.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,

@@ -1,4 +1,4 @@
-//! The index's file, and up to where it holds the journal.
+//! The index file, and the journal position that it covers.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -21,30 +21,31 @@ use crate::storage::index::checksums::{Checksummed, Damage, PAGE};
 use crate::storage::index::layered::Change;
 use crate::storage::index::{Changes, Kept, Seals};
 
-/// The file, which one thread writes.
+/// The index file. Only one thread writes to it.
 pub(super) struct RowsFile {
     path: PathBuf,
-    /// `None` where it could not be opened again.
+    /// `None` if the database could not be reopened.
     database: Option<Database>,
     /// The file, after [`Self::unlink`] removed its name.
     unlinked: Option<File>,
     pub(super) damage: Damage,
 }
 
-/// The rows of the file as they stood at one moment.
+/// A consistent read-only view of the file's rows.
 pub(super) struct Snapshot(ReadOnlyTable<&'static [u8], (u64, &'static [u8])>);
 
-/// Up to where the file holds the journal.
+/// The journal position up to which the file is current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     /// The number of entries.
     pub(super) next: u64,
-    /// F of the last of them.
+    /// The seal hash F of the last of them.
     pub(super) seal: Digest,
 }
 
 impl RowsFile {
-    /// Opens the file, or makes it anew where it is damaged or does not belong to this journal; says how many entries it holds.
+    /// Opens the file, and returns the number of entries that it covers. Replaces it with an empty
+    /// one if it is damaged or belongs to another journal.
     pub(super) fn open(path: &Path, seals: &Seals) -> io::Result<(Self, u64)> {
         let begun = Instant::now();
         let reason = match Self::read(path, Damage::default()) {
@@ -56,11 +57,11 @@ impl RowsFile {
                 }
                 "it does not belong to this journal".to_owned()
             }
-            // A file that can't be read now may be whole.
+            // After an OS error, the file may still be intact.
             Err(error) if error.raw_os_error().is_some() => return Err(error),
             Err(error) => error.to_string(),
         };
-        tracing::warn!(path = %path.display(), reason, "the index is made anew from the journal");
+        tracing::warn!(path = %path.display(), reason, "rebuilding the index from the journal");
         fs::remove_file(path)?;
         Self::read(path, Damage::default()).map(|(file, _)| (file, 0))
     }
@@ -68,7 +69,7 @@ impl RowsFile {
     /// Opens or creates the file, and verifies all of it. Damage that happens later is reported to `damage`.
     pub(super) fn read(path: &Path, damage: Damage) -> io::Result<(Self, Option<Position>)> {
         let mut options = OpenOptions::new();
-        // Its rows are in clear.
+        // The rows are not encrypted.
         let file =
             options.create(true).truncate(false).read(true).write(true).mode(0o600).open(path)?;
         read_ahead(&file)?;
@@ -78,11 +79,11 @@ impl RowsFile {
         Ok((file, position))
     }
 
-    /// Makes the tables where there are none, and says up to where they hold the journal.
+    /// Creates the tables if they are missing, and returns the stored journal position.
     fn begin(&self) -> Result<Option<Position>, redb::Error> {
         let mut write = self.database()?.begin_write()?;
         write.set_two_phase_commit(true);
-        // Those of other formats hold up to where nobody knows any more.
+        // Delete tables of other formats. Their journal position is no longer known.
         let tables: Vec<_> = write.list_tables()?.collect();
         for table in
             tables.into_iter().filter(|it| ![ROWS.name(), POSITION.name()].contains(&it.name()))
@@ -99,13 +100,14 @@ impl RowsFile {
         Ok(position)
     }
 
-    /// Writes changes, and up to where the journal is held with them: both or neither.
+    /// Atomically writes changes and the journal position that they bring the file to.
     pub(super) fn write(&self, changes: &Changes, position: Position) -> io::Result<()> {
         self.has_room(changes)?;
         sound(|| {
             let mut write = self.database()?.begin_write()?;
             write.set_durability(Durability::Immediate)?;
-            // [ERA-9] Otherwise redb takes a damaged commit for a torn one, and falls back to rows that may have been erased.
+            // [ERA-9] Otherwise redb mistakes a damaged commit for a torn one, and falls back to
+            // rows that may have been erased.
             write.set_two_phase_commit(true);
             {
                 let mut rows = write.open_table(ROWS)?;
@@ -123,7 +125,8 @@ impl RowsFile {
         })
     }
 
-    /// Opens it again: after an error of the disk it gives and takes nothing more. It held `next` entries.
+    /// Reopens the database, which rejects all reads and writes after an I/O error. It must still
+    /// cover `next` entries.
     pub(super) fn reopen(&mut self, next: u64) -> io::Result<()> {
         drop(self.database.take());
         if let Some(file) = &self.unlinked {
@@ -133,7 +136,7 @@ impl RowsFile {
         }
         let (file, position) = Self::read(&self.path, self.damage.clone())?;
         if position.map_or(0, |it| it.next) < next {
-            // Rows that are missing now would be missed for ever, were it written on.
+            // Writing more to this file would lose the missing rows permanently.
             fs::remove_file(&self.path)?;
             return Err(io::Error::new(ErrorKind::NotFound, "its file was replaced"));
         }
@@ -152,7 +155,7 @@ impl RowsFile {
             };
             fs::remove_file(&self.path)?;
             self.unlinked = Some(file);
-            tracing::warn!(path = %self.path.display(), "the index holds erased names and cannot be rewritten; removed it until there is room");
+            tracing::warn!(path = %self.path.display(), "the index holds erased names and cannot be rewritten; removed it until there is disk space");
         }
         sync_folder(&self.path)
     }
@@ -161,7 +164,7 @@ impl RowsFile {
         &self.path
     }
 
-    /// Gives another file its place; the one of before stays open for who still reads it.
+    /// Replaces the file with `new`. Returns the old one, which stays open for remaining readers.
     pub(super) fn replace(&mut self, mut new: Self) -> io::Result<Self> {
         if self.unlinked.is_none() {
             // If someone else removed the file, it is not trusted, nor is its copy.
@@ -169,9 +172,9 @@ impl RowsFile {
         }
         fs::rename(&new.path, &self.path)?;
         new.path.clone_from(&self.path);
-        // What is written from now on stands in the new one alone.
+        // Later writes go only to the new file, so its name must be durable.
         if let Err(error) = sync_folder(&self.path) {
-            tracing::warn!(%error, "the folder of the index can't be synced");
+            tracing::warn!(%error, "cannot sync the directory of the index");
         }
         Ok(std::mem::replace(self, new))
     }
@@ -180,19 +183,19 @@ impl RowsFile {
         self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
     }
 
-    /// Whether the file has lost its name, so that a new one is needed.
+    /// Returns whether the file was unlinked, so that a new one is needed.
     pub(super) const fn is_unlinked(&self) -> bool {
         self.unlinked.is_some()
     }
 
-    /// Sees to it that the disk does not get full while it is written.
+    /// Checks that writing `changes` will not fill the disk.
     fn has_room(&self, changes: &Changes) -> io::Result<()> {
         let (disk, file) = match &self.unlinked {
             Some(file) => (rustix::fs::fstatvfs(file)?, file.metadata()?),
             None => (rustix::fs::statvfs(&self.path)?, fs::metadata(&self.path)?),
         };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        // Each row may stand in a page of its own, which is written anew.
+        // In the worst case, each row is on its own page, which has to be rewritten.
         let pages = file.len().min(changes.len() as u64 * PAGE as u64);
         let row = |(key, kept): (&Vec<u8>, &Option<Kept>)| {
             key.len() + kept.as_ref().map_or(0, |kept| kept.value.len())
@@ -214,7 +217,7 @@ impl Snapshot {
         sound(|| Ok(self.0.get(key)?.map(|row| kept(row.value()))))
     }
 
-    /// The greatest of `keys` that has a row.
+    /// Returns the greatest key in `keys` that has a row.
     pub(super) fn last(&self, keys: &Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
         sound(|| {
             let row = self.0.range(keys.clone())?.next_back().transpose()?;
@@ -222,7 +225,7 @@ impl Snapshot {
         })
     }
 
-    /// Rows whose keys are in `keys`, ascending.
+    /// Iterates in ascending order over the rows whose keys are in `keys`.
     pub(super) fn range(
         &self,
         keys: &Range<&[u8]>,
@@ -259,7 +262,7 @@ pub(super) fn read_ahead(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs the folder that holds `path`.
+/// Syncs the parent directory of `path`.
 pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
@@ -268,7 +271,8 @@ fn kept((entry, value): (u64, &[u8])) -> Kept {
     Kept { entry, value: value.to_vec() }
 }
 
-/// Works on the file; where it is damaged redb may panic, which is an error like others here.
+/// Runs a database operation. redb may panic on a damaged file, so a panic is converted to an
+/// error.
 fn sound<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(done)) => Ok(done),
@@ -281,12 +285,13 @@ fn sound<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
     }
 }
 
-/// A row of the index, and the entry that made it. The number is that of the rows' format: files with another are made anew.
+/// Maps a key to the entry that wrote it and its value. The number in the name is the row format.
+/// Files with another format are rebuilt.
 const ROWS: TableDefinition<'_, &[u8], (u64, &[u8])> = TableDefinition::new("rows 2");
 const POSITION: TableDefinition<'_, (), (u64, [u8; 32])> = TableDefinition::new("position 2");
-/// Bytes of the file that are kept in memory.
+/// Size of the page cache in bytes.
 const CACHE: usize = 64 << 20;
 /// Bytes of one read-ahead request. Linux cuts a larger one down to the device's limit.
 const READ_AHEAD: u64 = 128 << 10;
-/// What is left to others on the disk.
+/// Bytes of disk space to leave free for other writers.
 const ROOM: u64 = 4 << 20;

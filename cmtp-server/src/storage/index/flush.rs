@@ -1,4 +1,4 @@
-//! The thread that writes to the index's file what came last.
+//! The background thread that writes recent changes to the index file.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,18 +11,19 @@ use crate::storage::index::file::{Position, RowsFile};
 use crate::storage::index::scrub::{Scrub, WANTED};
 use crate::storage::index::{Changes, Seals, View, read, write};
 
-/// When rows are written.
+/// Thresholds for writing rows to the file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
-    /// Rows in memory of which a part is made. While one is written twice as many may come, and then who brings more waits.
+    /// Number of rows in memory that triggers a write. During a write, up to twice as many may
+    /// accumulate before updates block.
     pub(super) rows: usize,
-    /// Whatever there is, so that a start never has to read more than this much of the journal.
+    /// Maximum time between writes. Bounds how much of the journal a start has to replay.
     pub(super) every: Duration,
 }
 
 impl Default for Pace {
-    /// A start has to read what no part has: 20,000 writes of two rows each at most, which takes it less than a second. Of smaller
-    /// parts each would cost more in syncs than in rows.
+    /// Startup replays what the file lacks: at most 20,000 writes of two rows each, which takes
+    /// less than a second. Smaller batches would spend more time on syncs than on rows.
     fn default() -> Self {
         Self { rows: 10_000, every: Duration::from_secs(2) }
     }
@@ -36,10 +37,10 @@ struct Waiter {
     done: mpsc::Sender<io::Result<()>>,
 }
 
-/// The thread; dropped, it writes all that there is and ends.
+/// A handle to the flush thread. Dropping it writes all pending rows and stops the thread.
 #[derive(Debug)]
 pub(super) struct Flusher {
-    /// Has no room: who sends waits until the part before is written.
+    /// A rendezvous channel: a send blocks until the previous batch is written.
     full: Option<SyncSender<Option<Waiter>>>,
     thread: Option<JoinHandle<()>>,
     rows: AtomicUsize,
@@ -62,29 +63,31 @@ impl Flusher {
         Self { full: Some(full), thread: Some(thread), rows: pace.rows.into(), pace }
     }
 
-    /// Whether parts may be large: each writes most pages of a large file anew, however few rows it has.
+    /// Enables or disables large batches. Every batch rewrites most pages of a large file, however
+    /// few rows it has.
     pub(super) fn in_bulk(&self, is_bulk: bool) {
         self.rows.store(self.pace.rows * if is_bulk { BULK } else { 1 }, Ordering::Relaxed);
     }
 
-    /// So many rows are in memory.
+    /// Starts a write if enough `rows` are in memory.
     pub(super) fn merged(&self, rows: usize) {
         let part = self.rows.load(Ordering::Relaxed);
         if rows >= 2 * part {
             self.flush();
         } else if rows >= part {
-            // While a part is written this one waits for the next rows.
+            // If a batch is being written, the next update tries again.
             let _busy = self.full.as_ref().map(|full| full.try_send(None));
         }
     }
 
-    /// Has all that there is written; comes back once that has begun, and all before it is done.
+    /// Requests a write of all pending rows. Returns once it has started and all earlier writes are
+    /// done.
     pub(super) fn flush(&self) {
-        // A thread that panicked said so; the rows are in memory then.
+        // If the thread has panicked, that was already reported, and the rows stay in memory.
         let _ended = self.full.as_ref().map(|full| full.send(None));
     }
 
-    /// Has all that there is written, and waits until it is, or can't be.
+    /// Writes all pending rows, and waits until that succeeds or fails.
     pub(super) fn keep(&self) {
         // The thread logs a failed write and retries it.
         let _retried = self.wait(false);
@@ -114,14 +117,15 @@ struct Writing {
     view: Arc<RwLock<View>>,
     file: RowsFile,
     seals: Box<Seals>,
-    /// The number of entries that the file holds.
+    /// The number of entries that the file covers.
     written: u64,
-    /// When it could not be written.
+    /// Time of the last write, if it failed.
     failed: Option<Instant>,
     scrub: Option<Scrub>,
-    /// The file of before the last one, until the next look.
+    /// The file that the last rewrite replaced. It stays open until the next check.
     replaced: Option<RowsFile>,
-    /// When to look next whether a new file is wanted: erasures that come together share one.
+    /// Time of the next check for a requested rewrite. Erasures that are close together share one
+    /// rewrite.
     look: Instant,
 }
 
@@ -147,7 +151,7 @@ impl Writing {
                 let _gone = done.send(if must_unlink { self.file.unlink() } else { Ok(()) });
             }
             if let Err(error) = self.scrub(pace) {
-                tracing::warn!(%error, "the index can't be rewritten; will retry");
+                tracing::warn!(%error, "cannot rewrite the index; will retry");
                 if let Err(error) = self.file.unlink() {
                     tracing::warn!(%error, "the index may have erased names in free pages");
                 }
@@ -156,7 +160,7 @@ impl Writing {
         }
     }
 
-    /// Goes on with a new file, where one is wanted.
+    /// Starts or continues a rewrite of the file, if one was requested.
     fn scrub(&mut self, pace: Pace) -> io::Result<()> {
         let Some(rows) = read(&self.view).file.clone() else { return Ok(()) };
         let mut scrub = match self.scrub.take() {
@@ -185,18 +189,19 @@ impl Writing {
         self.replaced = Some(self.file.replace(scrub.file)?);
         self.look = Instant::now() + pace.every;
         write(&self.view).file = Some(snapshot);
-        tracing::info!("the index was written anew: nothing that was erased before is left in it");
+        tracing::info!("rewrote the index; no erased data remains in it");
         Ok(())
     }
 
-    /// Behind so many entries, 1 at least.
+    /// Returns the journal position after `next` entries. `next` must be at least 1.
     fn position(&self, next: u64) -> io::Result<Position> {
         let last = next.saturating_sub(1);
         let missing = || io::Error::new(ErrorKind::NotFound, format!("no entry {last}"));
         Ok(Position { next, seal: (self.seals)(last)?.ok_or_else(missing)? })
     }
 
-    /// Writes what is in memory; where that fails it stays there, and is written with what comes next.
+    /// Writes the changes in memory. If that fails, they stay in memory and are written with the
+    /// next batch.
     fn write(&mut self) {
         let Err(error) = self.try_write() else {
             self.failed = None;
@@ -204,16 +209,17 @@ impl Writing {
         };
         self.scrub = None;
         if self.failed.replace(Instant::now()).is_none() {
-            tracing::warn!(%error, "the index can't be written yet, what it lacks stays in memory; tried again");
+            tracing::warn!(%error, "cannot write the index; holding its changes in memory and retrying");
         }
-        // The file was not touched, and on a full disk it could not be opened again.
+        // The space check failed, so the file is untouched. On a full disk it could not be
+        // reopened.
         if error.kind() == ErrorKind::StorageFull && error.raw_os_error().is_none() {
             return;
         }
         let reopened = self.file.reopen(self.written).and_then(|()| self.file.snapshot());
         match reopened {
             Ok(snapshot) => write(&self.view).file = Some(Arc::new(snapshot)),
-            Err(error) => tracing::debug!(%error, "the index can't be opened again"),
+            Err(error) => tracing::debug!(%error, "cannot reopen the index"),
         }
     }
 
@@ -225,7 +231,7 @@ impl Writing {
         }
         let (position, scrub) = (self.position(next)?, self.scrub.take());
         self.file.write(&changes, position)?;
-        // One that misses a part is begun again.
+        // A rewrite that misses a batch is restarted.
         self.scrub = scrub.filter(|scrub| scrub.file.write(&changes, position).is_ok());
         let snapshot = Arc::new(self.file.snapshot()?);
         self.written = next;
@@ -234,7 +240,7 @@ impl Writing {
             view.file = Some(snapshot);
             std::mem::take(&mut view.frozen)
         };
-        // Nobody has to wait until so many rows are given back.
+        // Free the rows outside the lock, so that readers don't wait for it.
         drop((written, changes));
         Ok(())
     }
@@ -245,15 +251,16 @@ impl Writing {
         if view.frozen.is_empty() {
             view.frozen = Arc::new(fresh);
         } else {
-            // It could not be written the last time.
+            // The previous write failed.
             Arc::make_mut(&mut view.frozen).extend(fresh);
         }
         (Arc::clone(&view.frozen), view.next)
     }
 }
 
-/// After it could not be written.
+/// Delay before a failed write is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 const SCRUB_AGAIN: Duration = Duration::from_secs(60);
-/// Times the usual part: with the one that is being written, some 100 MB at most.
+/// Batch size multiplier for bulk loading. Including the batch being written, it uses at most about
+/// 100 MB.
 const BULK: usize = 15;

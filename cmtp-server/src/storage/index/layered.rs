@@ -1,14 +1,14 @@
-//! Rows of several layers, seen as one.
+//! A merged view of layers of rows.
 
 use std::cmp::Ordering;
 use std::io;
 
 use crate::storage::index::Kept;
 
-/// A row, or that there is none any more.
+/// A key with its value, or with `None` if the row was removed.
 pub(super) type Change = (Vec<u8>, Option<Kept>);
 
-/// Two ascending sequences as one, in which a row of `over` hides the one with the same key in `under`.
+/// Merges two ascending sequences. A row in `over` hides the row with the same key in `under`.
 pub(super) fn layered(
     over: impl Iterator<Item = Change>,
     under: impl Iterator<Item = io::Result<Change>>,

@@ -1,6 +1,8 @@
-//! A new file for the index after an erasure: removed rows stay readable in the free pages of the old one.
+//! Rewriting of the index file after an erasure, because removed rows stay readable in its free
+//! pages.
 //!
-//! It is filled a part at a time while the old one serves, and takes what is written meanwhile, too.
+//! The new file is filled in batches while the old one serves reads. It also receives the changes
+//! that are written in the meantime.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -8,10 +10,11 @@ use std::{fs, io};
 use crate::storage::index::Changes;
 use crate::storage::index::file::{Position, RowsFile, Snapshot};
 
-/// The new file; dropped before it has its name, it is removed.
+/// A rewrite in progress. The new file is removed if this is dropped before the file has its final
+/// name.
 pub(super) struct Scrub {
     pub(super) file: RowsFile,
-    /// The key from which on rows are still to be copied.
+    /// The first key that is still to be copied.
     from: Vec<u8>,
     _unfinished: Unfinished,
 }
@@ -27,12 +30,12 @@ impl Scrub {
         Ok(Self { file, from: Vec::new(), _unfinished: unfinished })
     }
 
-    /// Removes what a crash left.
+    /// Removes the file of a rewrite that a crash interrupted.
     pub(super) fn remove_leftover(index: &Path) {
         drop(Unfinished(index.with_file_name(NAME)));
     }
 
-    /// Copies so many more rows, and says whether these were the last.
+    /// Copies up to `rows` more rows. Returns `true` once all are copied.
     pub(super) fn copy(
         &mut self,
         old: &Snapshot,
@@ -55,7 +58,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// The row that asks for it, also of the next start. It stands behind all others, and is not copied.
+/// Key of the row that requests a rewrite, also across a restart. It sorts after all other keys and
+/// is not copied.
 pub(super) const WANTED: &[u8] = &[u8::MAX];
-/// Backups leave out what is called so.
+/// Name of the temporary file. Backups skip files with this name.
 const NAME: &str = ".cmtp-index";

@@ -6,10 +6,11 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// What never happened in the test: rows are written when their number says so.
+/// An interval that never elapses in a test, so that only the row count triggers a write.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// Entries of a journal: their seals differ with `life`, as those of one that was restored and went on do.
+/// The seals of a journal. They differ by `life`, as those of a journal that was restored and then
+/// extended do.
 fn seals(life: u8, entries: u64) -> Box<Seals> {
     Box::new(move |entry| Ok((entry < entries).then(|| seal(life, entry))))
 }
@@ -22,7 +23,7 @@ fn open(path: &Path, seals: Box<Seals>) -> Index {
     Index::with_pace(path, seals, Pace { rows: 500, every: NEVER }).unwrap()
 }
 
-/// Changes that are the same each time: of few enough keys that many are changed again, or removed.
+/// Deterministic changes over few enough keys that many are overwritten or removed.
 fn changes(entry: u64) -> Vec<(u64, Row)> {
     let random = |salt: u8| {
         let Digest(bytes) = seal(salt, entry);
@@ -53,7 +54,7 @@ fn merge(index: &Index, entries: Range<u64>) {
 fn flush(index: &Index) {
     let flusher = index.flusher.as_ref().unwrap();
     flusher.flush();
-    // The second begins when the first is done.
+    // The second flush starts only when the first is done.
     flusher.flush();
 }
 
@@ -75,7 +76,7 @@ fn it_is_what_a_map_would_be() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("index");
     let (index, in_memory) = (open(&path, seals(0, u64::MAX)), Index::default());
-    // Parts are written meanwhile, so that rows stand in memory, on their way, and in the file.
+    // Batches are written concurrently, so rows are in memory, being written, and in the file.
     for begin in (0..6_000).step_by(1_500) {
         merge(&index, begin..begin + 1_500);
         assert_holds(&index, begin + 1_500);
@@ -84,7 +85,7 @@ fn it_is_what_a_map_would_be() {
     assert_holds(&in_memory, 6_000);
     drop(index);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    // Who closes it lacks nothing at the next start.
+    // After a clean close, the next start has nothing to replay.
     assert_holds(&open(&path, seals(0, 6_000)), 6_000);
 }
 
@@ -96,7 +97,8 @@ fn what_the_file_lacks_does_not_grow_with_what_there_is() {
         let row = Row { key: entry.to_be_bytes().to_vec(), value: Some(vec![7]) };
         index.merge([(entry, row)], entry + 1);
         let view = read(&index.view);
-        // Twice a part on its way, and as much behind it: that is what a start reads of the journal, and what is in memory.
+        // At most two batches are being written and two are waiting. That bounds both replay and
+        // memory.
         assert!(view.fresh.len() + view.frozen.len() <= 4 * 500, "{entry}");
     }
 }
@@ -109,7 +111,7 @@ fn after_a_kill_it_goes_on_from_what_was_written() {
     merge(&index, 0..700);
     flush(&index);
     merge(&index, 700..900);
-    // As the file stands when the process is gone at once.
+    // Copy the file as a killed process would leave it.
     fs::copy(&path, &killed).unwrap();
     let index = open(&killed, seals(0, 900));
     assert_holds(&index, 700);
@@ -142,7 +144,7 @@ fn one_that_is_damaged_is_made_anew() {
 fn one_of_another_journal_or_ahead_of_it_is_made_anew() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("index");
-    // A backup of the journal has fewer entries; one that went on has others.
+    // A restored journal has fewer entries, or different ones if it was extended since.
     for other in [seals(0, 999), seals(1, 2_000), seals(0, 0)] {
         let index = open(&path, seals(0, u64::MAX));
         merge(&index, index.next()..1_000);
@@ -289,5 +291,5 @@ fn the_check_reads_a_file_in_any_state_and_leaves_it_alone() {
     assert!(matches!(check(), IndexCheck::Sound { .. }));
 }
 
-/// Entries behind the index of [`images`].
+/// Number of entries that the index of [`images`] covers.
 const ENTRIES: u64 = 300;

@@ -1,4 +1,4 @@
-//! One commit of a file, read where it stands.
+//! Positioned read of a single commit.
 
 use std::fs::File;
 use std::io;
@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 use cmtp_codec::journal::{ALIGN, PREFIX, body_length, framed};
 
-/// Reads the body of the commit that begins at `at`, and says where the next one would begin.
+/// Reads the body of the commit at byte `at`. Also returns the offset of the next commit.
 pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
     let damaged =
         || io::Error::new(io::ErrorKind::InvalidData, "a commit of the journal is damaged");
@@ -15,7 +15,7 @@ pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
     file.read_exact_at(&mut prefix, at)?;
     let length = body_length(&prefix).ok_or_else(damaged)?;
     let size = PREFIX as u64 + u64::from(length);
-    // A length beyond the file is damage, and no reason to make room for it.
+    // A length past the end of the file is corrupt. Don't allocate for it.
     if at + size > file.metadata()?.len() {
         return Err(damaged());
     }

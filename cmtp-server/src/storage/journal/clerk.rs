@@ -1,11 +1,13 @@
-//! Gathers what exchanges hand in while a turn of the runtime lasts, and hands it to the writer as one batch.
+//! Batching of journal submissions. Everything submitted during one turn of the runtime goes to the
+//! writer as one batch.
 //!
-//! What is of mode `async` is signed here, and its receipts leave before the writer has it: chapter 13 calls that mode "journalled
-//! after the answer". All that decides about its commit, which are time, keys and room, is known here in the order in which the
-//! writer gets it.
+//! Entries of mode `async` are signed here, and their receipts are released before the writer has
+//! written them. Chapter 13 of the specification defines that mode as journalling after the
+//! response. The batcher knows everything that such a commit depends on (time, keys and free space)
+//! in the order in which the writer receives it.
 //!
-//! A thread that is woken for each entry, and that wakes an exchange for each, costs more than the entries: so both ways
-//! what belongs together goes together.
+//! Waking the writer for each entry, and an exchange for each result, costs more than the entries
+//! themselves. Both directions are therefore batched.
 
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,65 +24,66 @@ use crate::storage::journal::signer::Signer;
 use crate::storage::journal::writer::Submission;
 use crate::storage::journal::{Acknowledged, JournalError};
 
-/// What goes to the writer together.
+/// A group of submissions sent to the writer together.
 pub(crate) struct Batch {
-    /// What was signed already; it is written first.
+    /// A commit that the batcher has already signed. It is written first.
     pub(crate) signed: Option<Commit>,
     pub(crate) submissions: Vec<Submission>,
-    /// Where it says what came of them.
+    /// The channel for the results of `submissions`.
     pub(crate) settled: UnboundedSender<Vec<Settled>>,
     pub(crate) errand: Option<Errand>,
-    /// [JRN-8] When it was passed on: not before any that was earlier.
+    /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
     pub(crate) time: u64,
-    /// Bytes that were passed on up to its end, since the journal was opened.
+    /// Total bytes sent to the writer since the journal was opened, including this batch.
     pub(crate) passed: u64,
-    /// How many times up to its end something changed that is signed, or that signs: other keys, another log.
+    /// Number of changes of the signing keys or the transparency log, including this batch.
     pub(crate) changes: u64,
 }
 
-/// What else the writer is to do, after what was handed in before.
+/// An action for the writer to take after all earlier submissions.
 pub(crate) enum Errand {
     Move(Moving),
     Begin(Begin),
 }
 
-/// Other keys sign from here on, and the journal notes so first.
+/// A switch to other signing keys. The journal records it before the keys sign anything else.
 pub(crate) struct Begin {
-    /// `None`: those that sign already.
+    /// The new keys, or `None` to continue with the current ones.
     pub(crate) keys: Option<Arc<NodeKeys>>,
     pub(crate) notes: Vec<Note>,
-    /// Where it is to be noted at once, and not with what comes next: who waits for that.
+    /// If set, the notes are committed immediately, not with the next commit, and the result is
+    /// sent here.
     pub(crate) noted: Option<oneshot::Sender<Result<(), JournalError>>>,
 }
 
-/// An entry of the node's own.
+/// A record before its commit gives it an index and a time.
 pub(crate) type Note = (Entry, Option<u64>, Hidden);
 
-/// Somebody waits until the log that holds an entry was moved, and is no log any more.
+/// A request to move the WAL file that holds `entry` to a segment, and to report completion.
 pub(crate) struct Moving {
     pub(crate) entry: u64,
     pub(crate) moved: oneshot::Sender<()>,
 }
 
-/// What became of a submission, and who waits for it.
+/// The result of a submission, and the channel to send it to.
 pub(crate) struct Settled {
     pub(crate) reply: oneshot::Sender<Acknowledged>,
     pub(crate) result: Acknowledged,
 }
 
-/// What the desk signs by itself with.
+/// Permission for the batcher to sign entries ahead of the writer.
 ///
-/// The writer lends it, and takes it back where the journal failed. Where it is not there the writer signs, which notes what has
-/// to be noted first, makes room, or says why there is none.
+/// The writer grants it, and revokes it if the journal fails. Without a lease the writer signs,
+/// after it has committed pending notes and allocated space, or it reports why there is no space.
 pub(crate) struct Ahead {
     pub(crate) signer: Signer,
-    /// The log that is written has room for what is passed on up to here, counted as [`Batch::passed`].
+    /// The current WAL file has space up to this value of [`Progress::bytes`].
     pub(crate) until: u64,
-    /// As [`Batch::changes`].
+    /// The value of [`Progress::epoch`] for which the lease is valid.
     pub(crate) changes: u64,
 }
 
-/// The desk where exchanges hand in.
+/// The queue that collects submissions into batches.
 pub(crate) struct Clerk {
     desk: Mutex<Desk>,
     handed_in: Notify,
@@ -98,7 +101,7 @@ struct Desk {
 }
 
 impl Clerk {
-    /// `last_time` is that of the newest entry.
+    /// Creates a batcher. `last_time` is the time of the journal's newest entry.
     pub(crate) fn new(
         writer: Sender<Batch>,
         settled: UnboundedSender<Vec<Settled>>,
@@ -110,7 +113,7 @@ impl Clerk {
         Self { desk: Mutex::new(desk), handed_in: Notify::new() }
     }
 
-    /// Takes a submission; `Err` once the journal is closed.
+    /// Queues a submission. Fails once the journal is closed.
     pub(crate) fn hand_in(&self, submission: Submission) -> Result<(), JournalError> {
         let mut desk = self.desk();
         if desk.writer.is_none() {
@@ -120,26 +123,27 @@ impl Clerk {
         desk.waiting.push(submission);
         match desk.waiting.len() {
             1 => self.handed_in.notify_one(),
-            // The writer begins with these while the others come.
+            // Let the writer start on these while more arrive.
             waiting if waiting >= many => drop(desk.pass_on(None)),
             _ => {}
         }
         Ok(())
     }
 
-    /// Takes submissions that are journalled in this order, all of them or none; `Err` once the journal is closed.
+    /// Queues submissions to be journalled atomically and in order. Fails once the journal is
+    /// closed.
     pub(crate) fn hand_in_whole(&self, submissions: Vec<Submission>) -> Result<(), JournalError> {
         let mut desk = self.desk();
         desk.waiting.extend(submissions);
-        // Whoever handed them in waits for nothing else.
+        // The submitter has already batched them, so don't wait for more.
         if desk.pass_on(None) { Ok(()) } else { Err(JournalError::Failed) }
     }
 
-    /// Passes on what is handed in, until the journal is closed.
+    /// Flushes the queue whenever it has submissions, until the journal is closed.
     pub(crate) async fn run(&self) {
         loop {
             self.handed_in.notified().await;
-            // All that is ready in this turn of the runtime hands in before this goes on.
+            // Let every task that is ready in this turn of the runtime submit first.
             tokio::task::yield_now().await;
             if !self.desk().pass_on(None) {
                 return;
@@ -147,17 +151,17 @@ impl Clerk {
         }
     }
 
-    /// Has the log moved that holds an entry; where nobody does it any more the sender is dropped.
+    /// Asks the writer to move a WAL file. The request's sender is dropped if the writer is gone.
     pub(crate) fn have_moved(&self, moving: Moving) {
         self.desk().pass_on(Some(Errand::Move(moving)));
     }
 
-    /// Has other keys sign; where nobody writes any more the sender is dropped.
+    /// Asks the writer to switch keys. The request's sender is dropped if the writer is gone.
     pub(crate) fn begin(&self, begin: Begin) {
         self.desk().pass_on(Some(Errand::Begin(begin)));
     }
 
-    /// Passes on what was handed in, and takes no more.
+    /// Flushes the queue, and rejects further submissions.
     pub(crate) fn close(&self) {
         let mut desk = self.desk();
         desk.pass_on(None);
@@ -165,15 +169,16 @@ impl Clerk {
         self.handed_in.notify_one();
     }
 
-    /// Lends the desk what it signs with, or takes it back.
+    /// Grants or revokes the signing lease.
     pub(crate) fn sign_ahead(&self, ahead: Option<Ahead>) {
         let mut desk = self.desk();
-        // Other keys may be on their way to the writer, who lends it anew once they are noted.
+        // New keys may be on their way to the writer. It grants another lease once it has
+        // journalled them.
         let changes = desk.changes;
         desk.ahead = ahead.filter(|ahead| ahead.changes == changes);
     }
 
-    /// Whether the journal is still open.
+    /// Returns whether the journal is still open.
     pub(crate) fn is_open(&self) -> bool {
         self.desk().writer.is_some()
     }
@@ -184,7 +189,8 @@ impl Clerk {
 }
 
 impl Desk {
-    /// Passes on what waits; `false` where there is no writer any more, and who waits is told so by the drop.
+    /// Sends the queued submissions to the writer. Returns `false` if the writer is gone. The
+    /// submissions are then dropped, which wakes their submitters with an error.
     fn pass_on(&mut self, errand: Option<Errand>) -> bool {
         let Some(writer) = &self.writer else {
             self.waiting.clear();
@@ -199,11 +205,12 @@ impl Desk {
         let ahead = self.ahead.as_ref().filter(|ahead| self.passed <= ahead.until);
         let (signed, told) =
             ahead.and_then(|ahead| sign(&ahead.signer, self.time, &mut self.waiting)).unzip();
-        // The desk keeps its room for the next turn.
+        // Drain, so that the queue retains its capacity for the next turn.
         let submissions: Vec<_> = self.waiting.drain(..).collect();
         let opens = |it: &Submission| it.entry.entry_type == EntryType::OPENED;
         if matches!(errand, Some(Errand::Begin(_))) || submissions.iter().any(opens) {
-            // [NKY-5] [LOG-19] What comes behind it is signed by other keys once they are noted, or is of another log.
+            // [NKY-5] [LOG-19] Later entries belong to another log, or are signed by new keys once
+            // those are journalled.
             self.ahead = None;
             self.changes += 1;
         }
@@ -214,13 +221,14 @@ impl Desk {
             self.writer = None;
             return false;
         }
-        // Not before the writer has it: a node that is closed writes all that it answered.
+        // Release receipts only after the batch is sent, so that a clean shutdown writes every
+        // entry that the node responded to.
         told.into_iter().flatten().for_each(Settled::tell);
         true
     }
 }
 
-/// Takes what may go ahead of the writer out of those that wait, and signs it.
+/// Removes the submissions that may be signed ahead from `waiting`, and signs them as one commit.
 fn sign(
     signer: &Signer,
     time: u64,
@@ -244,31 +252,34 @@ fn sign(
 
 impl Settled {
     fn tell(self) {
-        // Who does not wait any more finds it in the journal.
+        // If the submitter is gone, the entry is still in the journal.
         let _gone = self.reply.send(self.result);
     }
 }
 
-/// Tells those who wait what became of what they handed in; ends when clerk and writer are gone.
+/// Delivers results to submitters. Returns when the batcher and the writer are gone.
 pub(crate) async fn tell(mut settled: UnboundedReceiver<Vec<Settled>>) {
     while let Some(batch) = settled.recv().await {
         for (number, settled) in (1..).zip(batch) {
             settled.tell();
             if number % FEW == 0 {
-                // Their answers leave while the others are told, so that the caller, too, has something to do.
+                // Let these responses go out now, so that callers can work while the rest are
+                // delivered.
                 tokio::task::yield_now().await;
             }
         }
     }
 }
 
-/// Submissions that are a batch though the turn goes on: half of what a busy caller has under way, so that signing the
-/// first half and serving the second overlap. Less would cost the caller more signatures to verify.
+/// Queue length that triggers a flush before the turn ends.
+///
+/// This is half of what a busy caller has in flight, so signing the first half overlaps with
+/// serving the second. A smaller value would give the caller more signatures to verify.
 const MANY: usize = 32;
-/// The same where a sync follows, which costs more than a signature: of 16, 32, 64, 128 and no bound the fastest at 256 in
-/// flight.
+/// Like [`MANY`], for batches that need a sync, which costs more than a signature. With 256
+/// requests in flight, 64 was faster than 16, 32, 128 and no limit.
 const MANY_SYNCED: usize = 64;
-/// Answers that leave together: a few datagrams.
+/// Number of results delivered between yields. Their responses fill a few datagrams.
 const FEW: usize = 16;
 
 #[cfg(test)]
@@ -300,7 +311,8 @@ mod tests {
         Some(Ahead { signer, until, changes })
     }
 
-    /// Hands in an exchange and has it passed on; what its caller is told by then, and what the writer gets.
+    /// Submits one exchange and flushes. Returns the submitter's result so far, and the batch for
+    /// the writer.
     fn pass(
         (clerk, batches): &(Clerk, Receiver<Batch>),
         submission: impl FnOnce(Submission) -> Submission,
@@ -328,7 +340,7 @@ mod tests {
     #[test]
     fn a_receipt_in_mode_async_waits_for_no_disk() {
         let desk = clerk();
-        // Not before the writer said that there is room, and by which keys.
+        // Nothing is signed ahead until the writer grants a lease.
         let (told, batch) = pass(&desk, |usual| usual);
         assert!(told.is_none() && batch.signed.is_none() && batch.submissions.len() == 1);
         desk.0.sign_ahead(ahead(1 << 20, 0));
@@ -337,9 +349,10 @@ mod tests {
         let commit = batch.signed.unwrap();
         let entry = commit.pieces[0].entry;
         receipt.verify(&keys(7).layer_key().public(), &entry).unwrap();
-        // [JRN-8] Nor before what the journal holds, whatever the clock says.
+        // [JRN-8] The time is never before that of the newest entry, whatever the clock says.
         assert_eq!((index, commit.time, entry.time), (None, LATE, LATE));
-        // What has to be durable or found again, and what another key sealed, is the writer's.
+        // The writer signs entries that need a sync or an index, that continue a message, or that
+        // another key sealed.
         let others: [fn(Submission) -> Submission; 4] = [
             |usual| Submission { mode: JournalMode::WAL, ..usual },
             |usual| Submission { needs_index: true, ..usual },
@@ -368,7 +381,7 @@ mod tests {
         desk.0.sign_ahead(ahead(1 << 20, 0));
         desk.0.begin(Begin { keys: Some(keys(8)), notes: Vec::new(), noted: None });
         assert_eq!(desk.1.try_recv().unwrap().changes, 1);
-        // The writer did not see them yet when it lent this.
+        // The writer granted this lease before it saw the new keys.
         desk.0.sign_ahead(ahead(1 << 20, 0));
         assert!(pass(&desk, |usual| usual).1.signed.is_none());
         desk.0.sign_ahead(ahead(1 << 20, 1));

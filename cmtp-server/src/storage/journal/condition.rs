@@ -1,18 +1,18 @@
-//! Whether the journal's disk takes what is written: told by the writer, read by everybody.
+//! Health of the journal's disk. The writer updates it, and any thread can read it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::storage::journal::JournalError;
 
-/// What the writer last knew.
+/// The state of the disk as the writer last saw it.
 #[derive(Debug)]
 pub(crate) struct Condition {
     is_full: AtomicBool,
     lacks_descriptors: AtomicBool,
-    /// What the writer's times count from.
+    /// The reference point for `busy_since`.
     opened: Instant,
-    /// Since when the writer is at what came in, milliseconds after `opened`; [`IDLE`] where it waits for more.
+    /// Start of the writer's current work, in milliseconds after `opened`, or [`IDLE`].
     at_work_since: AtomicU64,
 }
 
@@ -28,34 +28,34 @@ impl Default for Condition {
 }
 
 impl Condition {
-    /// The writer takes up something.
+    /// Marks the writer as busy.
     pub(super) fn works(&self) {
         self.at_work_since.store(self.now(), Ordering::Relaxed);
     }
 
-    /// The writer is done with all that came.
+    /// Marks the writer as idle.
     pub(super) fn rests(&self) {
         self.at_work_since.store(IDLE, Ordering::Relaxed);
     }
 
-    /// Something is missing; whether that is new.
+    /// Records a shortage. Returns `true` if it is new.
     pub(super) fn lacks(&self, short: JournalError) -> bool {
         !self.of(short).swap(true, Ordering::Relaxed)
     }
 
-    /// It is there; whether it was missing before.
+    /// Clears a shortage. Returns `true` if it was set.
     pub(super) fn has(&self, short: JournalError) -> bool {
-        // A look costs less than a change, and there is one for each commit.
+        // This runs for every commit, and a load is cheaper than a swap.
         self.of(short).load(Ordering::Relaxed) && self.of(short).swap(false, Ordering::Relaxed)
     }
 
-    /// What is missing, if anything is.
+    /// Returns the current shortage, if any.
     pub(crate) fn shortage(&self) -> Option<JournalError> {
         let shortages = [JournalError::Full, JournalError::NoDescriptor];
         shortages.into_iter().find(|&it| self.of(it).load(Ordering::Relaxed))
     }
 
-    /// For how long the disk has not taken what it was given, where that is no usual time.
+    /// Returns how long the writer has been blocked on the disk, if that is unusually long.
     pub(crate) fn stall(&self) -> Option<Duration> {
         let since = self.at_work_since.load(Ordering::Relaxed);
         let stall = Duration::from_millis(self.now().checked_sub(since)?);
@@ -76,5 +76,5 @@ impl Condition {
 
 /// Later than any time.
 const IDLE: u64 = u64::MAX;
-/// Longer than a disk takes that has much to do.
+/// Stall threshold: longer than even a busy disk takes.
 const STALL: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use crate::storage::journal::Journal;
 use crate::storage::journal::clerk::Moving;
 
 impl Journal {
-    /// The piece of the entry `index`.
+    /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
         self.store.piece(index)
     }
@@ -46,7 +46,7 @@ impl Journal {
         Ok(keyed)
     }
 
-    /// Destroys the keys of entries that were moved, in ascending order.
+    /// Destroys the keys of these entries, which must be in segments and in ascending order.
     pub(crate) fn destroy_moved(&self, pieces: &[u64], degree: Degree) -> Result<(), DestroyError> {
         let mut files = BTreeMap::<u64, Vec<u64>>::new();
         for &index in pieces {
@@ -62,7 +62,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Ends the log that holds an entry, and waits until it was moved.
+    /// Finishes the WAL file that holds `entry`, and waits until it has been moved to a segment.
     pub(crate) async fn have_moved(&self, entry: u64) -> Result<(), DestroyError> {
         let (moved, is_moved) = oneshot::channel();
         self.clerk.have_moved(Moving { entry, moved });
@@ -72,7 +72,7 @@ impl Journal {
         }
     }
 
-    /// Shows each entry with its index.
+    /// Calls `visit` for every entry and its index.
     pub(crate) fn each_entry(&self, mut show: impl FnMut(u64, Entry)) -> io::Result<()> {
         self.store.each_entry(|index, bytes| {
             if let Some(entry) = Entry::from_bytes(bytes) {
@@ -82,7 +82,7 @@ impl Journal {
     }
 }
 
-/// Caller and L_0 of a message that begins with this piece.
+/// Returns the caller and the origin hash L_0 of the message that starts with this piece.
 pub(crate) fn caller_and_origin(piece: &Record) -> Option<(PublicKey, Digest)> {
     let cores = piece.hidden.cores(&piece.entry.seal)?;
     match read_links(cores, 0).ok()?.first()? {
@@ -91,10 +91,10 @@ pub(crate) fn caller_and_origin(piece: &Record) -> Option<(PublicKey, Digest)> {
     }
 }
 
-/// A message that is noted as erased and whose keys may stand: a crash may have come before they were destroyed.
+/// A message that has an erasure note, but whose keys may still exist because of a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
-    /// The entry that tells of it.
+    /// Index of the erasure note.
     pub(crate) noted: u64,
     /// The message's entries.
     pub(crate) pieces: Vec<u64>,
@@ -102,19 +102,19 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// What the note of an erasure changes in the index: it stands there until the keys are destroyed.
+    /// Returns the index row for an erasure note. The row stays until the keys are destroyed.
     pub(crate) fn row(at: u64, erasure: &Erasure, degree: Degree) -> Row {
         let pieces = erasure.pieces.iter().flat_map(|index| index.to_be_bytes());
         let is_forgotten = u8::from(degree == Degree::Forget);
         Row { key: key(at), value: Some([is_forgotten].into_iter().chain(pieces).collect()) }
     }
 
-    /// The keys are destroyed of what these notes tell of.
+    /// Removes the rows of these notes, after their keys have been destroyed.
     pub(crate) fn done(index: &Index, noted: impl IntoIterator<Item = u64>) {
         index.change(noted.into_iter().map(|at| Row { key: key(at), value: None }));
     }
 
-    /// All that the index has.
+    /// Returns all pending erasures in the index.
     pub(crate) fn all(index: &Index) -> io::Result<Vec<Self>> {
         let read = |(key, kept): (Vec<u8>, Kept)| {
             let noted = u64::from_be_bytes(*key.last_chunk()?);
@@ -131,7 +131,7 @@ fn key(noted: u64) -> Vec<u8> {
     [&[PENDING][..], &noted.to_be_bytes()].concat()
 }
 
-/// Why keys stand that were to be destroyed.
+/// An error destroying keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DestroyError {
     #[error("a log can't be moved yet: has the disk room?")]
@@ -140,7 +140,8 @@ pub(crate) enum DestroyError {
     Io(#[from] io::Error),
 }
 
-/// First byte of the rows in the index.
+/// Key prefix of pending erasures in the index.
 const PENDING: u8 = b'x';
-/// A log of 64 MiB is moved in a second or two; a disk that is full takes no move at all.
+/// Timeout for a move. A 64 MiB WAL file takes a second or two, but a full disk blocks the move
+/// entirely.
 const MOVING: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! The journal's files, as retention goes through them. `cmtp-spec/spec/17-journal.md`, section Retention.
+//! Journal file operations for retention. See `cmtp-spec/spec/17-journal.md`, section Retention.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -10,7 +10,7 @@ use crate::storage::journal::Journal;
 use crate::storage::journal::reserve::is_full;
 
 impl Journal {
-    /// The first entries of the files that were begun by this time, ascending.
+    /// Returns the first entry index of each file started at or before `time`, in ascending order.
     pub(crate) fn files_until(&self, time: u64) -> io::Result<Vec<u64>> {
         let (follower, mut files) = (self.follow(), Vec::new());
         for first in self.store.files_from(0) {
@@ -22,12 +22,12 @@ impl Journal {
         Ok(files)
     }
 
-    /// Whether a file is no log any more.
+    /// Returns whether the file has been moved from the WAL to a segment.
     pub(crate) fn is_moved(&self, first: u64) -> bool {
         self.store.segment(first).is_some()
     }
 
-    /// The commits of a file that was moved.
+    /// Returns the commits of a segment.
     pub(crate) fn commits_of(
         &self,
         first: u64,
@@ -35,7 +35,8 @@ impl Journal {
         self.store.commits_of(first, first)
     }
 
-    /// Keeps auditors and backups from the files until what is given back is dropped; `None` while one of them reads.
+    /// Locks auditors and backups out of the files until the returned file is dropped. Returns
+    /// `None` while one of them is reading.
     pub(crate) fn lock_records(&self) -> io::Result<Option<File>> {
         let folder = File::open(&self.folder)?;
         match folder.try_lock() {
@@ -45,10 +46,10 @@ impl Journal {
         }
     }
 
-    /// Gives the disk back what the pieces of a moved file take whose keys are destroyed.
+    /// Frees the disk space of a segment's pieces whose keys were destroyed.
     pub(crate) fn compact(&self, first: u64) -> io::Result<()> {
         let compacted = self.store.compact(first, &self.node).or_else(|error| {
-            // [JRN-20] To make room takes some.
+            // [JRN-20] Compaction itself needs free space.
             let has_room = is_full(&error) && self.reserve.give_room();
             if has_room { self.store.compact(first, &self.node) } else { Err(error) }
         });

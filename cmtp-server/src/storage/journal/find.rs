@@ -9,25 +9,25 @@ use cmtp_spec::EntryType;
 
 use crate::storage::journal::Journal;
 
-/// What names a message.
+/// An identifier of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Named {
-    /// F, of its seal.
+    /// The hash F of its seal.
     Seal(Digest),
-    /// One of its entries.
+    /// The index of one of its entries.
     Entry(u64),
-    /// Its id, which another caller's message may have, too.
+    /// Its message id. Another caller's message may have the same id.
     Id([u8; 16]),
 }
 
-/// A message that has ended, in the journal.
+/// A finished message in the journal.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
-    /// Its entries, ascending.
+    /// Its entry indexes, in ascending order.
     pub(crate) pieces: Vec<u64>,
-    /// The entry that ends it.
+    /// Its last entry.
     pub(crate) last: Entry,
-    /// The notes that tell of its erasure.
+    /// The index and degree of each of its erasure notes.
     pub(crate) noted: Vec<(u64, Degree)>,
 }
 
@@ -42,7 +42,8 @@ impl Found {
 type Pieces = Vec<(u64, Entry)>;
 
 impl Named {
-    /// Reads what a person names: 64 hexadecimal digits are F, 32 (with or without hyphens) an id, decimal ones an index.
+    /// Parses user input. 64 hexadecimal digits are a seal, 32 (with or without hyphens) are a
+    /// message id, and a decimal number is an entry index.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let hex = |text: &str| {
             data_encoding::HEXLOWER_PERMISSIVE.decode(text.replace('-', "").as_bytes()).ok()
@@ -150,7 +151,7 @@ const fn names_of(index: u64, entry: &Entry) -> [Named; 3] {
     [Named::Entry(index), Named::Seal(entry.seal), Named::Id(entry.message_id)]
 }
 
-/// Why there is nothing to be erased.
+/// An error finding a message to erase.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum FindError {
@@ -177,5 +178,5 @@ fn candidates(pieces: &Pieces) -> String {
     named.join(", ") + &more
 }
 
-/// What an answer's detail has room for: about 12 kB.
+/// Maximum number of messages listed in an error. About 12 kB, which fits in a response's detail.
 const CANDIDATES: usize = 100;

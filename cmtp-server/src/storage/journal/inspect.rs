@@ -1,4 +1,4 @@
-//! Reading a journal from outside of the node: every commit, every record, whether they hold.
+//! Verification of every commit and record of a journal, from outside the node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -15,82 +15,84 @@ use cmtp_spec::{EntryFlags, EntryType};
 use crate::storage::journal::open::Walk;
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
-/// What is shown of one entry.
+/// One entry, as reported by [`check_journal`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JournalEntry {
-    /// Its index.
+    /// The entry's index.
     pub index: u64,
     /// The entry.
     pub entry: Entry,
-    /// Index of the entry with which its message began.
+    /// Index of the first entry of its message.
     pub begin: u64,
-    /// The message, where this entry ends it; what was erased of it is withheld.
+    /// The message, if this is its last entry. Erased parts are withheld.
     pub message: Option<Message>,
-    /// What was erased of the message.
+    /// The degree to which the message was erased.
     pub erased: Option<Degree>,
 }
 
-/// Something in a journal that does not hold.
+/// A verification failure in a journal.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index}: {what}")]
 #[non_exhaustive]
 pub struct JournalFault {
-    /// The entry.
+    /// The entry's index.
     pub index: u64,
-    /// What is wrong with it.
+    /// The kind of failure.
     pub what: JournalFaultKind,
 }
 
-/// What is wrong with an entry.
+/// The reason that an entry failed verification.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JournalFaultKind {
-    /// R0.
+    /// The receipt R0 is invalid.
     #[error(transparent)]
     Receipt(#[from] ReceiptError),
-    /// The node's list has no layer key for its time.
+    /// The node's key list has no layer key for the entry's time.
     #[error("no layer key of the node was valid at its time")]
     NoKey,
-    /// The record.
+    /// The record is invalid.
     #[error("{0}")]
     Record(#[from] RecordError),
-    /// A key that nothing says was destroyed.
+    /// Keys were destroyed without an erasure note.
     #[error("its keys are destroyed, and no entry says that it was erased")]
     Destroyed,
-    /// An erasure.
+    /// An erasure note refers to a message that does not exist.
     #[error("it tells of the erasure of a message that is not there")]
     NoMessage,
-    /// A note of the node's own.
+    /// One of the node's own notes is unreadable.
     #[error("what the node noted can't be read")]
     Note,
-    /// Its message has no beginning.
+    /// The first entry of the message is missing.
     #[error("its message does not begin where it says")]
     NoBeginning,
 }
 
-/// What a journal holds, and whether it holds together.
+/// The result of [`check_journal`].
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct JournalCheck {
-    /// Entries, commits, and whether the end is torn.
+    /// The number of entries and commits, and whether the last commit is torn.
     pub report: JournalReport,
-    /// How many messages were read back from their records and have the seal that their entry names.
+    /// Number of messages that were read back from their records and match their entry's seal.
     pub messages: u64,
-    /// Messages that were begun and have no end; the node closes them when it starts.
+    /// Number of unfinished messages. The node closes them at startup.
     pub open: u64,
-    /// Messages that were erased, or expired.
+    /// Number of erased or expired messages.
     pub erased: u64,
-    /// Messages that are noted as erased and whose keys stand; the node destroys them when it starts.
+    /// Number of messages with an erasure note whose keys still exist. The node destroys the keys
+    /// at startup.
     pub pending: u64,
-    /// What does not hold, the first first.
+    /// Verification failures, in the order found.
     pub faults: Vec<JournalFault>,
 }
 
-/// Reads the journal of the node `node` in `folder`, checks all of it, and shows each entry. Nothing is changed.
+/// Verifies the whole journal of `node` in `dir`, and calls `visit` for each entry. Changes
+/// nothing.
 ///
 /// # Errors
-/// [`JournalOpenError`] where a file can't be read, or lost what was durable.
+/// [`JournalOpenError`] if a file cannot be read or has lost durable data.
 pub fn check_journal(
     folder: &Path,
     node: &PublicKey,
@@ -115,20 +117,20 @@ pub fn check_journal(
     Ok(check)
 }
 
-/// What the next entries are joined to, and compared with.
+/// State carried from earlier entries to later ones.
 #[derive(Default)]
 struct Seen {
     unfinished: BTreeMap<u64, Unfinished>,
-    /// By F the messages whose keys are destroyed, each with its last entry.
+    /// The last entry and erasure degree of each message whose keys are destroyed, by seal hash F.
     erased: HashMap<Digest, (u64, Degree)>,
-    /// By F what is noted of it.
+    /// The newest erasure note and the highest noted degree of each message, by seal hash F.
     noted: HashMap<Digest, (u64, Degree)>,
     expired: Expired,
 }
 
 struct Unfinished {
     reader: MessageReader,
-    /// The newest of its entries whose keys are destroyed, and which.
+    /// The newest of its entries whose keys are destroyed, and the degree of erasure.
     erased: Option<(u64, Degree)>,
 }
 
@@ -203,7 +205,8 @@ impl JournalCheck {
         }
     }
 
-    /// [ERA-8] Reports keys that are destroyed without an entry that says so; what is noted and stands is given back.
+    /// [ERA-8] Reports keys that were destroyed without an erasure note. Returns the notes whose
+    /// keys still exist.
     fn erasures(&mut self, mut seen: Seen) -> HashMap<Digest, (u64, Degree)> {
         let mut destroyed: Vec<u64> = seen.expired.unnoted().collect();
         for (seal, (index, degree)) in &seen.erased {
@@ -213,7 +216,7 @@ impl JournalCheck {
                 _ => destroyed.push(*index),
             }
         }
-        // Of what has not ended nothing may be erased.
+        // No part of an unfinished message may be erased.
         let open = seen.unfinished.into_values().filter_map(|message| message.erased);
         destroyed.extend(open.map(|(index, _)| index));
         destroyed.sort_unstable();
@@ -226,7 +229,7 @@ impl JournalCheck {
         seen.noted
     }
 
-    /// Looks for the messages whose erasure is noted and was not done yet.
+    /// Counts the messages whose erasure is noted but not yet carried out.
     fn pending(
         &mut self,
         mut left: HashMap<Digest, (u64, Degree)>,
@@ -248,7 +251,7 @@ impl JournalCheck {
     }
 }
 
-/// The one of the greater degree.
+/// Returns the erasure with the higher degree, or `after` if they are equal.
 fn greater(before: Option<(u64, Degree)>, after: Option<(u64, Degree)>) -> Option<(u64, Degree)> {
     match (before, after) {
         (Some(before), Some(after)) if after.1 < before.1 => Some(before),
@@ -264,7 +267,7 @@ fn destroyed(keys: &EncryptionKeys) -> Option<Degree> {
     }
 }
 
-/// Whether a note of the node's own is there.
+/// Returns whether one of the node's own notes can be read.
 fn is_readable(piece: &Record) -> bool {
     let content = piece.hidden.content(&piece.entry.seal);
     match (Degree::of(piece.entry.entry_type), content) {
@@ -275,7 +278,7 @@ fn is_readable(piece: &Record) -> bool {
 }
 
 impl JournalEntry {
-    /// Whether the entry ends a write that was executed.
+    /// Returns whether this is the last entry of a write that was executed.
     pub fn is_executed_write(&self) -> bool {
         let has = |flag: EntryFlags| self.entry.flags.0 & flag.0 != 0;
         self.entry.entry_type == EntryType::OUTCOME

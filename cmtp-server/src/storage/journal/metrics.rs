@@ -1,4 +1,4 @@
-//! What an operator watches of the journal.
+//! Journal metrics.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-/// The journal's counters. Clones count together.
+/// The journal's counters. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalMetrics {
     entries: Counter,
@@ -19,14 +19,14 @@ impl Default for JournalMetrics {
         Self {
             entries: Counter::default(),
             bytes: Counter::default(),
-            // From 50 µs, a commit in memory, to 26 s, a disk that hangs.
+            // From 50 µs (a commit in memory) to 26 s (a stalled disk).
             commit_seconds: Histogram::new(exponential_buckets(50e-6, 2.0, 20)),
         }
     }
 }
 
 impl JournalMetrics {
-    /// A commit was written.
+    /// Records a written commit.
     pub(super) fn committed(&self, entries: usize, bytes: usize, took: Duration) {
         self.entries.inc_by(entries as u64);
         self.bytes.inc_by(bytes as u64);
@@ -35,10 +35,10 @@ impl JournalMetrics {
 
     pub(crate) fn register(&self, registry: &mut Registry) {
         let Self { entries, bytes, commit_seconds } = self.clone();
-        registry.register("journal_entries", "Entries that were journalled", entries);
-        let help = "Written to the journal";
+        registry.register("journal_entries", "Entries written to the journal", entries);
+        let help = "Bytes written to the journal";
         registry.register_with_unit("journal_written", help, Unit::Bytes, bytes);
-        let help = "Signing, writing and, in mode wal, syncing a commit";
+        let help = "Time to sign, write and, in mode wal, sync a commit";
         registry.register_with_unit("journal_commit", help, Unit::Seconds, commit_seconds);
     }
 }

@@ -1,4 +1,5 @@
-//! The thread that moves logs to segments behind the writer's back, and makes new logs ahead.
+//! The mover thread: moves finished WAL files to segments in the background, and prepares spare WAL
+//! files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,17 +19,17 @@ use crate::storage::journal::store::Store;
 use crate::storage::journal::wal::{self, Spare};
 use crate::storage::lock;
 
-/// What is done behind the writer's back.
+/// A background task for the mover.
 pub(crate) enum Chore {
-    /// A log that is not written to any more, named by its first index, is moved.
+    /// Moves a finished WAL file, identified by its first entry index.
     Move(u64),
-    /// The next log's file is made, for commits of this mode.
+    /// Prepares the next WAL file, for commits of this mode.
     MakeSpare(JournalMode),
-    /// Somebody waits until all logs that were to be moved are.
+    /// Signals once all queued moves are complete.
     Tell(oneshot::Sender<()>),
 }
 
-/// Moves logs that are not written to any more, and makes new ones ahead.
+/// State of the mover thread.
 pub(crate) struct Mover {
     pub(crate) folder: PathBuf,
     pub(crate) node: PublicKey,
@@ -39,7 +40,8 @@ pub(crate) struct Mover {
 }
 
 impl Mover {
-    /// Starts the thread; it ends when the sender is gone, all logs moved or the disk full.
+    /// Starts the thread. After the sender is dropped, it exits once all files are moved or the
+    /// disk is full.
     pub(crate) fn start(self) -> (Sender<Chore>, JoinHandle<()>) {
         let (sender, chores) = mpsc::channel();
         let thread = thread::spawn(move || {
@@ -61,13 +63,13 @@ impl Mover {
                 waiting.retain(|&first| self.try_move(first, is_awaited).is_err());
                 if waiting.is_empty() {
                     self.reserve.keep();
-                    // Who does not wait any more looks again.
+                    // A waiter that has given up will check again itself.
                     for moved in told.drain(..) {
                         let _gone: Result<(), ()> = oneshot::Sender::send(moved, ());
                     }
                 }
                 self.reserve.look();
-                // What is left is moved at the next start.
+                // Any remaining files are moved at the next start.
                 if ends {
                     return;
                 }
@@ -76,32 +78,34 @@ impl Mover {
         (sender, thread)
     }
 
-    /// Keeps a file ready for the next log, made of `old` where there is one.
+    /// Ensures that a spare WAL file is ready, reusing `old` if given.
     fn make_spare(&self, old: Option<&Path>, mode: JournalMode) {
         if lock(&self.spare).is_some() {
             return;
         }
         match Spare::create(&self.folder, self.segment_bytes, old, mode) {
             Ok(spare) => *lock(&self.spare) = spare,
-            // The next log is then made when it is needed, or refused with the disk's own words.
-            Err(error) => tracing::debug!(%error, "no spare log file"),
+            // The writer then creates the file on demand, and reports the disk's error if that
+            // fails.
+            Err(error) => tracing::debug!(%error, "cannot create a spare WAL file"),
         }
     }
 
     fn try_move(&self, first: u64, is_awaited: bool) -> Result<(), ()> {
         let moved = self.move_log(first, is_awaited).or_else(|error| {
-            // [JRN-20] Somebody waits to destroy what it holds.
+            // [JRN-20] A caller is waiting to destroy keys in this file, so use the reserve.
             let has_room = is_awaited && is_full(&error) && self.reserve.give_room();
             if has_room { self.move_log(first, is_awaited) } else { Err(error) }
         });
         moved.map_err(|error| {
-            tracing::warn!(%error, first, "a log of the journal can't be moved yet; tried again");
+            tracing::warn!(%error, first, "cannot move a WAL file to a segment; will retry");
         })
     }
 
     fn move_log(&self, first: u64, is_awaited: bool) -> io::Result<()> {
         let path = wal::path(&self.folder, first, wal::WAL);
-        // [ERA-3] Keys that somebody waits to destroy are written over, as those are of all that was journalled in mode `wal`.
+        // [ERA-3] Overwrite the old file if keys in it are waiting to be destroyed, as for any file
+        // with commits of mode `wal`.
         let mut mode = if is_awaited { JournalMode::WAL } else { JournalMode::ASYNC };
         let commits = self.store.commits_of(first, first)?;
         let commits = commits.map(|commit| commit.inspect(|commit| mode = mode.max(commit.mode)));
@@ -110,14 +114,15 @@ impl Mover {
         self.store.add_segment(first, segment, places.outline());
         self.make_spare(Some(&path), mode);
         match std::fs::remove_file(&path) {
-            // It is the spare.
+            // The file became the spare.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| wal::sync_folder(&path)),
         }
     }
 }
 
-/// Opens what was moved, shows each of its commits, and says where they are.
+/// Opens a segment and calls `visit` for each commit. Also returns each commit's first entry index
+/// and byte offset.
 pub(crate) fn open_segment(
     folder: &Path,
     node: &PublicKey,
@@ -177,7 +182,8 @@ mod tests {
         for made_of in [None, Some(old.as_path())] {
             fs::write(&old, "what was moved").unwrap();
             mover.make_spare(None, JournalMode::WAL);
-            // The writer has it, and is about to begin a log; a chore of before makes the next one meanwhile.
+            // The writer has taken the spare and is about to use it, while an earlier task creates
+            // the next one.
             let taken = lock(&mover.spare).take().unwrap();
             mover.make_spare(made_of, JournalMode::WAL);
             let path = wal::path(&mover.folder, 7, wal::WAL);

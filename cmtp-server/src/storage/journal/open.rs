@@ -1,4 +1,4 @@
-//! Opens the journal: finishes what was begun, cuts off what was torn, shows everything to who keeps an index of it.
+//! Journal startup: connects the batcher, the writer and the mover.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -28,19 +28,20 @@ use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
 use crate::storage::journal::writer::{Committer, Writer};
 use crate::storage::journal::{Journal, JournalConfig};
 
-/// What opening a journal found.
+/// A summary of a journal's contents when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JournalReport {
-    /// Entries in all.
+    /// Total number of entries.
     pub entries: u64,
-    /// Commits in all.
+    /// Total number of commits.
     pub commits: u64,
-    /// Whether the end of the log was torn and cut off; nothing in it had been acknowledged.
+    /// Whether the WAL ended in a torn commit, which was discarded. Nothing in it had been
+    /// acknowledged.
     pub torn: bool,
 }
 
-/// Reads the commits of a journal in order, changing nothing.
+/// A read-only pass over a journal's commits, in order.
 pub(crate) struct Walk<'a> {
     folder: &'a Path,
     node: &'a PublicKey,
@@ -54,7 +55,7 @@ impl<'a> Walk<'a> {
         Self { folder, node, next: 0, report }
     }
 
-    /// Shows every commit of the journal to `show`.
+    /// Calls `visit` for every commit.
     pub(crate) fn all(
         &mut self,
         mut show: impl FnMut(&Commit),
@@ -63,7 +64,7 @@ impl<'a> Walk<'a> {
             match place {
                 Place::Moved { .. } => self.segment(first, &mut show)?,
                 Place::Log => match self.log(first, &mut show) {
-                    // A node that runs has moved it meanwhile.
+                    // A running node has moved the file since it was listed.
                     Err(JournalOpenError::Io { source, .. })
                         if source.kind() == io::ErrorKind::NotFound =>
                     {
@@ -104,7 +105,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The entries of a file follow those before, of which `next` is the number; else some are missing.
+/// Checks that a file starts at entry `next`. Otherwise, entries are missing before it.
 fn expect(
     folder: &Path,
     (first, extension): (u64, &str),
@@ -121,13 +122,15 @@ fn read_log(folder: &Path, node: &PublicKey, first: u64) -> Result<Scanned, Jour
     let io = |source| JournalOpenError::Io { path: path.clone(), source };
     let read = || {
         let bytes = fs::read(&path).map_err(io)?.into();
-        // A log that was moved loses its name before it is written over for the next: what still has it was read whole.
+        // A moved WAL file is renamed before it is overwritten for reuse. If the name still exists,
+        // the read was intact.
         fs::metadata(&path).map_err(io)?;
         let damaged = |damage| JournalOpenError::Damaged { path: path.clone(), damage };
         scan(&bytes, node, first).map_err(damaged)
     };
     let mut scanned = read();
-    // A node that runs may have written a commit while it was read, and the next one before its end was: that looks alike.
+    // A read that races with a running node can see a partial commit followed by the next one. That
+    // looks like damage, so retry.
     for _ in 1..ATTEMPTS {
         if matches!(scanned, Err(JournalOpenError::Damaged { .. })) {
             scanned = read();
@@ -137,10 +140,11 @@ fn read_log(folder: &Path, node: &PublicKey, first: u64) -> Result<Scanned, Jour
 }
 
 impl Journal {
-    /// Opens the journal in a folder, or begins one there; `show` sees every commit, the oldest first.
+    /// Opens or creates the journal in a directory. Calls `visit` for every commit, oldest first.
     ///
     /// # Errors
-    /// [`JournalOpenError`] names the file. A log that ends in a torn commit is no error: it is cut off there.
+    /// [`JournalOpenError`] names the file. A torn commit at the end of the WAL is not an error. It
+    /// is discarded.
     #[cfg(test)]
     pub(crate) fn open(
         config: &JournalConfig,
@@ -153,10 +157,10 @@ impl Journal {
         Ok((Self::start(config, keys, found)?, report))
     }
 
-    /// Starts what writes: the threads for the log and for segments, and who tells callers what became of their entries.
+    /// Starts the writer and mover threads, the batcher, and the task that delivers results.
     ///
     /// # Errors
-    /// [`JournalOpenError`], where what a crash left behind can't be removed.
+    /// [`JournalOpenError`] if a file left by a crash cannot be removed.
     pub(crate) fn start(
         config: &JournalConfig,
         keys: Arc<NodeKeys>,
@@ -183,7 +187,7 @@ impl Journal {
         let kept = reserve.clone();
         let (mover, moving) = mover.start();
         for first in full {
-            // The mover runs as long as its sender is there.
+            // The mover runs as long as its sender exists.
             let _running = mover.send(Chore::Move(first));
         }
         let committer = Committer {
@@ -248,23 +252,24 @@ impl Journal {
     }
 }
 
-/// What stands on the disk, made sound, before anything runs that writes there.
+/// A locked journal after crash recovery, before its writer has started.
 pub(crate) struct Found {
     folder: PathBuf,
     lock: File,
     report: JournalReport,
     store: Arc<Store>,
-    /// Logs that were moved, and not removed before a crash came.
+    /// WAL files that were moved but not yet removed when the node crashed.
     moved: Vec<PathBuf>,
-    /// Logs that are to be moved into segments, each by its first entry.
+    /// First entry index of each WAL file that still has to be moved.
     full: Vec<u64>,
-    /// The first entry of the log that is written on.
+    /// First entry index of the current WAL file.
     first: u64,
     wal: Wal<File>,
 }
 
 impl Found {
-    /// Finds the place of each commit, and makes a log where there is none to write on. Of what was moved no record is read.
+    /// Locks and recovers the journal, and locates its commits. Creates a WAL file if there is
+    /// none. Does not read the records of segments.
     pub(crate) fn look(
         folder: &Path,
         segment_bytes: u64,
@@ -319,12 +324,13 @@ impl Found {
         Ok(Self { folder: folder.to_owned(), lock, report, store, moved, full, first, wal })
     }
 
-    /// What there is.
+    /// Returns a summary of the journal.
     pub(crate) const fn report(&self) -> &JournalReport {
         &self.report
     }
 
-    /// F of each entry, for an index that is opened before the journal is read.
+    /// Returns a lookup of each entry's seal hash F, for opening the index before the journal is
+    /// replayed.
     pub(crate) fn seals(&self) -> Box<Seals> {
         let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
         Box::new(move |entry| {
@@ -333,12 +339,13 @@ impl Found {
         })
     }
 
-    /// The piece of the entry `index`.
+    /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
         self.store.piece(index)
     }
 
-    /// Shows the commits from the one on that holds the entry `from`, the oldest first. What stands before is not read.
+    /// Calls `visit` for each commit, oldest first, starting with the one that holds entry `from`.
+    /// Earlier commits are not read.
     pub(crate) fn read(
         &self,
         from: u64,
@@ -358,7 +365,7 @@ impl Found {
                 if said.elapsed() >= SAY {
                     said = Instant::now();
                     let (read, entries) = (commit.first, self.report.entries);
-                    tracing::info!(read, entries, "the journal is read");
+                    tracing::info!(read, entries, "replaying the journal");
                 }
             }
         }
@@ -366,11 +373,12 @@ impl Found {
     }
 }
 
-/// Zeros what stands behind the last whole commit, so that nothing of it is ever taken for one.
+/// Zeroes everything after the last complete commit, so that it is never mistaken for a commit.
+/// Returns the file's size.
 fn cut(file: &File, scanned: &Scanned) -> io::Result<u64> {
     let size = file.metadata()?.len();
     if !fill_holes(file, scanned.end, size)? {
-        // It has no more room than it holds, and is widened later.
+        // The disk is full. Shrink the file to its contents; the writer grows it later.
         file.set_len(scanned.end)?;
         file.sync_all()?;
         return Ok(scanned.end);
@@ -380,26 +388,28 @@ fn cut(file: &File, scanned: &Scanned) -> io::Result<u64> {
         wal::allocate(file, scanned.end..size)?;
         file.sync_all()?;
     }
-    // What was read may have stood in memory only, and after a failed sync the system takes it for written: it is
-    // written again, because it is built upon from here.
+    // The last commit may exist only in the page cache, and after a failed sync the kernel treats
+    // it as written. New commits build on it, so write and sync it again.
     let at = scanned.end - scanned.last.len() as u64;
     file.write_all_at(&scanned.last, at)?;
     file.sync_data()?;
     Ok(size)
 }
 
-/// Sets the room aside again that a copy has lost: one has holes where the node never wrote. `false` where the disk is full.
+/// Reallocates the space that a sparse copy lost: a copy has holes where the node never wrote.
+/// Returns `false` if the disk is full.
 fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
     let room = file.metadata()?.blocks().saturating_mul(512);
     if room >= size || end >= size {
         return Ok(true);
     }
     let filled = rustix::fs::fallocate(file, FallocateFlags::empty(), end, size - end);
-    // Where the file system can't, or only shows less than there is, nothing is better than before.
+    // Ignore other errors. If the file system cannot allocate, or under-reports its blocks, the
+    // file is no worse than before.
     Ok(!filled.is_err_and(|error| is_full(&error.into())))
 }
 
-/// One node at a time writes to a journal.
+/// Takes the exclusive lock that lets only one node at a time write to a journal.
 fn lock(folder: &Path) -> Result<File, JournalOpenError> {
     let io = |path: &Path, source| JournalOpenError::Io { path: path.to_owned(), source };
     fs::create_dir_all(folder).map_err(|source| io(folder, source))?;
@@ -408,7 +418,7 @@ fn lock(folder: &Path) -> Result<File, JournalOpenError> {
     let file = wal::private(options.create(true).truncate(false).write(true)).open(&path);
     let file = file.map_err(|source| io(&path, source))?;
     let mut locked = file.try_lock();
-    // Who only looks whether a node runs, as a backup and an audit do, has it for a moment.
+    // Backups and audits hold the lock briefly to check whether a node is running.
     for _ in 0..LOOKS {
         if matches!(locked, Err(TryLockError::WouldBlock)) {
             thread::sleep(LOOK);
@@ -422,10 +432,10 @@ fn lock(folder: &Path) -> Result<File, JournalOpenError> {
     }
 }
 
-/// Whether a node runs on the journal in `folder`.
+/// Returns whether a node is running on the journal in `dir`.
 ///
 /// # Errors
-/// What the system says.
+/// If the lock file cannot be opened or tested.
 pub fn is_in_use(folder: &Path) -> io::Result<bool> {
     let file = match File::open(folder.join(LOCK)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -451,14 +461,14 @@ fn remove_unfinished(folder: &Path) -> Result<(), JournalOpenError> {
     Ok(())
 }
 
-/// Where the entries from some index on stand.
+/// The form in which a range of entries is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Log,
     Moved { log_is_left: bool },
 }
 
-/// All files of the journal, by the index of their first entry.
+/// Lists the journal's files by the index of their first entry.
 fn files(folder: &Path) -> Result<BTreeMap<u64, Place>, JournalOpenError> {
     let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
     let (mut logs, mut moved) = (Vec::new(), Vec::new());
@@ -475,48 +485,48 @@ fn files(folder: &Path) -> Result<BTreeMap<u64, Place>, JournalOpenError> {
     Ok(files)
 }
 
-/// Why a journal can't be opened.
+/// An error opening a journal.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JournalOpenError {
-    /// A file can't be read or written.
+    /// A file cannot be read or written.
     #[error("journal {}: {source}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another node runs on it.
-    #[error("journal {}: another cmtpd uses it; stop that one first, or choose another --data", folder.display())]
+    /// Another node is running on the journal.
+    #[error("journal {}: in use by another cmtpd; stop it first, or choose another --data", folder.display())]
     InUse {
-        /// The folder.
+        /// The journal's directory.
         folder: PathBuf,
     },
     /// A file is missing.
-    #[error("journal {}: entries from {next} on are missing before it; restore the folder from a backup", path.display())]
+    #[error("journal {}: entries are missing before this file, starting at {next}; restore the directory from a backup", path.display())]
     Missing {
-        /// The file before which some are missing.
+        /// The file after the gap.
         path: PathBuf,
-        /// The first that is missing.
+        /// Index of the first missing entry.
         next: u64,
     },
-    /// What was durable is not whole any more.
-    #[error("journal {}: {damage}; the disk lost what was acknowledged: restore the folder from a backup", path.display())]
+    /// Data that was durable is corrupt.
+    #[error("journal {}: {damage}; the disk lost acknowledged entries: restore the directory from a backup", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The position and kind of the damage.
         damage: Damage,
     },
 }
 
-/// Between two words on how far the journal was read.
+/// Interval between progress messages during replay.
 const SAY: Duration = Duration::from_secs(5);
-/// To wait for who has the lock for a moment.
+/// Number of retries while another process holds the lock briefly.
 const LOOKS: usize = 5;
 const LOOK: Duration = Duration::from_millis(10);
-/// Held by the node that runs.
+/// Name of the file that a running node locks.
 const LOCK: &str = "lock";
-/// Looks at a log before it is said to be damaged.
+/// Number of times a WAL file is read before it is reported as damaged.
 const ATTEMPTS: usize = 3;

@@ -1,5 +1,7 @@
-//! Where the commits of a moved file begin: in a small file beside it, which is searched where it stands, so that neither a start
-//! nor memory grows with their number.
+//! The commit offsets of a segment.
+//!
+//! They are stored in a small `.places` file next to the segment and searched on disk, so neither
+//! startup time nor memory grows with the number of commits.
 
 use std::fs::File;
 use std::io;
@@ -8,35 +10,38 @@ use std::os::unix::fs::FileExt;
 use cmtp_codec::Digest;
 use cmtp_codec::journal::Commit;
 
-/// Where the commits of a file begin, and what has to be known of each before it is read.
+/// The offsets of a file's commits, and the metadata needed before they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Places {
-    /// First index and byte of each, ascending.
+    /// First entry index and byte offset of each commit, in ascending order.
     pub(crate) commits: Vec<(u64, u64)>,
-    /// First index of those that opened a log, and its number.
+    /// First entry index of each commit that opened a transparency log, and that log's number.
     pub(crate) opened: Vec<(u64, u32)>,
-    /// Index of the entry behind the last one; 0 where there is none.
+    /// Index after the last entry, or 0 if there are no entries.
     pub(crate) next: u64,
-    /// Of the last one, microseconds since 1970.
+    /// Time of the last commit, in microseconds since 1970.
     pub(crate) time: u64,
 }
 
-/// What a start has to know of a moved file.
+/// The segment metadata needed at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
-    /// The number of its commits.
+    /// The number of commits.
     pub(crate) commits: u64,
-    /// As [`Places::opened`].
+    /// See [`Places::opened`].
     pub(crate) opened: Vec<(u64, u32)>,
-    /// As [`Places::next`].
+    /// See [`Places::next`].
     pub(crate) next: u64,
-    /// As [`Places::time`].
+    /// See [`Places::time`].
     pub(crate) time: u64,
 }
 
 impl Outline {
-    /// Of a stored file beside records of this size, whose last entry is so. `None` where it says anything else, or that a log was
-    /// opened: then all of it has to be read.
+    /// Reads the summary from the header of an offsets file.
+    ///
+    /// Returns `None` if the header does not match the records file's `size` and the segment's
+    /// `next` and `time`, or if a transparency log was opened in the segment. The whole file must
+    /// then be read.
     pub(crate) fn read(
         file: &File,
         size: u64,
@@ -50,7 +55,8 @@ impl Outline {
     }
 }
 
-/// The byte where the commit begins that holds the entry `index`, by a stored file that may be damaged.
+/// Searches an offsets file for the commit that holds entry `index`, and returns its byte offset.
+/// The file is not verified and may be damaged.
 pub(crate) fn find(file: &File, index: u64) -> io::Result<u64> {
     let [.., commits] = words::<4>(file, 0)?;
     let row = |number: u64| words::<2>(file, number.saturating_mul(ROW).saturating_add(HEAD));
@@ -69,7 +75,7 @@ fn words<const N: usize>(file: &File, at: u64) -> io::Result<[u64; N]> {
 }
 
 impl Places {
-    /// The byte where the commit begins that holds the entry `index`, if one does.
+    /// Returns the byte offset of the commit that holds entry `index`, if any.
     pub(crate) fn find(&self, index: u64) -> Option<u64> {
         let behind = self.commits.partition_point(|(first, _)| *first <= index);
         self.commits[..behind].last().map(|(_, at)| *at)
@@ -80,7 +86,7 @@ impl Places {
         Outline { commits: commits.len() as u64, opened, next, time }
     }
 
-    /// Takes the next commit, which begins at `at`.
+    /// Adds the next commit, which starts at byte `at`.
     pub(crate) fn push(&mut self, commit: &Commit, at: u64) {
         self.commits.push((commit.first, at));
         self.opened.extend(commit.opened_log().map(|number| (commit.first, number)));
@@ -88,7 +94,7 @@ impl Places {
         self.time = commit.time;
     }
 
-    /// As it is stored beside records of this size.
+    /// Encodes the offsets file for a records file of `size` bytes.
     pub(crate) fn encode(&self, size: u64) -> Vec<u8> {
         let head = [size, self.next, self.time, self.commits.len() as u64];
         let commits = self.commits.iter().flat_map(|&(first, at)| [first, at]);
@@ -99,7 +105,7 @@ impl Places {
         bytes
     }
 
-    /// `None` where it is not whole, or belongs to other records.
+    /// Decodes an offsets file. Returns `None` if it is corrupt or belongs to other records.
     pub(crate) fn decode(bytes: &[u8], size: u64) -> Option<Self> {
         let (bytes, digest) = bytes.split_last_chunk()?;
         if Digest::of(bytes) != Digest(*digest) {
@@ -117,7 +123,7 @@ impl Places {
     }
 }
 
-/// Bytes of the words that a stored file begins with, of the place of a commit, and of the digest behind all.
+/// Sizes in bytes of the file's header, of one commit's row, and of the trailing digest.
 const HEAD: u64 = 32;
 const ROW: u64 = 16;
 const DIGEST: u64 = 32;

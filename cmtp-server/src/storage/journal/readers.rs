@@ -1,4 +1,6 @@
-//! The threads that read records for requests. Each holds a whole commit while it works, so their number bounds that memory.
+//! Thread pool that reads records for requests.
+//!
+//! Each thread holds a whole commit in memory, so the number of threads bounds that memory.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -11,20 +13,20 @@ pub(super) async fn run<T: Send + 'static>(
     reader: Option<&Arc<Account>>,
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let place = match reader {
-        Some(account) => Some(PLACES.place(account).await),
+    let slot = match reader {
+        Some(account) => Some(SLOTS.place(account).await),
         None => None,
     };
-    // The job keeps the place, because it runs to its end even if the request is cancelled.
+    // The job owns the slot, because it runs to completion even if the request is cancelled.
     let job = move || {
-        let _place = place;
+        let _slot = slot;
         read()
     };
     READERS.run(job).await?
 }
 
 static READERS: Pool = Pool::new(|it| it.max_blocking_threads(THREADS).thread_name("journal-read"));
-static PLACES: LazyLock<Pot> = LazyLock::new(|| Pot::new(Kind::Service, THREADS as u64));
+static SLOTS: LazyLock<Pot> = LazyLock::new(|| Pot::new(Kind::Service, THREADS as u64));
 
-/// One address can use half of them.
+/// Number of reader threads. One address can use half of them.
 const THREADS: usize = 6;

@@ -1,5 +1,5 @@
-//! What was moved out of the write-ahead log: entries, records and keys, in a file of their own each.
-//! `cmtp-spec/spec/17-journal.md`.
+//! Segments: the long-term form of a WAL file, with one file each for entries, records and keys.
+//! See `cmtp-spec/spec/17-journal.md`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -15,10 +15,11 @@ use crate::storage::journal::places::{self, Outline, Places};
 use crate::storage::journal::store::EntryBytes;
 use crate::storage::journal::wal;
 
-/// Moves the commits of a log file that is not written to any more, and says where each one's record begins. The log may
-/// be removed afterwards.
+/// Writes the commits of a finished WAL file to a segment, and returns the offsets of their
+/// records. The WAL file may be removed afterwards.
 ///
-/// Entries come last: where they stand under their name, all three files are whole. Done twice, it does no harm.
+/// The entries file gets its final name last, so if it exists, all three files are complete.
+/// Repeating the call is harmless.
 pub(crate) fn write(
     folder: &Path,
     node: &PublicKey,
@@ -42,15 +43,15 @@ pub(crate) fn write(
     Ok(places)
 }
 
-/// A file of records in the making.
+/// A records file that is being written.
 pub(crate) struct Records {
     segment: Segment,
     part: Part,
     places: Places,
-    /// Bytes so far, and how many of them are durable.
+    /// Bytes written so far. The first `synced` of them are durable.
     size: u64,
     synced: u64,
-    /// Whether the others hold a write, whose value may be read soon.
+    /// Whether the unsynced bytes include a write, whose value may be read soon.
     has_write: bool,
     record: Vec<u8>,
 }
@@ -78,11 +79,13 @@ impl Records {
         self.part.out.write_all(&self.record)?;
         self.has_write |= commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::OUTCOME);
         if self.size - self.synced >= wal::TRICKLE {
-            // A little at a time: the log's own syncs wait for whatever the disk has to do.
+            // Sync in small steps, because the WAL's own syncs wait for all of the disk's queued
+            // work.
             self.part.out.flush()?;
             self.part.out.get_ref().sync_data()?;
             if !std::mem::take(&mut self.has_write) {
-                // What only auditors read would push the index and the values out of memory.
+                // Only auditors read these bytes. Caching them would evict the index and the
+                // values.
                 wal::uncache(self.part.out.get_ref(), self.synced..self.size);
             }
             self.synced = self.size;
@@ -90,7 +93,7 @@ impl Records {
         Ok(())
     }
 
-    /// Gives it its name, and says where its commits begin.
+    /// Gives the file its final name, and returns the offsets of its commits.
     pub(crate) fn finish(self) -> io::Result<Places> {
         self.part.finish()?;
         write_places(&self.segment.folder, self.segment.first, &self.places, self.size)?;
@@ -104,7 +107,7 @@ fn write_places(folder: &Path, first: u64, places: &Places, size: u64) -> io::Re
     part.finish()
 }
 
-/// One of the files in the making; dropped before it is finished, it is removed.
+/// A segment file under a temporary name. It is removed if dropped before it is finished.
 struct Part {
     path: PathBuf,
     unfinished: PathBuf,
@@ -115,7 +118,8 @@ struct Part {
 impl Part {
     fn create(folder: &Path, first: u64, extension: &str) -> io::Result<Self> {
         let path = wal::path(folder, first, extension);
-        // Not `.unfinished` beside the log's own, which may be in the making at the same time.
+        // Not plain `.unfinished`: the WAL's temporary file has that extension and may exist at the
+        // same time.
         let unfinished = path.with_extension(format!("{extension}-{}", wal::UNFINISHED));
         let file = wal::private(OpenOptions::new().create(true).truncate(true).write(true))
             .open(&unfinished)?;
@@ -123,7 +127,7 @@ impl Part {
         Ok(Self { path, unfinished, out, is_finished: false })
     }
 
-    /// Makes it durable, and gives it its name.
+    /// Makes the file durable, and gives it its final name.
     fn finish(mut self) -> io::Result<()> {
         self.out.flush()?;
         self.out.get_ref().sync_all()?;
@@ -136,13 +140,14 @@ impl Part {
 impl Drop for Part {
     fn drop(&mut self) {
         if !self.is_finished {
-            // What is not whole only takes the room that may be missing.
+            // An incomplete file only wastes space, which may be scarce.
             let _gone = fs::remove_file(&self.unfinished);
         }
     }
 }
 
-/// The three files. They are opened to be read: there are more of them than a process may have open.
+/// A handle to a segment's three files. They are opened for each read, because a journal can have
+/// more files than a process may hold open.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     folder: PathBuf,
@@ -150,7 +155,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Opens the files that begin with the entry `first`.
+    /// Opens the segment that starts at entry `first`.
     pub(crate) fn open(folder: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
         let segment = Self { folder: folder.to_owned(), first };
         let mut head = [0; HEADER];
@@ -158,7 +163,7 @@ impl Segment {
         if head == header(node, first) { Ok(segment) } else { Err(damaged("header")) }
     }
 
-    /// The commit whose record begins at `at`, and where the next one would.
+    /// Reads the commit whose record starts at byte `at`. Also returns the offset of the next one.
     pub(crate) fn read(&self, at: u64) -> io::Result<(Commit, u64)> {
         let (body, next) = read_body(&self.file(RECORDS)?, at)?;
         let (bare, count) = Commit::decode_bare(body.clone()).ok_or_else(|| damaged("head"))?;
@@ -176,7 +181,7 @@ impl Segment {
         Ok((commit, next))
     }
 
-    /// The commit that holds the entry `index`, or the last before it.
+    /// Reads the commit that holds entry `index`, or else the last commit before it.
     pub(crate) fn commit_of(&self, index: u64) -> io::Result<Commit> {
         let holds = |commit: &Commit| {
             (commit.first..commit.first + commit.pieces.len() as u64).contains(&index)
@@ -187,12 +192,12 @@ impl Segment {
         {
             return Ok(commit);
         }
-        // What says where it is may be missing or damaged, and is then made anew.
+        // The offsets file may be missing or damaged. This rebuilds it if so.
         let at = self.places()?.find(index).ok_or_else(|| damaged("order"))?;
         self.read(at).map(|(commit, _)| commit)
     }
 
-    /// What a start has to know of it; takes no longer where it has more commits.
+    /// Returns the metadata needed at startup. The cost does not grow with the number of commits.
     pub(crate) fn outline(&self) -> io::Result<Outline> {
         let (size, last) = (self.size()?, self.last()?);
         let stored = self.file(PLACES).and_then(|stored| Outline::read(&stored, size, last));
@@ -202,7 +207,8 @@ impl Segment {
         }
     }
 
-    /// Index of the entry behind the last one, and the time of that; 0 where there is none.
+    /// Returns the index after the last entry and that entry's time, or zeros if there are no
+    /// entries.
     fn last(&self) -> io::Result<(u64, u64)> {
         let entries = self.file(ENTRIES)?.metadata()?.len() / Entry::LENGTH as u64;
         let Some(last) = entries.checked_sub(1) else { return Ok((0, 0)) };
@@ -211,7 +217,8 @@ impl Segment {
         Ok((self.first + entries, time))
     }
 
-    /// Where its commits begin. The file that says so is made where it is missing, as in older journals, or of other records.
+    /// Returns the commit offsets. Rebuilds the offsets file if it is missing, as in older
+    /// journals, or belongs to other records.
     pub(crate) fn places(&self) -> io::Result<Places> {
         let size = self.size()?;
         let stored = fs::read(wal::path(&self.folder, self.first, PLACES)).ok();
@@ -220,7 +227,7 @@ impl Segment {
         }
         let places = self.find_places(size)?;
         if let Err(error) = write_places(&self.folder, self.first, &places, size) {
-            tracing::debug!(%error, "the next start looks again for the journal's commits");
+            tracing::debug!(%error, "cannot store a segment's commit offsets; the next start will scan for them again");
         }
         Ok(places)
     }
@@ -231,7 +238,7 @@ impl Segment {
         while at < size {
             let (body, next) = read_body(&records, at)?;
             let (bare, count) = Commit::decode_bare(body).ok_or_else(|| damaged("head"))?;
-            // Its entries are elsewhere, and looked at below.
+            // The entries are in another file, which is scanned below.
             places.push(&bare, at);
             places.next = bare.first + count as u64;
             at = next;
@@ -247,13 +254,13 @@ impl Segment {
         Ok(places)
     }
 
-    /// All entries, without what belongs to them.
+    /// Reads all entries, without their records.
     pub(crate) fn entries(&self) -> io::Result<Vec<EntryBytes>> {
         let bytes = fs::read(wal::path(&self.folder, self.first, ENTRIES))?;
         Ok(bytes.as_chunks().0.to_vec())
     }
 
-    /// Overwrites the keys of these entries with zeros, and comes back when that is durable.
+    /// Overwrites the keys of these entries with zeros, and returns once that is durable.
     pub(crate) fn destroy(&self, entries: &[u64], degree: Degree) -> io::Result<()> {
         let path = wal::path(&self.folder, self.first, KEYS);
         let file = OpenOptions::new().write(true).open(path)?;
@@ -268,7 +275,7 @@ impl Segment {
         file.sync_data()
     }
 
-    /// Its records once more, where pieces without keys are emptied.
+    /// Writes a new copy of the records in which pieces without keys are emptied.
     pub(crate) fn emptied(
         &self,
         node: &PublicKey,
@@ -290,12 +297,13 @@ impl Segment {
         self.first
     }
 
-    /// Bytes of the records file.
+    /// Returns the size of the records file in bytes.
     pub(crate) fn size(&self) -> io::Result<u64> {
         Ok(self.file(RECORDS)?.metadata()?.len())
     }
 
-    /// Entries from `index` on, `max` at most, without a look at the records; none where the file ends before it.
+    /// Reads up to `max` entries starting at `index`, without reading their records. The result is
+    /// empty if the file ends before `index`.
     pub(crate) fn entries_from(&self, index: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let file = self.file(ENTRIES)?;
         let skip = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
@@ -315,10 +323,10 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the journal's records are damaged: {what}"))
 }
 
-/// Endings of the three files, and of the one that only a start reads.
+/// Extensions of the three segment files and of the offsets file.
 pub(crate) const ENTRIES: &str = "entries";
 const RECORDS: &str = "records";
 const KEYS: &str = "keys";
 const PLACES: &str = "places";
-/// Less than a commit of a busy node, which is then written as it is.
+/// Write buffer size. A busy node's commits are larger, so they bypass the buffer.
 const BUFFER: usize = 32 << 10;

@@ -1,4 +1,5 @@
-//! Puts what is journalled together under one signature: R0. `cmtp-spec/spec/13-receipts.md`.
+//! Commit signing. One signature covers the receipts (R0) of all entries in a commit. See
+//! `cmtp-spec/spec/13-receipts.md`.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use cmtp_spec::{EntryFlags, JournalMode};
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::clerk::Note;
 
-/// What a commit says beside its entries, and who signs it.
+/// The signing keys, and the values that a commit's signature covers besides its entries.
 #[derive(Clone)]
 pub(crate) struct Signer {
     pub(crate) keys: Arc<NodeKeys>,
@@ -19,7 +20,7 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    /// A commit whose first entry has this index, of this time.
+    /// Builds and signs a commit at `time` whose first entry has index `first`.
     pub(crate) fn sign(
         &self,
         mode: JournalMode,
@@ -38,7 +39,7 @@ impl Signer {
             first,
             durable: 0,
             mode,
-            // [LOG-20] Within so many seconds the log has it under a checkpoint.
+            // [LOG-20] A checkpoint covers the commit within this many seconds.
             merge_delay: self.merge_delay,
             time,
             signature: Signature([0; 64]),
@@ -50,7 +51,8 @@ impl Signer {
         (commit, receipts)
     }
 
-    /// [LOG-19] The R0s of a commit that opens a log are of that log, whatever an older one has at their indices.
+    /// [LOG-19] Returns the origin of the transparency log that `commit` opens, if any. The
+    /// commit's receipts belong to that log, whatever an older log has at the same indexes.
     pub(crate) fn opened_origin(&self, commit: &Commit) -> Option<String> {
         commit.opened_log().map(|number| log_origin(&self.keys.public(), number))
     }

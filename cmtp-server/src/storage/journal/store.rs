@@ -1,4 +1,4 @@
-//! Where each entry of the journal is, in the log or moved out of it.
+//! Lookup of journal entries by index, across WAL files and segments.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
@@ -15,45 +15,46 @@ use crate::storage::journal::places::Outline;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
 
-/// Finds commits by index. Appended to by the writer, read by everybody.
+/// The table of journal files. The writer appends to it, and any thread can read it.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     files: RwLock<BTreeMap<u64, Held>>,
     recent: Mutex<Recent>,
-    /// By the index of the first entry of the commit that opened it: the number of a log.
+    /// Transparency log numbers, by the first entry index of the commit that opened each log.
     logs: RwLock<BTreeMap<u64, u32>>,
-    /// Of the newest commit, microseconds since 1970.
+    /// Time of the newest commit, in microseconds since 1970.
     last_time: AtomicU64,
     /// The number of entries that are known to be durable.
     durable: AtomicU64,
-    /// How often keys were destroyed since the store was opened.
+    /// Number of key destructions since the store was opened.
     erasures: AtomicU64,
-    /// Written while a file's records and their places are exchanged.
+    /// Write-locked while a segment's records and offsets files are replaced.
     exchanging: RwLock<()>,
 }
 
-/// The newest entries, for who follows the journal: to read them from its files would mean to read the records, too.
+/// A cache of the newest entries for followers. Reading them from the WAL would mean reading their
+/// records too.
 #[derive(Debug, Default)]
 struct Recent {
-    /// Index of the first.
+    /// Index of the first cached entry.
     first: u64,
     entries: VecDeque<EntryBytes>,
 }
 
-/// An entry as it is hashed.
+/// An entry in the encoding that is hashed.
 pub(crate) type EntryBytes = [u8; Entry::LENGTH];
 
 /// A file of the journal.
 #[derive(Clone, Debug)]
 enum Held {
-    /// With where its commits begin: (first index, byte), ascending.
+    /// A WAL file, with the first entry index and byte offset of each commit, in ascending order.
     Log(Arc<File>, Vec<(u64, u64)>),
-    /// It says so itself: there are any number of these.
+    /// A segment. Its offsets stay on disk, because the number of segments is unbounded.
     Moved(Segment),
 }
 
 impl Held {
-    /// The commit that begins at `at`.
+    /// Reads the commit at byte `at`.
     fn read(&self, at: u64) -> io::Result<Commit> {
         match self {
             Self::Log(log, _) => read_log(log, at),
@@ -62,13 +63,13 @@ impl Held {
     }
 }
 
-/// Where a commit is.
+/// The location of a commit.
 enum Place {
     Log(Arc<File>, u64),
     Moved(Segment),
 }
 
-/// The commit that begins at `at` of a log.
+/// Reads the commit at byte `at` of a WAL file.
 fn read_log(log: &File, at: u64) -> io::Result<Commit> {
     let (body, _) = read_body(log, at)?;
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the journal's log is damaged");
@@ -76,12 +77,12 @@ fn read_log(log: &File, at: u64) -> io::Result<Commit> {
 }
 
 impl Store {
-    /// A log file that begins with the entry `first`.
+    /// Adds a WAL file that starts at entry `first`.
     pub(crate) fn add_log(&self, first: u64, file: File, commits: Vec<(u64, u64)>) {
         self.write().insert(first, Held::Log(Arc::new(file), commits));
     }
 
-    /// What was moved: takes the place of its log.
+    /// Adds a segment, replacing the WAL file that it was made from.
     pub(crate) fn add_segment(&self, first: u64, segment: Segment, outline: Outline) {
         let Outline { opened, time, .. } = outline;
         self.last_time.fetch_max(time, Ordering::Relaxed);
@@ -89,7 +90,7 @@ impl Store {
         self.write().insert(first, Held::Moved(segment));
     }
 
-    /// A commit was written to the log that is being written.
+    /// Records a commit that was written at byte `at` of the current WAL file.
     pub(crate) fn committed(&self, commit: &Commit, at: u64) {
         self.log_opened(commit);
         if let Some(Held::Log(_, commits)) = self.write().values_mut().next_back() {
@@ -98,13 +99,14 @@ impl Store {
         self.recent().push(commit);
     }
 
-    /// The number of entries up to the newest that was written since the store was opened; 0 where none was.
+    /// Returns the index after the newest entry written since the store was opened, or 0 if none
+    /// was.
     pub(crate) fn written(&self) -> u64 {
         let recent = self.recent();
         recent.first + recent.entries.len() as u64
     }
 
-    /// So many entries are durable by now.
+    /// Records that the first `next` entries are durable.
     pub(crate) fn synced(&self, next: u64) {
         self.durable.store(next, Ordering::Relaxed);
     }
@@ -118,7 +120,8 @@ impl Store {
         self.erasures.load(Ordering::Acquire)
     }
 
-    /// Makes the entry `index` durable, and all before it: the writer may do so only in a second.
+    /// Makes entry `index` and all earlier entries durable, without waiting up to a second for the
+    /// writer.
     pub(crate) fn sync(&self, folder: &Path, index: u64) -> io::Result<()> {
         if index < self.durable.load(Ordering::Relaxed) {
             return Ok(());
@@ -127,21 +130,22 @@ impl Store {
             let files = self.files();
             files.range(..=index).next_back().map(|(first, _)| *first)
         };
-        // A file of its own: the system tells each of those that are open of an error, and the writer has to learn of it.
+        // Open a separate descriptor. The kernel reports a sync error once per open file, and the
+        // writer must see it too.
         match first.map(|first| File::open(wal::path(folder, first, wal::WAL))) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Some(Ok(log)) => log.sync_data(),
-            // What was moved is durable.
+            // Segments are already durable.
             _ => Ok(()),
         }
     }
 
-    /// The time of the newest entry, microseconds since 1970; 0 where there is none.
+    /// Returns the time of the newest entry in microseconds since 1970, or 0 if there is none.
     pub(crate) fn last_time(&self) -> u64 {
         self.last_time.load(Ordering::Relaxed)
     }
 
-    /// Takes note of the next commit's time, and of the log that it opens, if it does.
+    /// Records the next commit's time, and the transparency log that it opens, if any.
     pub(crate) fn log_opened(&self, commit: &Commit) {
         self.last_time.store(commit.time, Ordering::Relaxed);
         if let Some(number) = commit.opened_log() {
@@ -150,13 +154,14 @@ impl Store {
         }
     }
 
-    /// The number of the log of which the commit is that begins with the entry `first`.
+    /// Returns the transparency log number of the commit that starts at entry `first`.
     pub(crate) fn log_of(&self, first: u64) -> u32 {
         let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
         logs.range(..=first).next_back().map_or(0, |(_, &number)| number)
     }
 
-    /// Entries from `from` on, at least one and about `max` at most; none where there is none yet.
+    /// Returns entries starting at `from`: at least one, and about `max` at most. The result is
+    /// empty if there are none yet.
     pub(crate) fn entries(&self, from: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         if let Some(entries) = self.recent().get(from, max) {
             return Ok(entries);
@@ -183,7 +188,8 @@ impl Store {
         Ok(entries)
     }
 
-    /// The commits of the file that begins with the entry `first`, from the one that holds `from` on, each read when its turn comes.
+    /// Lazily reads the commits of the file that starts at entry `first`, starting with the commit
+    /// that holds entry `from`.
     pub(crate) fn commits_of(
         &self,
         first: u64,
@@ -199,14 +205,14 @@ impl Store {
         Ok(commits.into_iter().skip(passed).map(move |(_, at)| held.read(at)))
     }
 
-    /// The first entries of the files, from the one that holds `from` on.
+    /// Returns the first entry index of each file, starting with the file that holds entry `from`.
     pub(crate) fn files_from(&self, from: u64) -> Vec<u64> {
         let files = self.files();
         let holds = files.range(..=from).next_back().map_or(from, |(first, _)| *first);
         files.range(holds..).map(|(first, _)| *first).collect()
     }
 
-    /// F of an entry; `None` where there is no such entry.
+    /// Returns an entry's seal hash F, or `None` if the entry does not exist.
     pub(crate) fn seal(&self, index: u64) -> io::Result<Option<Digest>> {
         match self.entries(index, 1) {
             Ok(entries) => Ok(entries.first().and_then(Entry::from_bytes).map(|entry| entry.seal)),
@@ -215,7 +221,7 @@ impl Store {
         }
     }
 
-    /// Shows every entry with its index; of what was moved without a look at the records.
+    /// Calls `visit` for every entry and its index. Does not read the records of segments.
     pub(crate) fn each_entry(&self, mut show: impl FnMut(u64, &EntryBytes)) -> io::Result<()> {
         for first in self.files_from(0) {
             let held = self.files().get(&first).cloned();
@@ -226,7 +232,7 @@ impl Store {
                 }
                 Held::Log(_, commits) => {
                     for (at, _) in commits {
-                        // It may be moved by now.
+                        // The file may have been moved by now.
                         let commit = self.read(at)?;
                         for (index, piece) in (commit.first..).zip(&commit.pieces) {
                             show(index, &piece.entry.to_bytes());
@@ -238,7 +244,8 @@ impl Store {
         Ok(())
     }
 
-    /// Where the entry `index` was moved to, and the file's first entry; `None` while it is in a log.
+    /// Returns the segment that holds entry `index` and its first entry index, or `None` while the
+    /// entry is in the WAL.
     pub(crate) fn segment(&self, index: u64) -> Option<(Segment, u64)> {
         match self.find(index)? {
             Place::Moved(segment) => Some((segment.clone(), segment.first())),
@@ -246,13 +253,13 @@ impl Store {
         }
     }
 
-    /// The commit that holds the entry `index`.
+    /// Reads the commit that holds entry `index`.
     pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
         let _same = self.exchanging.read().unwrap_or_else(PoisonError::into_inner);
         let commit = match self.find(index).ok_or_else(|| missing(index))? {
             Place::Moved(segment) => segment.commit_of(index)?,
             Place::Log(log, at) => read_log(&log, at).or_else(|error| match self.find(index) {
-                // The log was moved, and written over for the next, between the look and the read.
+                // The WAL file was moved and overwritten for reuse between the lookup and the read.
                 Some(Place::Moved(segment)) => segment.commit_of(index),
                 _ => Err(error),
             })?,
@@ -261,7 +268,7 @@ impl Store {
         if is_there { Ok(commit) } else { Err(missing(index)) }
     }
 
-    /// Writes the records of a moved file anew, without texts that have no key.
+    /// Rewrites a segment's records without the ciphertexts whose keys were destroyed.
     pub(crate) fn compact(&self, first: u64, node: &PublicKey) -> io::Result<()> {
         let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
         let records = segment.emptied(node, self.commits_of(first, first)?)?;
@@ -269,7 +276,7 @@ impl Store {
         records.finish().map(drop)
     }
 
-    /// The piece of the entry `index`.
+    /// Reads the piece of entry `index`.
     pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
         let mut commit = self.read(index)?;
         let offset = usize::try_from(index - commit.first).map_err(|_too_far| missing(index))?;
@@ -279,7 +286,7 @@ impl Store {
         Ok(commit.pieces.swap_remove(offset))
     }
 
-    /// The pieces of these entries, ascending, until the commits that were read for them have so many bytes.
+    /// Reads the pieces of these ascending entries. Stops once the commits read add up to `bytes`.
     pub(crate) fn pieces(&self, entries: &[u64], bytes: usize) -> io::Result<Vec<Record>> {
         let (mut pieces, mut read) = (Vec::new(), 0);
         while read < bytes
@@ -295,7 +302,8 @@ impl Store {
         Ok(pieces)
     }
 
-    /// Where the commit is that holds the entry `index`. Nothing is read under the lock, for which the writer waits.
+    /// Locates the commit that holds entry `index`. Does no I/O under the lock, because the writer
+    /// waits for it.
     fn find(&self, index: u64) -> Option<Place> {
         match self.files().range(..=index).next_back()?.1 {
             Held::Moved(segment) => Some(Place::Moved(segment.clone())),
@@ -331,7 +339,7 @@ impl Recent {
         self.first += surplus as u64;
     }
 
-    /// `None` where they are older than what is kept, or not there yet.
+    /// Returns `None` if entry `from` is older than the cache or does not exist yet.
     fn get(&self, from: u64, max: usize) -> Option<Vec<EntryBytes>> {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
         let entries: Vec<_> = self.entries.iter().skip(skip).take(max).copied().collect();
@@ -343,8 +351,8 @@ fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("no entry {index}"))
 }
 
-/// The time of the newest entry of the journal in `folder`, microseconds since 1970, without opening it; 0 where there is none.
-/// The node may run.
+/// Returns the time of the newest entry of the journal in `dir`, in microseconds since 1970, or 0
+/// if there is none. Does not open the journal, so a node may be running.
 pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
     let files = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -358,7 +366,7 @@ pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
     }
     for &first in firsts.iter().rev() {
         let log = match fs::read(wal::path(folder, first, wal::WAL)) {
-            // It was moved, maybe just now.
+            // The file was moved, possibly just now.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             log => scan(&log?.into(), node, first).ok(),
         };
@@ -369,7 +377,7 @@ pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
                 entries.last().and_then(Entry::from_bytes).map(|entry| entry.time)
             }
         };
-        // A log that was begun just now has none.
+        // A newly started WAL file has no entries.
         if let Some(time) = time {
             return Ok(time);
         }
@@ -377,5 +385,5 @@ pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
     Ok(0)
 }
 
-/// Entries that are kept at hand: 4.5 MB, more than a second's at full load.
+/// Number of cached entries: 4.5 MB, and more than one second at full load.
 const RECENT: usize = 1 << 16;

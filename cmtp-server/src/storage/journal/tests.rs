@@ -1,4 +1,4 @@
-//! The journal on a disk that loses what was not made durable.
+//! Journal tests, including power loss on a simulated disk.
 
 use std::io;
 use std::path::Path;
@@ -23,14 +23,15 @@ use super::{
 };
 use crate::node_keys::NodeKeys;
 
-/// A disk that keeps writes in memory until they are synced; a power cut loses the rest, but for what it likes.
+/// A disk that buffers writes until they are synced. A power cut loses any amount of the buffered
+/// data.
 #[derive(Clone)]
 struct Disk(Arc<Mutex<Contents>>);
 
 struct Contents {
     durable: Vec<u8>,
     pending: Vec<(u64, Vec<u8>)>,
-    /// A disk, or a node, that says that it synced and did not.
+    /// If `false`, a sync reports success without making anything durable.
     syncs: bool,
     fails: bool,
 }
@@ -43,7 +44,8 @@ impl Disk {
         Self(Arc::new(Mutex::new(contents)))
     }
 
-    /// What is left after the power was cut, if the disk had written `kept` of the pending bytes by itself.
+    /// Returns the contents after a power cut, if the disk had written `flushed` of the pending
+    /// bytes on its own.
     fn after_power_cut(&self, mut kept: usize) -> Bytes {
         let contents = self.0.lock().unwrap();
         let mut left = contents.durable.clone();
@@ -109,7 +111,7 @@ fn draft(number: u64) -> (Entry, Option<u64>, Hidden) {
     (entry, None, hide(b"cores", &[number as u8; 100], &seal).unwrap())
 }
 
-/// Commits 20 times, so many entries each, and gives the seals that were acknowledged.
+/// Writes 20 commits of one to four entries, and returns the acknowledged seals.
 fn acknowledge(committer: &mut Committer<Disk>, mode: JournalMode) -> Vec<Digest> {
     let mut acknowledged = Vec::new();
     for round in 0..20_u64 {
@@ -139,7 +141,7 @@ fn what_was_acknowledged_survives_a_power_cut() {
     let disk = Disk::new(&key);
     let mut committer = committer(&disk, &key);
     let acknowledged = acknowledge(&mut committer, JournalMode::WAL);
-    // One more that was written and never synced: all of it, part of it or nothing may be there.
+    // One more commit is written but not synced. All, part or none of it may survive.
     let (mut commit, _) = committer.prepare(JournalMode::ASYNC, vec![draft(255)], 2_000);
     committer.commit(&mut commit).unwrap();
     for kept in [0, 1, PREFIX, 100, commit.size() - 20] {
@@ -186,7 +188,7 @@ fn damage_to_what_was_durable_is_no_torn_tail() {
         bad[*at as usize + PREFIX + 40] ^= 1;
         let found = scan(&bad.into(), &key.public(), 0);
         if *at == last {
-            // Nothing behind it says that it was durable: it can't be told from a torn one.
+            // No later commit records that this one was durable, so it looks like a torn write.
             assert_eq!(found.unwrap().commits.len(), 19);
         } else {
             let damage = found.unwrap_err();
@@ -205,7 +207,7 @@ fn every_cut_of_a_log_is_read_up_to_its_last_whole_commit() {
     for cut in HEADER..scanned.end as usize {
         let whole = scanned.commits.iter().filter(|(_, at)| *at < cut as u64).count();
         let found = scan(&good.slice(..cut), &key.public(), 0).unwrap().commits.len();
-        // The last commit is whole up to the padding that follows it.
+        // The last commit counts as complete even without its padding.
         assert!(found == whole || found + 1 == whole, "cut at {cut}: {found} of {whole}");
     }
 }
@@ -247,7 +249,7 @@ async fn logs_are_moved_and_found_again() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, report, before) = open(folder.path());
     assert_eq!((report, before.len()), (JournalReport::default(), 0));
-    // 100 notes of 3 KB in logs of 64 KiB: most are moved while more come.
+    // 100 notes of 3 KB in WAL files of 64 KiB. Most are moved while more arrive.
     let recorded = fill(&journal, 100).await;
     drop(journal);
     let ending = |ending: &str| {
@@ -274,7 +276,7 @@ async fn a_log_that_was_made_in_haste_gives_way_once_to_one_with_zeros() {
     let (journal, _) = Journal::open(&config, key(), |_| {}).unwrap();
     let note = || journal.record(Draft::note(EntryType::CONFIG, b"short").unwrap());
     while journal.store.files_from(0).len() == 1 {
-        // A log has room for 13,000.
+        // A WAL file fits 13,000 of these.
         assert!(note().await.unwrap().index < 12_000);
     }
     for _ in 0..1_500 {
@@ -308,7 +310,7 @@ async fn what_stands_before_an_entry_is_not_read() {
     journal.record(opened).await.unwrap();
     recorded.extend(fill(&journal, 60).await);
     drop(journal);
-    // As a journal of an older release has no places, they are looked for, and found alike.
+    // Journals of older releases have no offsets file. A scan finds the same offsets.
     let (node, stored) = (key().public(), wal::path(folder.path(), 0, "places"));
     let segment = Segment::open(folder.path(), &node, 0).unwrap();
     let places = segment.places().unwrap();
@@ -344,7 +346,7 @@ async fn a_start_does_not_look_at_the_place_of_each_commit() {
     let recorded = fill(&journal, 60).await;
     let moved = journal.store.files_from(0);
     drop(journal);
-    // The first log was opened there, which a start has to know.
+    // Use the second segment: startup has to read the offsets of one that opens a transparency log.
     let stored = wal::path(folder.path(), moved[1], "places");
     let places = std::fs::read(&stored).unwrap();
     let mut damaged = places.clone();
@@ -352,7 +354,7 @@ async fn a_start_does_not_look_at_the_place_of_each_commit() {
     std::fs::write(&stored, &damaged).unwrap();
     let found = Found::look(folder.path(), 64 << 10, &key().public()).unwrap();
     assert_eq!((found.report().entries, std::fs::read(&stored).unwrap()), (60, damaged));
-    // Who reads such a commit finds it all the same.
+    // Reads still find every commit, and repair the file.
     for (index, seal) in (0..).zip(recorded) {
         assert_eq!(found.piece(index).unwrap().entry.seal, seal);
     }
@@ -365,7 +367,7 @@ async fn a_move_that_was_interrupted_is_done_again() {
     let (journal, ..) = open(folder.path());
     let recorded = fill(&journal, 60).await;
     drop(journal);
-    // Take the first segment's entries away, as if the crash had come before they got their name.
+    // Remove the first segment's entries file, as if the node had crashed before renaming it.
     let (first, at) = (0, wal::path(folder.path(), 0, "entries"));
     let (segment, commits) =
         super::mover::open_segment(folder.path(), &key().public(), first, |_| {}).unwrap();
@@ -421,7 +423,7 @@ async fn many_at_once_share_commits() {
     let mut indexes = futures::future::join_all((0..200).map(record)).await;
     indexes.sort_unstable();
     assert_eq!(indexes, (0..200).collect::<Vec<_>>());
-    assert!(commits.into_inner() > 1, "200 that wait at once take fewer than 200 commits");
+    assert!(commits.into_inner() > 1, "200 concurrent entries need fewer than 200 commits");
 }
 
 #[tokio::test]
@@ -430,7 +432,7 @@ async fn what_was_signed_ahead_is_in_the_journal_when_it_is_closed() {
     let (journal, ..) = open(folder.path());
     let mut told = Vec::new();
     for round in 0..40_u64 {
-        // Logs of 64 KiB: ends of logs, and entries that are signed by the writer, come between.
+        // With WAL files of 64 KiB, rotations and entries signed by the writer are interleaved.
         let exchanges = (0..8_u64).map(|number| {
             let text = [round, number].map(u64::to_be_bytes).concat().repeat(30);
             let note = Draft::note(EntryType::CONFIG, &text).unwrap();
@@ -467,7 +469,7 @@ async fn who_follows_sees_every_durable_entry_once() {
     journal.close();
     assert_eq!(follower.beyond(count).await, None);
     drop(journal);
-    // From the files, where some are moved.
+    // Read again from the files, some of which are now segments.
     let (journal, ..) = open(folder.path());
     let follower = journal.follow();
     assert_eq!(follower.durable(), count);

@@ -1,4 +1,5 @@
-//! Streams that have no final seal yet, in the index: a start closes those that a crash cut.
+//! Index rows for streams that have no final seal yet. At startup, the node closes the streams that
+//! a crash interrupted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,11 +9,11 @@ use cmtp_spec::EntryType;
 
 use crate::storage::index::{Index, Row};
 
-/// What an entry changes: each segment has a row, until its stream has ended.
+/// Returns the index changes for an entry. Each stream segment has a row until its stream ends.
 pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     match piece.entry.entry_type {
         EntryType::SEGMENT => Ok(vec![Row { key: key(piece.begin, at), value: Some(Vec::new()) }]),
-        // Whose beginning is a write's intent has none.
+        // A message that starts with a write intent has no segment rows.
         EntryType::INTENT | EntryType::OUTCOME => Ok(Vec::new()),
         _ if piece.begin == at => Ok(Vec::new()),
         _ => {
@@ -22,7 +23,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
     }
 }
 
-/// The entries of each stream that has not ended.
+/// Returns the entries of each unfinished stream.
 pub(crate) fn unfinished(index: &Index) -> io::Result<Vec<Vec<u64>>> {
     let mut streams = BTreeMap::<u64, Vec<u64>>::new();
     for row in index.all(SEGMENTS) {
@@ -39,5 +40,5 @@ fn key(begin: u64, at: u64) -> Vec<u8> {
     [&[SEGMENTS][..], &begin.to_be_bytes(), &at.to_be_bytes()].concat()
 }
 
-/// First byte of the rows.
+/// Key prefix of these rows.
 const SEGMENTS: u8 = b'u';

@@ -1,4 +1,5 @@
-//! One file of the write-ahead log: header, then commits. `cmtp-spec/spec/17-journal.md`.
+//! One file of the write-ahead log (WAL): a header followed by commits. See
+//! `cmtp-spec/spec/17-journal.md`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,13 +13,13 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::journal::{Commit, HEADER, header};
 use cmtp_spec::JournalMode;
 
-/// What a log is written to; a simulated disk in tests, a file else.
+/// The storage under a WAL: a file, or a simulated disk in tests.
 pub(crate) trait LogFile: Send {
     /// Writes all of `bytes` at `offset`.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Comes back when all that was written is durable.
+    /// Returns once everything written is durable.
     fn sync(&self) -> io::Result<()>;
-    /// Lets the disk begin with what was written to these bytes, and waits for nothing.
+    /// Starts writing these bytes to the disk, without waiting.
     fn begin_write_back(&self, _bytes: Range<u64>) {}
 }
 
@@ -39,24 +40,25 @@ impl LogFile for File {
 /// The file that commits are appended to.
 pub(crate) struct Wal<F> {
     file: F,
-    /// Where the next commit begins.
+    /// Offset of the next commit.
     end: u64,
-    /// How far the file is known to be durable.
+    /// Offset up to which the file is known to be durable.
     durable: u64,
-    /// Room that was set aside for the file, bytes.
+    /// Preallocated size of the file in bytes.
     size: u64,
-    /// Up to here the disk was told to begin.
+    /// Offset up to which write-back has been started.
     hinted: u64,
-    /// Commits of mode `wal` to room that may only have been set aside; `None` where zeros were written to it.
+    /// Number of commits of mode `wal` written to space that may be only preallocated, or `None` if
+    /// the file was filled with zeros.
     slow_commits: Option<u64>,
-    /// Whether it takes no more, whatever room it has.
+    /// Whether the file counts as full, regardless of its free space.
     is_ended: bool,
-    /// The commit that is written; kept, because fresh memory costs more than what is put there.
+    /// The encoding buffer. It is reused, because allocating costs more than encoding.
     buffer: Vec<u8>,
 }
 
 impl<F: LogFile> Wal<F> {
-    /// Goes on at `end`, up to which the file is durable.
+    /// Resumes a file at offset `end`, up to which it is durable.
     pub(crate) const fn new(file: F, end: u64, size: u64) -> Self {
         Self {
             file,
@@ -70,40 +72,41 @@ impl<F: LogFile> Wal<F> {
         }
     }
 
-    /// Zeros were written to all of its room.
+    /// Records that the whole file was filled with zeros.
     pub(crate) const fn set_zeroed(&mut self) {
         self.slow_commits = None;
     }
 
-    /// Whether so many waited for its syncs that a [`Spare`] with zeros pays.
+    /// Returns whether there were enough slow syncs that switching to a zeroed [`Spare`] pays off.
     pub(crate) fn is_slow(&self) -> bool {
         self.slow_commits >= Some(SLOW_COMMITS)
     }
 
-    /// It is full from now on.
+    /// Marks the file as full.
     pub(crate) const fn end_early(&mut self) {
         self.is_ended = true;
     }
 
-    /// Bytes that it has room for.
+    /// Returns the file's capacity in bytes.
     pub(crate) const fn size(&self) -> u64 {
         self.size
     }
 
-    /// Bytes that are left of it.
+    /// Returns the remaining capacity in bytes.
     pub(crate) const fn room(&self) -> u64 {
         self.size.saturating_sub(self.end)
     }
 
-    /// Whether a commit of `size` bytes would not fit any more. One that fits no file gets one of its own.
+    /// Returns whether a commit of `size` bytes needs a new file. A commit that fits in no file
+    /// gets one of its own.
     pub(crate) const fn is_full_for(&self, size: usize) -> bool {
         (self.is_ended || self.end + size as u64 > self.size) && self.end > HEADER as u64
     }
 
-    /// Writes a commit behind the last one; where it begins and ends is given back. Nothing is durable yet.
+    /// Appends a commit without syncing, and returns its start and end offsets.
     ///
     /// # Errors
-    /// What the disk says; the next commit is written to the same place.
+    /// If the write fails. The next commit is then written at the same offset.
     pub(crate) fn append(&mut self, commit: &mut Commit) -> io::Result<(u64, u64)> {
         commit.durable = self.durable;
         commit.encode(&mut self.buffer);
@@ -114,19 +117,19 @@ impl<F: LogFile> Wal<F> {
             *commits += u64::from(commit.mode == JournalMode::WAL);
         }
         if self.end - self.hinted >= WRITE_BACK {
-            // So that little is left to do for a sync, which all wait for.
+            // Leave little work for the next sync, which every submitter waits for.
             self.file.begin_write_back(self.hinted..self.end);
             self.hinted = self.end;
         }
-        // What a rare large commit took is given back.
+        // Release the memory of a rare large commit.
         self.buffer.shrink_to(BUFFER);
         Ok((start, self.end))
     }
 
-    /// Makes all that was appended durable.
+    /// Makes all appended commits durable.
     ///
     /// # Errors
-    /// What the disk says: nothing of the file can be relied on then.
+    /// If the sync fails. Nothing in the file can be relied on after that.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if self.durable < self.end {
             self.file.sync()?;
@@ -135,34 +138,35 @@ impl<F: LogFile> Wal<F> {
         Ok(())
     }
 
-    /// Whether more than half of its room is used.
+    /// Returns whether more than half of the capacity is used.
     pub(crate) const fn is_half_full(&self) -> bool {
         self.end > self.size / 2
     }
 
-    /// Whether something is not durable yet.
+    /// Returns whether any appended commit is not yet durable.
     pub(crate) const fn is_dirty(&self) -> bool {
         self.durable < self.end
     }
 }
 
 impl Wal<File> {
-    /// Sets room aside for `size` bytes in all.
+    /// Grows the preallocated size to `size` bytes.
     pub(crate) fn widen(&mut self, size: u64) -> io::Result<()> {
-        // The file's new size is durable before a commit relies on it.
+        // The new size must be durable before a commit relies on it.
         let widened = allocate(&self.file, self.size..size).and_then(|()| self.file.sync_all());
         match &widened {
             Ok(()) => self.size = size,
-            // What is not whole only takes the room that is missing.
+            // A partial allocation only wastes scarce space.
             Err(_) => self.file.set_len(self.size)?,
         }
         widened
     }
 }
 
-/// Makes a file with room for `size` bytes that begins with the entry `first`.
+/// Creates a WAL file of `size` bytes that starts at entry `first`.
 ///
-/// The room is set aside now, so that no later write to it finds the disk full, and no write changes the file's size.
+/// The space is preallocated, so that no later write finds the disk full or changes the file's
+/// size.
 pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io::Result<File> {
     let unfinished = path.with_extension(UNFINISHED);
     let mut options = OpenOptions::new();
@@ -174,29 +178,33 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
         .and_then(|()| fs::rename(&unfinished, path))
         .and_then(|()| sync_folder(path));
     if made.is_err() {
-        // A file without its room only takes the room that is missing.
+        // A partial allocation only wastes scarce space.
         let _gone = fs::remove_file(&unfinished);
     }
     made.map(|()| file)
 }
 
-/// A file for the next log, made ahead: to make one takes longer than a caller should wait.
+/// The next WAL file, prepared in advance because creating one takes longer than a caller should
+/// wait.
 ///
-/// For mode `wal` zeros are written to it, where a log that is made in haste has room set aside that was never written: a sync of
-/// what is written over does not have to change what the file system knows of the file. It takes about half as long, and does not
-/// wait for a worker of the kernel, which may stand behind a busy thread for a whole tick. In mode `async` nobody waits for a sync,
-/// and the zeros would be a third of all that the disk writes.
+/// For mode `wal`, a spare is filled with zeros, whereas a file created on demand is only
+/// preallocated. Syncing overwritten blocks needs no update of file system metadata. It takes about
+/// half as long, and does not wait for a kernel worker, which can be queued after a busy thread for
+/// a whole tick.
+///
+/// In mode `async`, no request waits for a sync, and the zeros would be a third of all disk writes.
 #[derive(Debug)]
 pub(crate) struct Spare {
     file: File,
     path: PathBuf,
     pub(crate) size: u64,
-    /// Whether zeros were written to it.
+    /// Whether the file was filled with zeros.
     pub(crate) is_zeroed: bool,
 }
 
 impl Spare {
-    /// Makes one of `size` bytes, where the disk has much more than that: of `old`, a log that is not needed any more, or anew.
+    /// Creates a spare of `size` bytes, or returns `None` unless the disk has much more than that
+    /// free. Reuses `old`, an obsolete WAL file, if given.
     pub(crate) fn create(
         folder: &Path,
         size: u64,
@@ -207,11 +215,11 @@ impl Spare {
         if disk.f_bavail.saturating_mul(disk.f_frsize) < size.saturating_mul(SPARE_SHARE) {
             return Ok(None);
         }
-        // A name of its own: the one before may be on its way to become the log that is written.
+        // Use a unique name: the previous spare may be about to become the current WAL file.
         let number = MADE.fetch_add(1, Ordering::Relaxed);
         let path = folder.join(format!("spare-{number}")).with_extension(UNFINISHED);
         if let Some(old) = old {
-            // Its blocks are at hand: to give them back and to get others takes the disk longer than to write them.
+            // Overwriting the old blocks is faster than freeing them and allocating new ones.
             fs::rename(old, &path)?;
             sync_folder(&path)?;
         }
@@ -227,14 +235,14 @@ impl Spare {
         made.map(|()| Some(Self { file, path, size, is_zeroed: !is_blank }))
     }
 
-    /// One that was made before.
+    /// Opens an existing file as a spare.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
         let size = file.metadata()?.len();
         Ok(Self { file, path, size, is_zeroed: false })
     }
 
-    /// Makes it the log that begins with the entry `first`.
+    /// Turns the spare into the WAL file that starts at entry `first`.
     pub(crate) fn begin(self, path: &Path, node: &PublicKey, first: u64) -> io::Result<File> {
         self.file.write_all_at(&header(node, first), 0)?;
         self.file.sync_data()?;
@@ -244,48 +252,50 @@ impl Spare {
     }
 }
 
-/// The number in a file's name: the index of its first entry.
+/// Parses the index of a file's first entry from its name.
 pub(crate) fn first_of(path: &Path, extension: &str) -> Option<u64> {
     let is_ours = path.extension().is_some_and(|found| found == extension);
     is_ours.then(|| path.file_stem()?.to_str()?.parse().ok())?
 }
 
-/// The path of a file whose first entry is `first`.
+/// Returns the path of the file whose first entry is `first`.
 pub(crate) fn path(folder: &Path, first: u64, extension: &str) -> PathBuf {
     folder.join(format!("{first:020}.{extension}"))
 }
 
-/// Makes the name of a file durable.
+/// Syncs the parent directory of `path`, which makes the file's name durable.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }
 
-/// Whoever can read the journal can read what it holds the keys for.
+/// Restricts a new file to its owner. The journal holds the keys to its own content.
 pub(crate) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
     use std::os::unix::fs::OpenOptionsExt;
     options.mode(0o600)
 }
 
-/// Says that these bytes are not read soon: Linux drops what the disk has of them from memory, and begins to write the rest.
+/// Advises the kernel that these bytes will not be read soon. Linux drops the clean pages and
+/// starts writing the dirty ones.
 pub(crate) fn uncache(file: &File, bytes: Range<u64>) {
     use rustix::fs::{Advice, fadvise};
-    // It is a hint, and a sync finds what became of it.
+    // This is only a hint. The next sync reports any write error.
     let _hint =
         fadvise(file, bytes.start, NonZeroU64::new(bytes.end - bytes.start), Advice::DontNeed);
 }
 
-/// Sets room aside for these bytes of a file, behind what it holds.
+/// Preallocates a range of bytes after the file's contents.
 pub(crate) fn allocate(file: &File, bytes: Range<u64>) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     match fallocate(file, FallocateFlags::empty(), bytes.start, bytes.end - bytes.start) {
-        // Where the filesystem can't set room aside, zeros do.
+        // Fall back to writing zeros if the file system cannot preallocate.
         Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(file, bytes),
         allocated => Ok(allocated?),
     }
 }
 
-/// Has a file keep or get room for so many bytes, which read as zeros; whether its file system does that.
+/// Allocates `size` bytes that read as zeros, without writing them. Returns whether the file system
+/// did so.
 fn blank(file: &File, size: u64) -> bool {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, size).is_ok()
 }
@@ -303,20 +313,21 @@ fn write_zeros(file: &File, bytes: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 
-/// Spares that this process made.
+/// Number of spares that this process has created.
 static MADE: AtomicU64 = AtomicU64::new(0);
-/// Ending of a log's name.
+/// Extension of a WAL file.
 pub(crate) const WAL: &str = "wal";
-/// Ending of what is not whole yet.
+/// Extension of an incomplete file.
 pub(crate) const UNFINISHED: &str = "unfinished";
-/// Bytes that are kept to write commits: of a few hundred messages.
+/// Capacity that the encoding buffer retains, in bytes: enough for a few hundred messages.
 const BUFFER: usize = 1 << 20;
-/// Bytes that may wait for a sync, about: some milliseconds of a disk's time.
+/// Bytes written before write-back is started: a few milliseconds of disk time.
 const WRITE_BACK: u64 = 4 << 20;
-/// By then slow syncs have cost about the time that zeros for a log take.
+/// Number of slow syncs that cost about as much time as zeroing a WAL file.
 const SLOW_COMMITS: u64 = 512;
-/// A spare file takes at most this share of what is free.
+/// A spare may use at most 1/`SPARE_SHARE` of the free disk space.
 const SPARE_SHARE: u64 = 16;
-/// Bytes that are synced at a time by who is in no hurry: the log's own syncs wait for whatever the disk has to do.
+/// Bytes that background work syncs at a time. The WAL's own syncs wait for all of the disk's
+/// queued work.
 pub(crate) const TRICKLE: u64 = 1 << 20;
 const ZEROS: usize = 1 << 20;

@@ -1,4 +1,5 @@
-//! The one thread that writes: takes what came in, signs it once, makes it durable once, lets the answers go.
+//! The writer thread: commits the queued batches with one signature and one sync per commit, then
+//! acknowledges them.
 
 use std::fs::File;
 use std::io;
@@ -27,33 +28,34 @@ use crate::storage::journal::wal::{self, LogFile, Spare, Wal};
 use crate::storage::journal::{Acknowledged, JournalError, JournalMetrics, Learn};
 use crate::storage::lock;
 
-/// What is to be journalled, and who waits for it.
+/// A piece to journal, and the channel for its result.
 pub(crate) struct Submission {
     pub(crate) mode: JournalMode,
     pub(crate) is_urgent: bool,
-    /// Without its time, which is the commit's.
+    /// The entry without its time, which the commit sets.
     pub(crate) entry: Entry,
-    /// The key in F; `None` where there is none in it.
+    /// The key in the seal hash F, if F includes one.
     pub(crate) sealed_by: Option<PublicKey>,
-    /// Index of the entry that the message began with; `None` where it begins here.
+    /// Index of the message's first entry, or `None` if this is the first.
     pub(crate) begin: Option<u64>,
     pub(crate) hidden: Hidden,
-    /// Whether somebody has to know which entry it is.
+    /// Whether the submitter needs the entry's index.
     pub(crate) needs_index: bool,
-    /// Whether it is journalled all or none with the others of its batch that are so, because each rests on those before it.
+    /// Whether it is journalled all-or-nothing with the other atomic submissions of its batch. Each
+    /// of them depends on those before it.
     pub(crate) is_whole: bool,
-    /// What the entry changes in the index once it is durable.
+    /// Index changes to apply once the entry is durable.
     pub(crate) rows: Vec<Row>,
     pub(crate) reply: oneshot::Sender<Acknowledged>,
 }
 
 impl Submission {
-    /// Bytes that it takes in the log, at most.
+    /// Returns an upper bound on its size in the WAL, in bytes.
     pub(crate) fn size(&self) -> usize {
         COMMIT + Entry::LENGTH + self.hidden.size()
     }
 
-    /// Whether it may be signed before it is written.
+    /// Returns whether the batcher may sign it before it is written.
     pub(crate) fn may_go_ahead(&self, signer: &Signer) -> bool {
         let key = signer.keys.layer_key().public();
         self.mode == JournalMode::ASYNC
@@ -64,7 +66,7 @@ impl Submission {
     }
 }
 
-/// Signs and appends commits; knows no thread and no channel.
+/// Signs commits and appends them to the WAL. Uses no threads or channels.
 pub(crate) struct Committer<F> {
     pub(crate) wal: Wal<F>,
     pub(crate) next: u64,
@@ -73,7 +75,7 @@ pub(crate) struct Committer<F> {
 }
 
 impl<F: LogFile> Committer<F> {
-    /// A commit of all that came in one mode, signed; nothing is written yet.
+    /// Builds and signs a commit of these records. Writes nothing.
     pub(crate) fn prepare(
         &mut self,
         mode: JournalMode,
@@ -85,7 +87,7 @@ impl<F: LogFile> Committer<F> {
         self.signer.sign(mode, (self.next, self.last_time), drafts)
     }
 
-    /// Gives a commit that was signed ahead its place.
+    /// Assigns entry indexes to a commit that the batcher signed ahead.
     pub(crate) fn place(&mut self, commit: &mut Commit) {
         self.last_time = self.last_time.max(commit.time);
         commit.first = self.next;
@@ -94,17 +96,19 @@ impl<F: LogFile> Committer<F> {
         }
     }
 
-    /// Writes a prepared commit, and in mode `wal` makes it durable.
+    /// Writes a prepared commit, and in mode `wal` makes it durable. Returns its offset in the
+    /// file.
     ///
     /// # Errors
-    /// Where writing failed, nothing happened; where [`CommitError::Sync`], the file can't be relied on any more.
+    /// After [`CommitError::Write`], nothing was committed. After [`CommitError::Sync`], the file
+    /// can no longer be relied on.
     pub(crate) fn commit(&mut self, commit: &mut Commit) -> Result<u64, CommitError> {
         let (at, _) = self.wal.append(commit).map_err(CommitError::Write)?;
         self.next += commit.pieces.len() as u64;
         if let Some(opened) = self.signer.opened_origin(commit) {
             self.signer.log_origin = opened;
         }
-        // [JRN-1] Not sent before its entry, and the layers under it, are durable.
+        // [JRN-1] A response is not sent before its entry and the layers under it are durable.
         if commit.mode == JournalMode::WAL {
             self.wal.sync().map_err(CommitError::Sync)?;
         }
@@ -112,48 +116,48 @@ impl<F: LogFile> Committer<F> {
     }
 }
 
-/// What failed.
+/// The step at which a commit failed.
 #[derive(Debug)]
 pub(crate) enum CommitError {
     Write(io::Error),
     Sync(io::Error),
 }
 
-/// Where those who handed in a batch are told what came of it.
+/// The channel for the results of a batch.
 type Settling = UnboundedSender<Vec<Settled>>;
 
-/// The thread.
+/// State of the writer thread.
 pub(crate) struct Writer {
     pub(crate) committer: Committer<File>,
     pub(crate) folder: PathBuf,
     pub(crate) segment_bytes: u64,
     pub(crate) log_first: u64,
-    /// The keys that sign, for who seals.
+    /// The current signing keys, shared with the tasks that seal messages.
     pub(crate) signing: Arc<RwLock<Arc<NodeKeys>>>,
-    /// What the journal has to note before anything else.
+    /// Notes that must be journalled before anything else.
     pub(crate) notes: Vec<Note>,
     pub(crate) store: Arc<Store>,
     pub(crate) index: Arc<Index>,
     pub(crate) learn: Learn,
     pub(crate) mover: Sender<Chore>,
-    /// Whether a spare was asked for since the log began.
+    /// Whether a spare file was requested since the current WAL file was started.
     pub(crate) asked_spare: bool,
     pub(crate) spare: Arc<Mutex<Option<Spare>>>,
     pub(crate) reserve: Reserve,
     pub(crate) failed: watch::Sender<Option<String>>,
     /// The number of entries that are durable.
     pub(crate) durable: watch::Sender<u64>,
-    /// Bytes of the last commit that there was no room for.
+    /// Size of the last commit that did not fit, in bytes.
     pub(crate) refused: usize,
     pub(crate) condition: Arc<Condition>,
     pub(crate) metrics: JournalMetrics,
     pub(crate) clerk: Arc<Clerk>,
-    /// Of the last batch that was taken.
+    /// Time of the last batch received.
     pub(crate) time: u64,
 }
 
 impl Writer {
-    /// Runs until nobody can send any more; what was sent is then journalled and durable.
+    /// Runs until all senders are dropped. Everything sent before is then journalled and durable.
     pub(crate) fn run(mut self, incoming: &Receiver<Batch>) {
         let mut written = Instant::now();
         loop {
@@ -188,7 +192,7 @@ impl Writer {
         }
     }
 
-    /// Takes all that is waiting, up to a bound, and commits it.
+    /// Commits `first` and the batches queued after it, up to a size limit.
     fn take(&mut self, first: Batch, incoming: &Receiver<Batch>) {
         let (mut quick, mut durable, mut errands) = (Vec::new(), Vec::new(), Vec::new());
         let mut urgent = Vec::new();
@@ -210,19 +214,19 @@ impl Writer {
             quick.push((batch.settled.clone(), at_once));
             durable.push((batch.settled.clone(), after_sync));
             urgent.push((batch.settled, pressing));
-            // What comes behind it is sealed by the key that it brings.
+            // Later submissions are sealed with the new key.
             let is_last = matches!(batch.errand, Some(Errand::Begin(_)));
             errands.extend(batch.errand);
             let entries = quick.iter().chain(&durable).map(|(_, part)| part.len()).sum::<usize>();
-            // What waits for the disk does not wait for all that is signed meanwhile.
+            // Count the entries signed ahead too, so that they cannot keep delaying a sync.
             let room = signed + entries < COMMIT_ENTRIES && bytes < COMMIT_BYTES && !is_last;
             next = if room { incoming.try_recv().ok() } else { None };
         }
         let is_asked = quick.iter().any(|(_, part)| !part.is_empty());
-        // What waits for no disk goes first.
+        // Commit the entries that need no sync first.
         self.commit(JournalMode::ASYNC, quick, false);
         self.commit(JournalMode::WAL, durable, false);
-        // By itself, so that it is not refused with what has to wait for room.
+        // A separate commit, so that a full disk does not reject urgent entries with the others.
         self.commit(JournalMode::WAL, urgent, true);
         for errand in errands {
             match errand {
@@ -235,26 +239,29 @@ impl Writer {
         }
     }
 
-    /// Writes what has its receipts already, and so may take the room that is kept for what must not wait.
+    /// Writes a commit that was signed ahead. Its receipts were already issued, so it may use the
+    /// reserved disk space.
     fn write_signed(&mut self, mut commit: Commit) {
         self.committer.place(&mut commit);
         if let Err(error) = self.write(&mut commit, Vec::new(), true) {
             let lost = commit.pieces.len();
-            tracing::error!(%error, lost, "answers in mode async were sent and are not in the journal");
+            tracing::error!(%error, lost, "responses were sent in mode async but could not be journalled");
         }
     }
 
-    /// Has the clerk sign what is of mode `async`, as far as the log that is written has room beyond what was `passed` on.
+    /// Lets the batcher sign entries of mode `async`, up to the free space in the current WAL file.
+    /// `progress` is that of the last batch committed.
     fn let_sign_ahead(&self, (passed, changes): (u64, u64)) {
         let Committer { wal, signer, .. } = &self.committer;
-        // [JRN-20] Not into a log that was set aside for what must not wait.
+        // [JRN-20] The reserved WAL file is for urgent entries only.
         let has_room = self.condition.shortage().is_none() && wal.size() >= self.segment_bytes;
         let may = has_room && self.notes.is_empty() && self.failed.borrow().is_none();
         let until = passed + wal.room().saturating_sub(NOTES_ROOM);
         self.clerk.sign_ahead(may.then(|| Ahead { signer: signer.clone(), until, changes }));
     }
 
-    /// [NKY-5] Signs with other keys from here on, and notes so before anything else is signed with them.
+    /// [NKY-5] Switches the signing keys. The change is journalled before the new keys sign
+    /// anything else.
     fn begin(&mut self, Begin { keys, notes, noted }: Begin) {
         if let Some(keys) = keys {
             self.committer.signer.keys = Arc::clone(&keys);
@@ -262,12 +269,12 @@ impl Writer {
         }
         self.notes.extend(notes);
         if let Some(noted) = noted {
-            // Where the runtime is gone nobody waits.
+            // The receiver is gone if the runtime has shut down.
             let _gone = noted.send(self.note());
         }
     }
 
-    /// Notes what has to be noted first.
+    /// Commits the pending notes, if any.
     fn note(&mut self) -> Result<(), JournalError> {
         if self.notes.is_empty() {
             return Ok(());
@@ -277,7 +284,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the log that holds an entry, where it is the one that is written, and has the mover tell when it is moved.
+    /// Rotates the WAL if its current file holds `entry`, and asks the mover to report when the
+    /// file has been moved.
     fn have_moved(&mut self, Moving { entry, moved }: Moving) {
         if self.failed.borrow().is_some() {
             return;
@@ -289,11 +297,11 @@ impl Writer {
             self.refuse(error);
             return;
         }
-        // The mover ends after the writer only.
+        // The mover outlives the writer.
         let _running = self.mover.send(Chore::Tell(moved));
     }
 
-    /// Commits what several batches have of one mode, and tells each.
+    /// Commits the submissions of one mode from several batches, and sends each batch its results.
     fn commit(
         &mut self,
         mode: JournalMode,
@@ -301,7 +309,7 @@ impl Writer {
         is_urgent: bool,
     ) {
         let (mut drafts, mut waiting, mut changes) = (Vec::new(), Vec::new(), Vec::new());
-        // [NKY-5] R0 of a commit and the seals under it are of one key.
+        // [NKY-5] A commit's R0 and the seals under it use the same key.
         let key = self.committer.signer.keys.layer_key().public();
         let is_outdated = |it: &Submission| it.sealed_by.is_some_and(|sealed_by| sealed_by != key);
         for (settled, submissions) in parts {
@@ -320,7 +328,7 @@ impl Writer {
                 replies.push(reply);
             }
             if !outdated.is_empty() {
-                // Where the runtime is gone nobody waits.
+                // The receiver is gone if the runtime has shut down.
                 let _gone = settled.send(outdated);
             }
             waiting.push((settled, replies));
@@ -341,12 +349,13 @@ impl Writer {
                 };
                 Settled { reply, result }
             });
-            // Where the runtime is gone nobody waits.
+            // The receiver is gone if the runtime has shut down.
             let _gone = settled.send(told.collect());
         }
     }
 
-    /// Commits drafts, with what they change in the index, each by the number of its draft.
+    /// Signs and writes one commit. Each row in `changes` is paired with its record's position in
+    /// `records`.
     fn try_commit(
         &mut self,
         mode: JournalMode,
@@ -358,7 +367,7 @@ impl Writer {
         Ok((commit.first, receipts))
     }
 
-    /// Writes a commit, and tells of it who follows the journal.
+    /// Writes a commit, and publishes it to the store, the index and followers.
     fn write(
         &mut self,
         commit: &mut Commit,
@@ -379,7 +388,7 @@ impl Writer {
                 self.has_room(is_urgent);
                 self.metrics.committed(commit.pieces.len(), size, begun.elapsed());
                 self.store.committed(commit, at);
-                // Who is told next finds it there.
+                // Update the index first, so that the tasks notified next find the rows.
                 self.learn(commit, changes);
                 if !self.committer.wal.is_dirty() {
                     self.synced();
@@ -392,12 +401,13 @@ impl Writer {
         }
     }
 
-    /// Asks for a spare in time, and has a log whose syncs are slow give way to it.
+    /// Requests a spare file ahead of time. Closes a WAL file with slow syncs early once a zeroed
+    /// spare is ready.
     fn prepare_next_log(&mut self, mode: JournalMode) {
         let wal = &mut self.committer.wal;
         if !self.asked_spare && (wal.is_half_full() || wal.is_slow()) {
             self.asked_spare = true;
-            // The mover ends after the writer only.
+            // The mover outlives the writer.
             let _running = self.mover.send(Chore::MakeSpare(mode));
         }
         if wal.is_slow() && lock(&self.spare).as_ref().is_some_and(|spare| spare.is_zeroed) {
@@ -405,7 +415,7 @@ impl Writer {
         }
     }
 
-    /// Has the index take what a commit changes: what was handed in with it, and what its entries say.
+    /// Applies a commit's index changes: the submitted rows, and those derived from its entries.
     fn learn(&self, commit: &Commit, changes: Vec<(u64, Row)>) {
         let mut rows: Vec<_> =
             changes.into_iter().map(|(offset, row)| (commit.first + offset, row)).collect();
@@ -418,15 +428,16 @@ impl Writer {
         self.index.merge(rows, self.committer.next);
     }
 
-    /// All that was written is durable.
+    /// Publishes that all written entries are durable.
     fn synced(&self) {
         self.store.synced(self.committer.next);
         self.durable.send_replace(self.committer.next);
     }
 
-    /// Has room for a commit of so many bytes in the log that is written.
+    /// Ensures that the current WAL file has space for a commit of `size` bytes.
     fn make_room(&mut self, size: usize, is_urgent: bool) -> io::Result<()> {
-        // [JRN-20] A log that was set aside is for what must not wait, until the disk has room to make a usual one of it.
+        // [JRN-20] The reserved WAL file accepts only urgent entries until it can grow to the
+        // normal size.
         if !is_urgent && self.committer.wal.size() < self.segment_bytes {
             self.committer.wal.widen(self.segment_bytes)?;
         }
@@ -436,7 +447,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Tries what was refused for want of room: who is sent nothing while he says so would never say anything else.
+    /// Retries the allocation that last failed. A node that reports a shortage may get no requests,
+    /// and would then never notice that the shortage is over.
     fn look_for_room(&mut self) {
         if self.condition.shortage().is_none() || self.failed.borrow().is_some() {
             return;
@@ -449,21 +461,21 @@ impl Writer {
 
     fn has_room(&self, is_urgent: bool) {
         if !is_urgent && self.condition.has(JournalError::Full) {
-            tracing::info!("the journal's disk has room again");
+            tracing::info!("the journal's disk has free space again");
         }
         if self.condition.has(JournalError::NoDescriptor) {
             tracing::info!("the journal can open files again");
         }
     }
 
-    /// Begins a new log file; the old one is moved behind our back.
+    /// Starts a new WAL file. The mover moves the old one in the background.
     fn rotate(&mut self, size: usize, is_urgent: bool) -> Result<(), io::Error> {
         let needed = (HEADER + PREFIX + ALIGN + size) as u64;
         let (first, room) = (self.committer.next, self.segment_bytes.max(needed));
-        // What room the next has is not known yet.
+        // The size of the next file is not known yet.
         self.clerk.sign_ahead(None);
         let path = wal::path(&self.folder, first, wal::WAL);
-        // All of the old file is durable before anything stands in the new one.
+        // The old file must be fully durable before anything is written to the new one.
         if let Err(error) = self.committer.wal.sync() {
             self.fail(&error);
             return Err(error);
@@ -474,7 +486,7 @@ impl Writer {
         let is_zeroed = spare.as_ref().is_some_and(|spare| spare.is_zeroed);
         let (file, room) = match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {
             Some((size, Ok(file))) => (file, size),
-            // One of its own then, or the error that says why there is none.
+            // No usable spare. Create a file now, which also yields the real error if that fails.
             _ => match wal::create(&path, &node, first, room) {
                 Err(error) if is_urgent && is_full(&error) => {
                     let reserved = self.reserve.log().map_err(|_none_left| error)?;
@@ -489,7 +501,7 @@ impl Writer {
         if is_zeroed {
             self.committer.wal.set_zeroed();
         }
-        // The mover ends after the writer only.
+        // The mover outlives the writer.
         let _running = self.mover.send(Chore::Move(self.log_first));
         self.asked_spare = false;
         self.log_first = first;
@@ -503,7 +515,8 @@ impl Writer {
         }
     }
 
-    /// A full disk is refused and may have room again, and so are descriptors; anything else is the end.
+    /// Classifies a write error. A full disk or a lack of file descriptors is temporary. Any other
+    /// error fails the journal.
     fn refuse(&self, error: io::Error) -> JournalError {
         let short = match Errno::from_io_error(&error) {
             Some(Errno::NOSPC | Errno::DQUOT) => JournalError::Full,
@@ -512,19 +525,20 @@ impl Writer {
         };
         if self.condition.lacks(short) {
             let folder = self.folder.display();
-            tracing::warn!(%error, %folder, "requests are refused for now: {short}");
+            tracing::warn!(%error, %folder, "temporarily rejecting requests: {short}");
         }
         short
     }
 
-    /// [JRN-5] After a failed sync nobody knows what is on the disk: nothing is acknowledged any more.
+    /// [JRN-5] Fails the journal, so that it acknowledges nothing more. After a failed sync, the
+    /// disk's contents are unknown.
     fn fail(&self, error: &io::Error) -> JournalError {
         let folder = self.folder.display();
         self.failed.send_if_modified(|failed| {
             let first = failed.is_none();
             if first {
                 self.clerk.sign_ahead(None);
-                tracing::error!(%error, %folder, "the journal failed: nothing more is acknowledged");
+                tracing::error!(%error, %folder, "the journal failed and acknowledges no more entries");
                 *failed = Some(format!("{folder}: {error}"));
             }
             first
@@ -533,16 +547,16 @@ impl Writer {
     }
 }
 
-/// Entries after which a commit takes no further batch; one has as many as there are requests in flight, 4,096 at most, so an
-/// audit path has 13 hashes at most.
+/// Entry count at which a commit accepts no further batch. A batch has at most one entry per
+/// request in flight, up to 4,096, so an audit path has at most 13 hashes.
 const COMMIT_ENTRIES: usize = 1024;
-/// Bytes after which a commit is closed, so that the buffer stays bounded.
+/// Size in bytes at which a commit accepts no further batch. Bounds the write buffer.
 const COMMIT_BYTES: usize = 32 << 20;
-/// More than a commit has beside its entries, keys and content, with one entry in it.
+/// Upper bound on the bytes that a one-entry commit needs besides its entry, keys and content.
 const COMMIT: usize = 256;
-/// Room in a log for what the writer notes by itself.
+/// Bytes of a WAL file held back for the writer's own notes.
 const NOTES_ROOM: u64 = 64 * 1024;
-/// What was journalled in mode `async` is durable at the latest after this.
+/// Maximum time until an entry of mode `async` is synced.
 const ASYNC_SYNC: Duration = Duration::from_secs(1);
-/// Between two looks whether there is room again, where nothing else comes.
+/// Interval between checks for the end of a shortage, while no batches arrive.
 const LOOK: Duration = Duration::from_secs(1);

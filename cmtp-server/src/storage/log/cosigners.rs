@@ -1,4 +1,4 @@
-//! The witnesses of a log, as its node asks them: C2SP tlog-witness. `cmtp-spec/spec/18-log.md`.
+//! The node's client for witnesses (C2SP tlog-witness). See `cmtp-spec/spec/18-log.md`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,32 +19,32 @@ pub(crate) struct Cosigners {
     all: Vec<Cosigner>,
 }
 
-/// One witness, and what is known of it.
+/// A client for one witness.
 #[derive(Debug)]
 struct Cosigner {
     key: VerifierKey,
     url: String,
     agent: Agent,
-    /// Leaves of the tree that it knows; a guess, which it corrects.
+    /// Our guess at the tree size that the witness knows. The witness corrects it.
     known: u64,
-    /// Leaves of the tree that it cosigned last for us.
+    /// Size of the last tree that it cosigned for us.
     signed: u64,
-    /// Whether `known` is all that it said: which tree that is it did not.
+    /// Whether the witness reported only the size `known`, and not which tree that is.
     is_unproved: bool,
     trouble: Option<String>,
 }
 
-/// What a witness has of a log.
+/// A witness's latest view of a log.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) witness: String,
-    /// Leaves of its tree.
+    /// Size of the tree.
     pub(crate) size: u64,
-    /// `None` where it says no more than the size.
+    /// `None` if the witness reported only the size.
     pub(crate) checkpoint: Option<SignedCheckpoint>,
 }
 
-/// Proves a tree from an earlier size.
+/// Builds a consistency proof from an earlier tree size.
 pub(crate) type Prove<'a> = &'a (dyn Fn(u64) -> Result<Vec<Digest>, LogError> + Sync);
 
 impl Cosigners {
@@ -63,26 +63,27 @@ impl Cosigners {
         Self { all: witnesses.iter().map(cosigner).collect() }
     }
 
-    /// Whether there is a witness that has not cosigned the tree of this size.
+    /// Returns whether any witness has not cosigned the tree of this size.
     pub(crate) fn lacks(&self, size: u64) -> bool {
         self.all.iter().any(|it| it.signed != size)
     }
 
-    /// Asks all who have not cosigned `tree` yet, at once, and gives the lines of those who do in time.
+    /// Sends `tree` in parallel to every witness that has not cosigned it, and returns the
+    /// signature lines that arrive in time.
     ///
-    /// `tree` has to be one that is never taken back: its node has it on the disk.
+    /// `tree` must already be on the node's disk, so that it is never retracted.
     pub(crate) fn ask(&mut self, tree: &SignedCheckpoint, prove: Prove<'_>) -> String {
         let (size, until) = (tree.untrusted().size, Instant::now() + PATIENCE);
         let asked = self.all.iter_mut().filter(|it| it.signed != size);
         thread::scope(|scope| {
             let asking = |it| scope.spawn(move || Cosigner::ask(it, tree, prove, until));
             let asking: Vec<_> = asked.map(asking).collect();
-            // A thread that panicked said so.
+            // The panic hook has already reported a panic.
             asking.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
         })
     }
 
-    /// What each has of the log that `log` signs for, where it has anything.
+    /// Returns each witness's view of the log that `log` signs for. Omits witnesses that have none.
     pub(crate) fn seen(&mut self, log: &NoteSigner) -> Vec<Seen> {
         let until = Instant::now() + PATIENCE;
         thread::scope(|scope| {
@@ -92,10 +93,11 @@ impl Cosigners {
         })
     }
 
-    /// [LOG-23] Has those who said no more than a size look at `tree`, the last that was signed: whether it leads on from theirs.
+    /// [LOG-23] Sends `tree`, the last signed checkpoint, to the witnesses that reported only a
+    /// size. They verify that it extends their tree.
     ///
     /// # Errors
-    /// [`LogError::WitnessOther`].
+    /// [`LogError::WitnessOther`] if a witness has a different tree.
     pub(crate) fn check(
         &mut self,
         tree: &SignedCheckpoint,
@@ -106,7 +108,7 @@ impl Cosigners {
             if let Err(CosignError::OtherTree { size }) = it.cosign(tree, prove, until) {
                 return Err(LogError::WitnessOther { witness: it.key.name().to_owned(), size });
             }
-            // Its line is asked for with the next checkpoint, as those of others are.
+            // Its signature line is requested with the next checkpoint, like those of the others.
             (it.is_unproved, it.signed) = (false, 0);
         }
         Ok(())
@@ -127,11 +129,12 @@ impl Cosigner {
         until: Instant,
     ) -> Result<String, CosignError> {
         let size = tree.untrusted().size;
-        // [LOG-25] Where a witness knows another size, it is asked again from there, once.
+        // [LOG-25] If the witness knows another size, retry once from that size.
         for _ in 0..2 {
             let old = self.known;
             if old > size {
-                // It may be wrong, or this node is the copy of one that went on: what it knows is looked up at the start.
+                // Either the witness is wrong, or another copy of this node extended the log. The
+                // next start checks which.
                 self.known = 0;
                 return Err(CosignError::KnowsMore { known: old });
             }
@@ -140,7 +143,8 @@ impl Cosigner {
             let (status, answer) = self.post(body, until)?;
             match status {
                 StatusCode::OK => {
-                    // [LOG-25] By what it answers alone: the checkpoint may have an older line of this witness.
+                    // [LOG-25] Use only the response: the checkpoint may carry an older line from
+                    // this witness.
                     let line = tree.untrusted().line_of(&self.key, &answer);
                     let line = line.ok().flatten().ok_or(CosignError::NotItsOwn)?;
                     (self.known, self.signed) = (size, size);
@@ -165,18 +169,19 @@ impl Cosigner {
     fn seen(&mut self, log: &NoteSigner, until: Instant) -> Option<Seen> {
         let seen = match self.look(log.public(), until) {
             Ok(Some(checkpoint)) => Ok((checkpoint.untrusted().size, Some(checkpoint))),
-            // A witness may serve what it has seen elsewhere than where it is asked to cosign.
+            // A witness may serve its checkpoints at a different URL than the one it cosigns at.
             Ok(None) => self.ask_size(log, until).map(|size| (size, None)),
             Err(error) => Err(error),
         };
         self.report(seen.as_ref().err());
-        // A tree without leaves is the beginning of any.
+        // Every tree extends the empty tree.
         let (size, checkpoint) = seen.ok().filter(|(size, _)| *size > 0)?;
         (self.known, self.is_unproved) = (size, checkpoint.is_none());
         Some(Seen { witness: self.key.name().to_owned(), size, checkpoint })
     }
 
-    /// How many leaves it knows: C2SP tlog-witness has it say so to who proves a tree from none.
+    /// Queries the tree size that the witness knows. In C2SP tlog-witness, it reports that size in
+    /// response to a proof from size 0.
     fn ask_size(&self, log: &NoteSigner, until: Instant) -> Result<u64, CosignError> {
         let origin = log.public().name().to_owned();
         let nothing = Checkpoint { origin, size: 0, root: Digest::of(&[]) }.sign(log);
@@ -185,7 +190,8 @@ impl Cosigner {
             (StatusCode::CONFLICT, known) => {
                 known.trim_end().parse().map_err(|_size| CosignError::NoSize)
             }
-            // It knows nothing of the log, or has no use for such a tree; the first checkpoint tells.
+            // It does not know the log, or does not accept an empty tree. The first checkpoint will
+            // show which.
             _ => Ok(0),
         }
     }
@@ -212,7 +218,7 @@ impl Cosigner {
                     (Err(_), Ok(Some(_))) => {
                         Err(CosignError::NoProof { size: note.untrusted().size })
                     }
-                    // What this node did not sign it need not answer for.
+                    // The node is not accountable for a checkpoint that it did not sign.
                     _ => Err(CosignError::NotOurs),
                 }
             }
@@ -221,18 +227,18 @@ impl Cosigner {
         }
     }
 
-    /// Says what a witness has come to, once.
+    /// Logs each change in the witness's status once.
     fn report(&mut self, error: Option<&CosignError>) {
         let witness = self.key.name();
         let trouble = error.map(ToString::to_string);
         match (&trouble, error) {
             (Some(text), _) if self.trouble.as_ref() == Some(text) => {}
             (_, Some(error @ (CosignError::KnowsMore { .. } | CosignError::OtherTree { .. }))) => {
-                tracing::error!(witness, %error, "a witness does not cosign");
+                tracing::error!(witness, %error, "a witness did not cosign");
             }
-            (_, Some(error)) => tracing::warn!(witness, %error, "a witness does not cosign"),
+            (_, Some(error)) => tracing::warn!(witness, %error, "a witness did not cosign"),
             (None, _) if self.trouble.is_some() => {
-                tracing::info!(witness, "the witness answers again");
+                tracing::info!(witness, "the witness is responding again");
             }
             _ => {}
         }
@@ -240,7 +246,8 @@ impl Cosigner {
     }
 }
 
-/// What asks for all: nothing of the environment tells it where to go, and nobody sends it elsewhere.
+/// Builds the HTTP client for all witnesses. It ignores proxy variables and does not follow
+/// redirects.
 fn agent(is_secret: bool) -> Agent {
     let config = Agent::config_builder()
         .proxy(None)
@@ -257,7 +264,7 @@ fn read(
     mut response: ureq::http::Response<ureq::Body>,
 ) -> Result<(StatusCode, String), ureq::Error> {
     let status = response.status();
-    // A witness may have several keys, and lines of them all.
+    // A witness may have several keys, and send a line for each.
     let body = response.body_mut().with_config().limit(SignedCheckpoint::FOREIGN_MAX as u64);
     Ok((status, body.read_to_string()?))
 }
@@ -266,46 +273,46 @@ fn left(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
-/// Why a witness did not cosign, or did not say what it knows.
+/// An error requesting a cosignature or a checkpoint from a witness.
 #[derive(Debug, thiserror::Error)]
 enum CosignError {
     #[error("{0}")]
     Http(#[from] ureq::Error),
-    #[error("it answers with HTTP status {status}{}", hint(*status))]
+    #[error("it responded with HTTP status {status}{}", hint(*status))]
     Status { status: u16 },
     #[error("{0}")]
     Proof(LogError),
-    #[error("its answer has no good signature by the key that the configuration names")]
+    #[error("its response has no valid signature by the configured key")]
     NotItsOwn,
-    #[error("it says that it knows another size, and names none")]
+    #[error("it reported a size conflict, but no usable size")]
     NoSize,
-    #[error("its checkpoint is not one that this node signed")]
+    #[error("its checkpoint was not signed by this node")]
     NotOurs,
     #[error(
-        "it cosigned {size} entries of this log, and has lost the node's signature for them; if the journal has fewer, it is an old \
-         backup: stop the node, and restore a newer one"
+        "it cosigned size {size} of this log, but has lost the node's signature for it; if the journal is smaller, it is an old \
+         backup: stop the node and restore a newer one"
     )]
     NoProof { size: u64 },
     #[error(
-        "it knows {known} entries of this log, which are more than there are: the node may be the copy of one that went on; \
-         the next start looks into it"
+        "it knows size {known} of this log, which is larger than the log: another copy of this node may have extended it; \
+         the next start will check"
     )]
     KnowsMore { known: u64 },
     #[error(
-        "it has another tree at {size} entries: the node may be the copy of one that went on; the next start looks into it"
+        "it has a different tree of size {size}: another copy of this node may have extended the log; the next start will check"
     )]
     OtherTree { size: u64 },
 }
 
 const fn hint(status: u16) -> &'static str {
     match status {
-        403 => ": its policy has another key for this log",
-        404 => ": its policy does not have this log; the line is that of: cmtpd did --log NUMBER",
+        403 => ": its policy has a different key for this log",
+        404 => ": its policy does not list this log; to get the line to add, run: cmtpd did --log NUMBER",
         _ => "",
     }
 }
 
-/// For all witnesses together: a checkpoint waits for them no longer.
+/// Maximum time that a checkpoint waits for all witnesses together.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

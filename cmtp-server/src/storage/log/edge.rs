@@ -1,4 +1,5 @@
-//! The right edge of the tree, as files: what is not in full tiles yet. `cmtp-spec/spec/18-log.md`.
+//! The right edge of the tree: the hashes and entries that are not in full tiles yet. See
+//! `cmtp-spec/spec/18-log.md`.
 
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Levels, Tile, bundle};
@@ -7,11 +8,11 @@ use tlog_tiles::tlog::Hash;
 
 use crate::storage::journal::EntryBytes;
 
-/// A tree that grows leaf by leaf; full tiles and bundles are handed out as they come about.
+/// An append-only tree that emits each tile and entry bundle as it fills.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Edge {
     levels: Levels,
-    /// The entries behind the last full bundle.
+    /// The entries after the last full bundle.
     entries: Vec<EntryBytes>,
 }
 
@@ -22,7 +23,7 @@ pub(crate) struct TileFile {
     pub(crate) data: Vec<u8>,
 }
 
-/// Which file: hashes of a level, or the entries of a tile of leaves.
+/// The name of a log file: a tile of hashes, or the entry bundle for a tile of leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TileName {
     Hashes(Tile),
@@ -30,26 +31,26 @@ pub(crate) enum TileName {
 }
 
 impl Edge {
-    /// The edge of a tree of `size` leaves: the hashes of each level's last tile, and the entries behind the last full
-    /// bundle. `None` where that is not what such a tree has there.
+    /// Restores the edge of a tree of `size` leaves from the hashes of each level's last tile and
+    /// the entries after the last full bundle. Returns `None` if they do not fit such a tree.
     pub(crate) fn restore(
         size: u64,
         levels: Vec<Vec<Digest>>,
         entries: Vec<EntryBytes>,
     ) -> Option<Self> {
-        // The leaves are hashed again, so that entries and hashes can't be of two trees.
+        // Rehash the leaves, so that entries and hashes cannot come from different trees.
         let leaves = entries.iter().map(|entry| leaf(entry));
         let is_same = leaves.eq(levels.first().into_iter().flatten().copied());
         let levels = Levels::restore(size, levels).filter(|_| is_same)?;
         Some(Self { levels, entries })
     }
 
-    /// Leaves of the tree.
+    /// Returns the number of leaves.
     pub(crate) const fn size(&self) -> u64 {
         self.levels.size()
     }
 
-    /// Takes the next leaf, and gives `full` the files that it fills.
+    /// Appends a leaf, and adds the files that it completes to `full`.
     pub(crate) fn push(&mut self, entry: &EntryBytes, full: &mut Vec<TileFile>) {
         let entries = &mut self.entries;
         entries.push(*entry);
@@ -62,7 +63,7 @@ impl Edge {
         });
     }
 
-    /// The files that are not full: one a level, and the last bundle.
+    /// Returns the partial files: one tile per level, and the last bundle.
     pub(crate) fn partial(&self) -> Vec<TileFile> {
         let hashes = self
             .levels
@@ -74,14 +75,14 @@ impl Edge {
         hashes.chain(entries).collect()
     }
 
-    /// The tree hash.
+    /// Returns the root hash.
     pub(crate) fn root(&self) -> Hash {
         Hash(self.levels.root().0)
     }
 }
 
 impl TileName {
-    /// [LOG-6] The path below the log's own.
+    /// [LOG-6] Returns the path relative to the log's directory.
     pub(crate) fn path(&self) -> String {
         match self {
             Self::Hashes(tile) => tile.path(),
@@ -89,7 +90,7 @@ impl TileName {
         }
     }
 
-    /// The folder of the narrower forms of a full one.
+    /// For a full tile or bundle, returns the directory of its partial versions.
     pub(crate) fn partial_folder(&self) -> Option<String> {
         let (Self::Hashes(tile) | Self::Entries(tile)) = self;
         (tile.width == Tile::FULL).then(|| self.path() + ".p")

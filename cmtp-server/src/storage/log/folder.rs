@@ -1,4 +1,5 @@
-//! The log's files: each is whole once it stands under its name, and durable before a checkpoint rests on it.
+//! The log's files. Each is complete once it has its final name, and durable before a checkpoint
+//! depends on it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -14,7 +15,7 @@ use tlog_tiles::tlog::{Error, HASH_SIZE};
 
 use crate::storage::log::edge::TileFile;
 
-/// The folder of one log, `DATA/log/NUMBER`: what is in it can be served as it is.
+/// The directory of one log, `DATA/log/NUMBER`. Its contents can be served as static files.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder(PathBuf);
 
@@ -23,7 +24,7 @@ impl Folder {
         Self(path.into())
     }
 
-    /// Writes tiles and bundles. A full one takes the place of its narrower forms.
+    /// Writes tiles and entry bundles. A full one replaces its partial versions.
     pub(crate) fn write(&self, files: &[TileFile]) -> io::Result<()> {
         let mut folders = BTreeSet::new();
         for file in files {
@@ -42,7 +43,7 @@ impl Folder {
         })
     }
 
-    /// The last checkpoint, where there is one.
+    /// Reads the last checkpoint, if any.
     pub(crate) fn checkpoint(&self) -> io::Result<Option<String>> {
         match fs::read_to_string(self.0.join(CHECKPOINT)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -56,7 +57,8 @@ impl Folder {
         File::open(&self.0)?.sync_all()
     }
 
-    /// The hashes of a tile; of a narrow one that was filled since, its beginning.
+    /// Reads a tile's hashes. For a partial tile that has since been filled, reads the start of the
+    /// full one.
     pub(crate) fn read(&self, tile: Tile) -> io::Result<Vec<u8>> {
         let exact = fs::read(self.0.join(tile.path()));
         let mut data = match exact {
@@ -85,17 +87,19 @@ impl TileReader for Folder {
         tiles.iter().map(read).collect()
     }
 
-    /// They are where they were read.
+    /// Does nothing: the tiles were read from disk.
     fn save_tiles(&self, _tiles: &[tlog_tiles::Tile], _data: &[Vec<u8>]) {}
 }
 
-/// What a witness calls a log in URLs and on its disk: SHA-256 of the origin.
+/// Returns a log's name in a witness's URLs and files: the SHA-256 of its origin.
 pub(crate) fn log_name(origin: &str) -> String {
     HEXLOWER.encode(&Digest::of(origin.as_bytes()).0)
 }
 
-/// Writes a file whole or not at all, for all to read as far as the process's umask lets them: a web server has a user of its own.
-/// Its name is durable once its folder was synced.
+/// Writes a file atomically. Its name is durable once its directory is synced.
+///
+/// The file is world-readable as far as the umask allows, because a web server runs as another
+/// user.
 fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new()
@@ -107,7 +111,7 @@ fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.persist(path).map(drop).map_err(|failed| failed.error)
 }
 
-/// Makes a folder and those above it, each durable.
+/// Durably creates a directory and its parents.
 fn make(folder: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
@@ -120,7 +124,7 @@ fn make(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Levels of the tree in one tile.
+/// Number of tree levels in one tile.
 const HEIGHT: u8 = 8;
 /// Name of the file that holds the last checkpoint.
 pub(crate) const CHECKPOINT: &str = "checkpoint";

@@ -1,4 +1,5 @@
-//! The one thread that lets the tree grow: durable entries in, files and signed checkpoints out.
+//! The sequencer thread: adds durable journal entries to the tree, writes tiles and signs
+//! checkpoints.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,13 +22,13 @@ use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::folder::Folder;
 use crate::storage::log::{Checkpointed, LogError, consistency};
 
-/// The thread, and what it has.
+/// State of the sequencer thread.
 pub(crate) struct Keeper {
     pub(crate) folder: Folder,
     pub(crate) journal: Follower,
     pub(crate) signer: NoteSigner,
     pub(crate) cosigners: Cosigners,
-    /// When the witnesses were asked last.
+    /// Time of the last request to the witnesses.
     pub(crate) asked: Instant,
     pub(crate) interval: Duration,
     pub(crate) edge: Edge,
@@ -36,16 +37,19 @@ pub(crate) struct Keeper {
     pub(crate) recent: Arc<Mutex<Recent>>,
 }
 
-/// The seals of the newest leaves, and where they are.
+/// The seal hashes of the newest leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     seals: VecDeque<Digest>,
-    /// Index of the entry behind the newest.
+    /// Index after the newest entry.
     next: u64,
 }
 
 impl Recent {
-    /// The index of the entry with this F. Few ask, mostly for one of the newest: a table would cost each entry more than this does.
+    /// Returns the index of the entry with this seal hash F.
+    ///
+    /// The search is linear. Lookups are rare and mostly for the newest entries, so a hash table
+    /// would cost more per entry.
     pub(crate) fn find(&self, seal: &Digest) -> Option<u64> {
         let age = self.seals.iter().rev().position(|it| it == seal)?;
         Some(self.next - 1 - age as u64)
@@ -53,7 +57,7 @@ impl Recent {
 
     fn push(&mut self, seal: Digest, index: u64) {
         if index != self.next {
-            // A step is done again.
+            // A failed step is being repeated.
             let kept = self
                 .next
                 .checked_sub(index)
@@ -69,7 +73,8 @@ impl Recent {
 }
 
 impl Keeper {
-    /// Runs until `stop` is dropped; what is durable by then is under a checkpoint.
+    /// Runs until the sender of `stop` is dropped. A last checkpoint then covers all durable
+    /// entries.
     pub(crate) fn run(mut self, stop: &Receiver<()>) {
         let mut trouble = None;
         loop {
@@ -77,10 +82,11 @@ impl Keeper {
             match self.step() {
                 Ok(()) => trouble = None,
                 Err(error) => {
-                    // Said once: it is tried again with every step, on a file of another name.
+                    // Log each kind of error once. Every step retries, with a different file name
+                    // in the message.
                     let kind = Some(discriminant(&error));
                     if trouble != kind {
-                        tracing::warn!(%error, "the transparency log does not grow");
+                        tracing::warn!(%error, "cannot extend the transparency log");
                         trouble = kind;
                     }
                 }
@@ -92,15 +98,15 @@ impl Keeper {
             }
         }
         if let Err(error) = self.step() {
-            tracing::warn!(%error, "the last entries are under no checkpoint yet; the next start sees to it");
+            tracing::warn!(%error, "no checkpoint covers the last entries yet; the next start will sign one");
         }
     }
 
-    /// Takes what is durable and not in the tree yet, and signs the tree that it makes.
+    /// Adds the new durable entries to the tree, and signs the result.
     fn step(&mut self) -> Result<(), LogError> {
         // [LOG-2] An entry MUST NOT be under a checkpoint before it is durable in the journal.
         let durable = self.journal.durable();
-        // What failed between the files and the checkpoint is done again from what was signed last.
+        // If a step failed between the tiles and the checkpoint, redo it from the last signed tree.
         if self.edge.size() != self.last.size {
             self.edge = restore(&self.folder, &self.journal, &self.last)?;
         }
@@ -123,7 +129,8 @@ impl Keeper {
         let (size, root) = next;
         let origin = self.signer.public().name().to_owned();
         let checkpoint = Checkpoint { origin, size, root: Digest(root.0) }.sign(&self.signer);
-        // [LOG-25] Before anybody else sees it: after a crash no other tree of this size is signed.
+        // [LOG-25] Store it before anyone else sees it, so that no other tree of this size is
+        // signed after a crash.
         self.folder.write_checkpoint(checkpoint.note())?;
         self.last = Checkpointed { size, root, note: checkpoint.note().into() };
         let cosigned = self.cosign(&checkpoint);
@@ -131,7 +138,8 @@ impl Keeper {
         cosigned
     }
 
-    /// Adds what witnesses say to the tree that was signed last; who does not answer in time is left out.
+    /// Adds the witnesses' cosignatures to the last checkpoint. Skips witnesses that do not respond
+    /// in time.
     fn cosign(&mut self, checkpoint: &SignedCheckpoint) -> Result<(), LogError> {
         let (folder, last) = (&self.folder, &self.last);
         let lines = self.cosigners.ask(checkpoint, &|before| consistency(folder, last, before));
@@ -145,7 +153,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Asks those witnesses for the last tree that did not answer when it was signed.
+    /// Retries the witnesses that have not cosigned the last checkpoint.
     fn ask_again(&mut self) -> Result<(), LogError> {
         let is_due = self.last.size > 0 && self.asked.elapsed() >= ASK_AGAIN;
         if !is_due || !self.cosigners.lacks(self.last.size) {
@@ -170,7 +178,8 @@ impl Keeper {
         }
     }
 
-    /// [LOG-5] Never signs a smaller tree or a different one: what is on the disk has to lead from the last one to this.
+    /// [LOG-5] Ensures that no smaller or different tree is signed. The tiles on disk must prove
+    /// that the new tree extends the last one.
     fn check_consistent(&self, (size, root): (u64, tlog::Hash)) -> Result<(), LogError> {
         let (before, same) = (&self.last, self.last.size == size);
         if before.size == 0 || same && before.root == root {
@@ -187,10 +196,11 @@ impl Keeper {
     }
 }
 
-/// The right edge of the tree that was signed last, from the files, and where they are no good from the journal.
+/// Restores the right edge of the last signed tree from the tiles, or from the journal if they are
+/// unusable.
 ///
 /// # Errors
-/// [`LogError::Smaller`] and [`LogError::Other`]: the journal is not the one that was signed.
+/// [`LogError::Smaller`] or [`LogError::Other`] if the journal does not match the signed tree.
 pub(crate) fn restore(
     folder: &Folder,
     journal: &Follower,
@@ -203,9 +213,9 @@ pub(crate) fn restore(
         Ok(edge) if edge.root() == last.root => return Ok(edge),
         Err(error) if descriptors::are_missing(&error) => return Err(error.into()),
         Ok(_) => tracing::warn!(
-            "the tiles of the transparency log are not those that were signed; they are made anew"
+            "the transparency log's tiles do not match its checkpoint; rebuilding them"
         ),
-        Err(error) => tracing::warn!(%error, "the tiles of the transparency log are made anew"),
+        Err(error) => tracing::warn!(%error, "rebuilding the transparency log's tiles"),
     }
     let (mut edge, mut full) = (Edge::default(), Vec::new());
     while edge.size() < last.size {
@@ -238,13 +248,14 @@ fn from_files(folder: &Folder, journal: &Follower, size: u64) -> io::Result<Edge
     let bundle = usize::try_from(size % full).unwrap_or(0);
     let entries = journal.entries(size - bundle as u64, bundle)?;
     Edge::restore(size, levels, entries).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "a tile has not as many hashes as it should")
+        io::Error::new(io::ErrorKind::InvalidData, "a tile has the wrong number of hashes")
     })
 }
 
-/// Entries that are read at a time.
+/// Number of entries read at a time.
 pub(crate) const READ: usize = 1 << 14;
-/// A witness that was down is back under the checkpoint of a quiet log by then.
+/// Retry interval for witnesses. One that was down cosigns an idle log's checkpoint within this
+/// time.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// Seals that are found without their index: of more than a second at full load.
+/// Number of seals that can be found without their index: more than one second at full load.
 const RECENT: usize = 1 << 16;

@@ -1,4 +1,5 @@
-//! Trees that the key list marks: what entries of before are proved under. `[NKY-12]`
+//! Trees that are marked in the key list. Entries from before a mark are proved against them.
+//! `[NKY-12]`
 
 use std::path::Path;
 
@@ -10,8 +11,10 @@ use crate::storage::log::folder::Folder;
 use crate::storage::log::past::newest;
 use crate::storage::log::{Checkpointed, LogError, prove};
 
-/// The smallest tree over the entry `index` that the key list marks, or the one of `size` leaves, under a checkpoint of the log
-/// `number`. The log signed that text once; the signature is the same.
+/// Returns the smallest marked tree that covers entry `index`, with a checkpoint of log `number`.
+/// If `size` is given, only a mark of that size matches.
+///
+/// The log has signed the same text before, so the signature is identical.
 pub(crate) fn marked_tree(
     keys: &NodeKeys,
     number: u32,
@@ -28,10 +31,11 @@ pub(crate) fn marked_tree(
     Ok(Some(Checkpointed { size, root, note: checkpoint.note().into() }))
 }
 
-/// The proof under a mark of the entry `index` of the node whose logs are below `root`; `None` where no mark is over it.
+/// Proves entry `index` against a marked tree, for the node whose logs are under `root`. Returns
+/// `None` if no mark covers the entry.
 ///
 /// # Errors
-/// [`LogError`]: the log's files don't have it.
+/// [`LogError`] if the proof cannot be built from the log's files.
 pub fn marked_proof(
     root: &Path,
     keys: &NodeKeys,

@@ -1,4 +1,5 @@
-//! What anybody is known to have of this node's logs, and whether the journal continues it. `cmtp-spec/spec/18-log.md`.
+//! Checks that the journal is consistent with every known checkpoint of this node's logs. See
+//! `cmtp-spec/spec/18-log.md`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -18,23 +19,24 @@ use crate::storage::log::folder::{CHECKPOINT, Folder};
 use crate::storage::log::keeper::READ;
 use crate::storage::log::{Checkpointed, LogError};
 
-/// What the node signed once, whoever has it.
+/// The checkpoints that the node is known to have signed, from its disk and from witnesses.
 #[derive(Debug, Default)]
 pub(crate) struct Past(Vec<Known>);
 
 #[derive(Debug)]
 struct Known {
     number: u32,
-    /// Leaves of the tree.
+    /// Size of the tree.
     size: u64,
-    /// `None` where a witness says no more than the size.
+    /// `None` if a witness reported only the size.
     checkpoint: Option<Checkpoint>,
-    /// `None` where it stands on the node's own disk.
+    /// `None` if the checkpoint is from the node's own disk.
     witness: Option<String>,
 }
 
 impl Past {
-    /// What the data directory holds below `root`, and what witnesses have of the log `number` and those after it.
+    /// Collects the checkpoints under `root`, and those that witnesses have of log `number` and
+    /// later logs.
     pub(crate) fn gather(
         root: &Path,
         keys: &NodeKeys,
@@ -42,7 +44,7 @@ impl Past {
         cosigners: &mut Cosigners,
     ) -> Result<Self, LogError> {
         let mut known = own(root, keys)?;
-        // [LOG-23] A witness may know of logs that were begun after the backup was made.
+        // [LOG-23] A witness may know of logs that were started after the backup was made.
         for later in 0..LOGS_MAX {
             let number = number.saturating_add(later);
             let seen = cosigners.seen(&keys.log_signer(number)?);
@@ -59,8 +61,11 @@ impl Past {
         Ok(Self(known))
     }
 
-    /// [LOG-19] The number of a log that follows all that are known, where the journal is at the log `current`, and the text
-    /// that it cites: of the newest checkpoint, or where there is none of one over the journal as it is.
+    /// [LOG-19] Returns the number for a log that follows all known logs, and the checkpoint text
+    /// that it cites. The journal is at log `current`.
+    ///
+    /// The text is that of the newest known checkpoint. If there is none, it describes the journal
+    /// as it is now.
     pub(crate) fn next(
         &self,
         current: u32,
@@ -69,7 +74,8 @@ impl Past {
     ) -> Result<(u32, String), LogError> {
         let last = self.0.iter().map(|known| known.number).fold(current, u32::max);
         let next = last.saturating_add(1);
-        // A backup that is restored again knows nothing of the log that it began before: only a witness does, or the clock.
+        // A backup that is restored twice has no record of the log started after the first restore.
+        // Only a witness or the clock can prevent reusing that number.
         let is_witnessed = self.0.iter().any(|known| known.witness.is_some());
         let seconds = u32::try_from(now() / SECOND).unwrap_or(0);
         let next = if is_witnessed { next } else { next.max(seconds) };
@@ -89,7 +95,8 @@ impl Past {
         Ok((next, text))
     }
 
-    /// [LOG-23] Whether the journal continues all of it, as the log `number`.
+    /// [LOG-23] Checks that the journal, as log `number`, is consistent with every known
+    /// checkpoint.
     pub(crate) fn check(
         &self,
         number: u32,
@@ -108,12 +115,12 @@ impl Past {
         }
         for Known { number: of, size, checkpoint, witness } in &self.0 {
             let size = *size;
-            // What stands on the disk was compared when the tree was read.
+            // The checkpoint on disk was already compared when the tree was restored.
             let (true, Some(witness)) = (*of == number, witness) else { continue };
             if size > entries {
                 return Err(LogError::WitnessAhead { witness: witness.clone(), size, entries });
             }
-            // Of what the witness does not show it is asked itself.
+            // A witness that reported only a size is checked later, by asking it to cosign.
             let Some(checkpoint) = checkpoint else { continue };
             if root_at(size, journal, folder, (last, edge))?.0 != checkpoint.root.0 {
                 return Err(LogError::WitnessOther { witness: witness.clone(), size });
@@ -123,7 +130,7 @@ impl Past {
     }
 }
 
-/// The root over the first `size` entries of the journal.
+/// Computes the root hash of the journal's first `size` entries.
 fn root_at(
     size: u64,
     journal: &Follower,
@@ -143,20 +150,20 @@ fn root_at(
         if entries.is_empty() {
             break;
         }
-        // Files are written when the tree is signed.
+        // Discard the files. They are written when the tree is signed.
         let mut full = Vec::new();
         entries.iter().for_each(|entry| edge.push(entry, &mut full));
     }
     Ok(edge.root())
 }
 
-/// The last checkpoint of the newest log that a data directory holds below `root`, and that log's number.
+/// Returns the number and last checkpoint of the newest log under `root`.
 pub(crate) fn newest(root: &Path, keys: &NodeKeys) -> Result<Option<(u32, Checkpoint)>, LogError> {
     let newest = own(root, keys)?.into_iter().max_by_key(|known| known.number);
     Ok(newest.and_then(|known| Some((known.number, known.checkpoint?))))
 }
 
-/// The checkpoints in the data directory, one of each log.
+/// Reads the last checkpoint of each log in the data directory.
 fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<Known>, LogError> {
     let mut known = Vec::new();
     let folders = match fs::read_dir(root) {
@@ -179,7 +186,7 @@ fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<Known>, LogError> {
     Ok(known)
 }
 
-/// Logs that are asked for: a node that lost more than these has other troubles.
+/// Maximum number of logs to query witnesses for. A node is not expected to lose more than that.
 const LOGS_MAX: u32 = 16;
-/// Microseconds.
+/// One second in microseconds.
 const SECOND: u64 = 1_000_000;

@@ -1,4 +1,4 @@
-//! The log over a real journal.
+//! Tests of the transparency log over a real journal.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ async fn every_checkpoint_continues_the_one_before_over_restarts() {
             known.push(checkpoint);
         }
         if round == 1 {
-            // The tiles are made anew of the journal where they are lost.
+            // Lost tiles are rebuilt from the journal.
             std::fs::remove_dir_all(folder.path().join("log/tile")).unwrap();
         }
     }
@@ -100,13 +100,13 @@ async fn what_is_not_durable_is_under_no_checkpoint() {
     let journal = journal(folder.path());
     let log = open(folder.path(), &journal).unwrap();
     record(&journal, 1, JournalMode::ASYNC).await;
-    // The checkpoint is looked at first, so that what is durable can only have grown since.
+    // Read the checkpoint first, so that the durable count can only have grown since.
     for _ in 0..100 {
         let size = log.checkpoint().size;
         assert!(size <= journal.follow().durable());
         tokio::task::yield_now().await;
     }
-    assert!(log.beyond(0).await.is_some(), "and once it is, it is");
+    assert!(log.beyond(0).await.is_some(), "a checkpoint covers the entry once it is durable");
 }
 
 #[tokio::test]

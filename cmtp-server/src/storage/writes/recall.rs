@@ -117,7 +117,8 @@ fn replay(journal: &Journal, entries: &[u64], from: u64) -> io::Result<(Index, u
     Ok((records, forgotten))
 }
 
-/// Microseconds.
+/// The id window in microseconds.
 const WINDOW: u64 = limits::ID_WINDOW * 1_000_000;
-/// Their records take about 300 bytes of memory each. A clock that is years behind would select the whole journal.
+/// Maximum number of entries to replay. Their records take about 300 bytes of memory each. A clock
+/// that is years behind would select the whole journal.
 const ENTRIES_MAX: usize = 500_000;

@@ -1,6 +1,8 @@
-//! Writes in the index: by time, so that they go in their order when nobody may send their ids any more.
+//! Index rows for writes. They are ordered by the time in the id, so that they can be dropped in
+//! order as the ids expire.
 //!
-//! A write stands there with its intent, or with its outcome where it has none. One that was erased is known by hashes.
+//! A write gets its row with its intent, or with its outcome if it has no intent. An erased write
+//! is identified only by hashes.
 
 use std::io;
 
@@ -12,18 +14,18 @@ use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode};
 use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::caller_and_origin;
 
-/// What the index has of a write.
+/// The index record of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Known {
-    /// L_0.
+    /// The origin hash L_0.
     pub(super) origin: Digest,
-    /// Its entries.
+    /// The write's journal entries.
     pub(super) pieces: Vec<u64>,
-    /// Whether the last of them is its outcome, and not its intent.
+    /// Whether the last entry is the outcome, and not the intent.
     pub(super) has_outcome: bool,
 }
 
-/// What an entry changes.
+/// Returns the index changes for an entry.
 pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     let (entry, id) = (&piece.entry, &piece.entry.message_id);
     let no_effect = entry.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
@@ -47,7 +49,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
             let known =
                 Known { origin: Digest(origin), pieces: vec![piece.begin, at], has_outcome: true };
             let known = known.row(id, &PublicKey(caller));
-            // [IDM-5] The same bytes are looked at anew.
+            // [IDM-5] If the write had no effect, the same request is evaluated again.
             let known = if no_effect { Row { value: None, ..known } } else { known };
             vec![known, Row { key, value: None }]
         }
@@ -84,14 +86,14 @@ fn is_renewal(piece: &Record) -> bool {
     piece.entry.opcode == Opcode::IW && target() == Some(SessionTarget::Renew)
 }
 
-/// The intents of writes that have no outcome yet.
+/// Returns the intents of writes that have no outcome yet.
 pub(crate) fn unfinished(index: &Index) -> io::Result<Vec<Vec<u64>>> {
     let intent = |key: Vec<u8>| Some(vec![u64::from_be_bytes(*key.last_chunk()?)]);
     index.all(BEGUN).filter_map(|row| row.map(|(key, _)| intent(key)).transpose()).collect()
 }
 
 impl Known {
-    /// What the index has of the write with this id of a caller.
+    /// Looks up a caller's write by its message id.
     pub(super) fn find(
         index: &Index,
         caller: &PublicKey,
@@ -116,13 +118,14 @@ impl Known {
     }
 }
 
-/// An erased write, by the hash of its caller and id, and that of these and L_0.
+/// Returns the row for an erased write. `write` is the hash of its caller and id, and `bytes` is
+/// the hash of those and L_0.
 pub(super) fn erased_row(message_id: &[u8; 16], write: &Digest, bytes: &Digest) -> Row {
     let key = [&beginning(message_id)[..], &[ERASED], &write.0].concat();
     Row { key, value: Some(bytes.0.to_vec()) }
 }
 
-/// Of the erased writes with an id: by the hash of caller and id that of these and L_0.
+/// Returns the two hashes of each erased write with this id, as passed to [`erased_row`].
 pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Digest, Digest)>> {
     let beginning = beginning(message_id);
     let (from, to) =
@@ -133,7 +136,8 @@ pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Di
     Ok(index.range(&from..&to, usize::MAX)?.into_iter().filter_map(read).collect())
 }
 
-/// Keys of rows behind `from` of which the id's time is before `time`, microseconds since 1970, the oldest first; `max` at most.
+/// Returns up to `max` keys after `from`, oldest first, whose id time is before `time`
+/// (microseconds since 1970).
 pub(super) fn before(
     index: &Index,
     from: &[u8],
@@ -146,12 +150,12 @@ pub(super) fn before(
     Ok(rows.into_iter().map(|(key, _)| key).collect())
 }
 
-/// The message id of a row of a write.
+/// Returns the message id in the key of a write's row.
 pub(crate) fn id_of(key: &[u8]) -> Option<&[u8; 16]> {
     key.strip_prefix(&[IDS])?.first_chunk()
 }
 
-/// Up to which id's time rows were dropped, microseconds since 1970.
+/// Returns the id time up to which rows were dropped, in microseconds since 1970.
 pub(crate) fn forgotten(index: &Index) -> io::Result<u64> {
     let kept = index.get(&[FORGOTTEN])?;
     Ok(kept.and_then(|kept| kept.value.try_into().ok()).map_or(0, u64::from_be_bytes))
@@ -175,10 +179,10 @@ fn numbered(kind: u8, at: u64) -> Vec<u8> {
     [&[kind][..], &at.to_be_bytes()].concat()
 }
 
-/// First bytes of the rows in the index.
+/// Key prefixes in the index.
 const IDS: u8 = b'i';
 const BEGUN: u8 = b'b';
 const FORGOTTEN: u8 = b'f';
-/// Behind an id.
+/// Tags that follow the message id in a key.
 const KNOWN: u8 = 0;
 const ERASED: u8 = 1;

@@ -6,7 +6,7 @@ const CALLER: PublicKey = PublicKey([1; 32]);
 const L0: Digest = Digest([2; 32]);
 const HOME: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 
-/// An id of this time, seconds since 1970.
+/// Returns a message id with this time, in seconds since 1970.
 fn id(seconds: u64, number: u8) -> [u8; 16] {
     let mut id = [number; 16];
     id[..6].copy_from_slice(&(seconds * 1000).to_be_bytes()[2..]);
@@ -17,7 +17,7 @@ fn writes(max: u64) -> Arc<Writes> {
     Arc::new(Writes::open(Arc::default(), &[7; 32], max).unwrap())
 }
 
-/// The journal has these entries of a write, of which the last is its outcome or its intent.
+/// Indexes a write as if the journal had these entries. The last one is its outcome or its intent.
 fn journal(writes: &Writes, id: [u8; 16], origin: Digest, pieces: &[u64], has_outcome: bool) {
     let known = Known { origin, pieces: pieces.to_vec(), has_outcome };
     writes.index.change([known.row(&id, &CALLER)]);
@@ -34,7 +34,7 @@ fn an_id_is_claimed_once_and_free_again_after_a_refusal() {
     let other = writes.claim((PublicKey([9; 32]), HOME), id(10, 1), L0).unwrap();
     assert!(matches!(other, Claim::Fresh(_)), "another caller's ids are its own");
     drop(claimed);
-    let Claim::Fresh(claimed) = claim(Digest::ZERO) else { panic!("a refusal claims nothing") };
+    let Claim::Fresh(claimed) = claim(Digest::ZERO) else { panic!("a rejection claims no id") };
     journal(&writes, id(10, 1), Digest::ZERO, &[7], true);
     claimed.settled();
     assert!(matches!(claim(Digest::ZERO), Claim::Recorded(pieces) if pieces == [7]));
@@ -55,7 +55,7 @@ fn what_a_clock_forgot_that_ran_ahead_is_not_taken_for_new() {
     let claim = |seconds| writes.claim((CALLER, HOME), id(seconds, 1), L0).unwrap();
     assert!(matches!(claim(10_001), Claim::Fresh(_)));
     assert!(matches!(claim(50_000), Claim::Recorded(_)));
-    // Nor is it after the next start.
+    // The forgotten time survives a restart.
     let again = Writes::open(Arc::clone(&writes.index), &[7; 32], 9).unwrap();
     assert_eq!(again.forgotten(), 10_001_000_000);
 }
@@ -79,7 +79,7 @@ fn what_was_dispatched_is_never_executed_again() {
     let Claim::Fresh(mut claimed) = claim(1) else { panic!("a new id is free") };
     claimed.dispatched(vec![3]);
     drop(claimed);
-    // Who closes it is not done, and gives it back.
+    // A task takes the write to close it, and drops it unfinished.
     let unclosed = writes.take_unclosed();
     assert!(matches!(unclosed.as_slice(), [(_, pieces)] if *pieces == [3]));
     assert!(matches!(claim(1), Claim::Running(_)));
@@ -91,7 +91,7 @@ fn what_was_dispatched_is_never_executed_again() {
     assert!(matches!(claim(1), Claim::Running(_)));
     drop(again);
     assert!(matches!(claim(1), Claim::Unknown(..)));
-    // One that a start could not close has its intent in the journal.
+    // A write that startup could not close has only its intent in the journal.
     journal(&writes, id(10, 2), L0, &[4], false);
     let Claim::Unknown(again, pieces) = claim(2) else { panic!("it has no outcome") };
     assert_eq!(pieces, [4]);
@@ -115,7 +115,7 @@ fn what_was_erased_is_executed_never() {
     assert!(matches!(claim(CALLER, 1, L0), Claim::Erased));
     writes.drop_over(expiry(&id(10, 1)) + 1_000).unwrap();
     let after = claim(CALLER, 1, L0);
-    assert!(matches!(after, Claim::Fresh(_)), "nobody is admitted with that id any more");
+    assert!(matches!(after, Claim::Fresh(_)), "admission rejects that id by now");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn whoever_is_greedy_leaves_room_for_others() {
     // [IDM-4]
     let writes = writes(1024);
     let (mut number, mut held) = (0_u64, Vec::new());
-    // Each write is by a persona and from an address that had none before.
+    // Each write comes from a new persona, at the address chosen for its host.
     let mut fill = |address: fn(u64) -> String| {
         let taken = (0..2000).filter(|&host| {
             number += 1;
@@ -146,7 +146,7 @@ fn whoever_is_greedy_leaves_room_for_others() {
     assert_eq!(fill(|_| "203.0.113.1".to_owned()), 128);
     let claim = |number| writes.claim((CALLER, HOME), id(11, number), L0).unwrap();
     assert!(matches!(claim(1), Claim::Fresh(_)));
-    // What is recorded needs no room, and what has ended takes none.
+    // A recorded write needs no capacity, and a finished write holds none.
     journal(&writes, id(11, 2), L0, &[7], true);
     assert!(matches!(claim(2), Claim::Recorded(_)));
     held.clear();
