@@ -7,7 +7,7 @@
 
 mod http;
 mod key;
-mod memory;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,7 +25,7 @@ use cmtp_codec::log::{
 use crate::storage::log::{CHECKPOINT, log_name};
 pub use crate::witness::http::WitnessHttp;
 pub use crate::witness::key::WitnessKey;
-use crate::witness::memory::{Lock, Remembered};
+use crate::witness::store::{Lock, Remembered};
 
 /// A witness: its key, the logs that it watches, and the last checkpoint of each.
 ///

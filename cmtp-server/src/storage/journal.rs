@@ -9,8 +9,8 @@
 //! In mode `wal`, the journal never acknowledges an entry before it is durable, and never drops an
 //! entry that it acknowledged. Mode `async` acknowledges first and syncs afterwards.
 
+mod batcher;
 mod body;
-mod clerk;
 mod condition;
 mod erase;
 mod expire;
@@ -18,8 +18,8 @@ mod find;
 mod inspect;
 mod metrics;
 mod mover;
+mod offsets;
 mod open;
-mod places;
 mod readers;
 mod reserve;
 mod segment;
@@ -48,7 +48,7 @@ use tokio::sync::{oneshot, watch};
 use crate::node_keys::NodeKeys;
 use crate::share::pot::Account;
 use crate::storage::index::{Damage, Index, Row};
-use crate::storage::journal::clerk::{Begin, Clerk};
+use crate::storage::journal::batcher::{Begin, Clerk};
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
 pub(crate) use crate::storage::journal::find::{FindError, Found, Named};

@@ -4,12 +4,12 @@
 //! The log never runs ahead of the journal: only durable entries become leaves. It never signs a
 //! checkpoint that contradicts an earlier one.
 
+mod continuity;
 mod cosigners;
+mod directory;
 pub(crate) mod edge;
-mod folder;
-mod keeper;
 mod marked;
-mod past;
+mod sequencer;
 
 use std::io;
 use std::path::Path;
@@ -30,13 +30,13 @@ use tokio::sync::watch;
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
 use crate::storage::lock;
+pub(crate) use crate::storage::log::continuity::{Past, newest as newest_checkpoint};
 pub(crate) use crate::storage::log::cosigners::Cosigners;
-use crate::storage::log::folder::Folder;
-pub(crate) use crate::storage::log::folder::{CHECKPOINT, log_name};
-use crate::storage::log::keeper::{Keeper, Recent, restore};
+use crate::storage::log::directory::Folder;
+pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
 pub use crate::storage::log::marked::marked_proof;
 pub(crate) use crate::storage::log::marked::marked_tree;
-pub(crate) use crate::storage::log::past::{Past, newest as newest_checkpoint};
+use crate::storage::log::sequencer::{Keeper, Recent, restore};
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.

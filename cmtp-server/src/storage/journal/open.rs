@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::index::Seals;
-use crate::storage::journal::clerk::{self, Clerk};
+use crate::storage::journal::batcher::{self, Clerk};
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::mover::{Chore, Mover, open_segment};
 use crate::storage::journal::reserve::{Reserve, is_full, is_reserve};
@@ -207,7 +207,7 @@ impl Journal {
         let (sender, batches) = mpsc::channel();
         let (settled, results) = tokio::sync::mpsc::unbounded_channel();
         let clerk = Arc::new(Clerk::new(sender, settled, last_time));
-        tokio::spawn(clerk::tell(results));
+        tokio::spawn(batcher::tell(results));
         tokio::spawn({
             let clerk = Arc::clone(&clerk);
             async move { clerk.run().await }

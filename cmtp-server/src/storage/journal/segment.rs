@@ -11,7 +11,7 @@ use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::EntryType;
 
 use crate::storage::journal::body::read_body;
-use crate::storage::journal::places::{self, Outline, Places};
+use crate::storage::journal::offsets::{self, Outline, Places};
 use crate::storage::journal::store::EntryBytes;
 use crate::storage::journal::wal;
 
@@ -186,7 +186,7 @@ impl Segment {
         let holds = |commit: &Commit| {
             (commit.first..commit.first + commit.pieces.len() as u64).contains(&index)
         };
-        let place = self.file(PLACES).and_then(|stored| places::find(&stored, index));
+        let place = self.file(PLACES).and_then(|stored| offsets::find(&stored, index));
         if let Ok((commit, _)) = place.and_then(|at| self.read(at))
             && holds(&commit)
         {

@@ -11,7 +11,7 @@ use cmtp_codec::journal::{Commit, Record, scan};
 use cmtp_codec::{Digest, Entry, PublicKey};
 
 use crate::storage::journal::body::read_body;
-use crate::storage::journal::places::Outline;
+use crate::storage::journal::offsets::Outline;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
 

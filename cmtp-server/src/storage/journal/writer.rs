@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 use crate::descriptors;
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::clerk::{Ahead, Batch, Begin, Clerk, Errand, Moving, Note, Settled};
+use crate::storage::journal::batcher::{Ahead, Batch, Begin, Clerk, Errand, Moving, Note, Settled};
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::mover::Chore;
 use crate::storage::journal::reserve::{Reserve, is_full};

@@ -11,7 +11,7 @@ use ureq::http::StatusCode;
 
 use crate::config::WitnessSettings;
 use crate::storage::log::LogError;
-use crate::storage::log::folder::log_name;
+use crate::storage::log::directory::log_name;
 
 /// All witnesses of a node.
 #[derive(Debug, Default)]
@@ -307,7 +307,9 @@ enum CosignError {
 const fn hint(status: u16) -> &'static str {
     match status {
         403 => ": its policy has a different key for this log",
-        404 => ": its policy does not list this log; to get the line to add, run: cmtpd did --log NUMBER",
+        404 => {
+            ": its policy does not list this log; to get the line to add, run: cmtpd did --log NUMBER"
+        }
         _ => "",
     }
 }

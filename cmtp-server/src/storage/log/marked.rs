@@ -7,8 +7,8 @@ use cmtp_codec::log::{Checkpoint, LogProof};
 use tlog_tiles::tlog::Hash;
 
 use crate::node_keys::NodeKeys;
-use crate::storage::log::folder::Folder;
-use crate::storage::log::past::newest;
+use crate::storage::log::continuity::newest;
+use crate::storage::log::directory::Folder;
 use crate::storage::log::{Checkpointed, LogError, prove};
 
 /// Returns the smallest marked tree that covers entry `index`, with a checkpoint of log `number`.

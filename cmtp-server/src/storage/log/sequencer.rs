@@ -18,8 +18,8 @@ use crate::descriptors;
 use crate::storage::journal::{EntryBytes, Follower};
 use crate::storage::lock;
 use crate::storage::log::cosigners::Cosigners;
+use crate::storage::log::directory::Folder;
 use crate::storage::log::edge::{Edge, TileFile};
-use crate::storage::log::folder::Folder;
 use crate::storage::log::{Checkpointed, LogError, consistency};
 
 /// State of the sequencer thread.

@@ -14,9 +14,9 @@ use crate::clock::now;
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::Follower;
 use crate::storage::log::cosigners::{Cosigners, Seen};
+use crate::storage::log::directory::{CHECKPOINT, Folder};
 use crate::storage::log::edge::Edge;
-use crate::storage::log::folder::{CHECKPOINT, Folder};
-use crate::storage::log::keeper::READ;
+use crate::storage::log::sequencer::READ;
 use crate::storage::log::{Checkpointed, LogError};
 
 /// The checkpoints that the node is known to have signed, from its disk and from witnesses.
