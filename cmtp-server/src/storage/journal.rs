@@ -11,17 +11,22 @@
 
 mod batcher;
 mod body;
+mod committer;
 mod condition;
 mod erase;
 mod expire;
 mod find;
 mod inspect;
+mod lock;
+mod messages;
 mod metrics;
 mod mover;
 mod offsets;
 mod open;
 mod readers;
+mod recovery;
 mod reserve;
+mod scan;
 mod segment;
 mod signer;
 mod store;
@@ -48,21 +53,23 @@ use tokio::sync::{oneshot, watch};
 use crate::node_keys::NodeKeys;
 use crate::share::pot::Account;
 use crate::storage::index::{Damage, Index, Row};
-use crate::storage::journal::batcher::{Begin, Clerk};
+use crate::storage::journal::batcher::Clerk;
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
 pub(crate) use crate::storage::journal::find::{FindError, Found, Named};
 pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };
+pub use crate::storage::journal::lock::is_in_use;
+use crate::storage::journal::messages::{Begin, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
-pub(crate) use crate::storage::journal::open::Found as FoundJournal;
-pub use crate::storage::journal::open::{JournalOpenError, JournalReport, is_in_use};
+pub use crate::storage::journal::open::JournalOpenError;
+pub(crate) use crate::storage::journal::recovery::Found as FoundJournal;
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;
+pub use crate::storage::journal::scan::JournalReport;
 use crate::storage::journal::store::Store;
 pub(crate) use crate::storage::journal::store::{EntryBytes, last_time};
-use crate::storage::journal::writer::Submission;
 
 /// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {

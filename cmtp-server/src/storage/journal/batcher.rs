@@ -10,66 +10,19 @@
 //! themselves. Both directions are therefore batched.
 
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cmtp_codec::Entry;
-use cmtp_codec::journal::{Commit, Hidden};
+use cmtp_codec::journal::Commit;
 use cmtp_spec::{EntryType, JournalMode};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::clock::now;
-use crate::node_keys::NodeKeys;
+use crate::storage::journal::JournalError;
+use crate::storage::journal::messages::{
+    Batch, Begin, Errand, Moving, Settled, Settling, Submission,
+};
 use crate::storage::journal::signer::Signer;
-use crate::storage::journal::writer::Submission;
-use crate::storage::journal::{Acknowledged, JournalError};
-
-/// A group of submissions sent to the writer together.
-pub(crate) struct Batch {
-    /// A commit that the batcher has already signed. It is written first.
-    pub(crate) signed: Option<Commit>,
-    pub(crate) submissions: Vec<Submission>,
-    /// The channel for the results of `submissions`.
-    pub(crate) settled: UnboundedSender<Vec<Settled>>,
-    pub(crate) errand: Option<Errand>,
-    /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
-    pub(crate) time: u64,
-    /// Total bytes sent to the writer since the journal was opened, including this batch.
-    pub(crate) passed: u64,
-    /// Number of changes of the signing keys or the transparency log, including this batch.
-    pub(crate) changes: u64,
-}
-
-/// An action for the writer to take after all earlier submissions.
-pub(crate) enum Errand {
-    Move(Moving),
-    Begin(Begin),
-}
-
-/// A switch to other signing keys. The journal records it before the keys sign anything else.
-pub(crate) struct Begin {
-    /// The new keys, or `None` to continue with the current ones.
-    pub(crate) keys: Option<Arc<NodeKeys>>,
-    pub(crate) notes: Vec<Note>,
-    /// If set, the notes are committed immediately, not with the next commit, and the result is
-    /// sent here.
-    pub(crate) noted: Option<oneshot::Sender<Result<(), JournalError>>>,
-}
-
-/// A record before its commit gives it an index and a time.
-pub(crate) type Note = (Entry, Option<u64>, Hidden);
-
-/// A request to move the WAL file that holds `entry` to a segment, and to report completion.
-pub(crate) struct Moving {
-    pub(crate) entry: u64,
-    pub(crate) moved: oneshot::Sender<()>,
-}
-
-/// The result of a submission, and the channel to send it to.
-pub(crate) struct Settled {
-    pub(crate) reply: oneshot::Sender<Acknowledged>,
-    pub(crate) result: Acknowledged,
-}
 
 /// Permission for the batcher to sign entries ahead of the writer.
 ///
@@ -97,16 +50,12 @@ struct Desk {
     passed: u64,
     /// `None` once the journal is closed.
     writer: Option<Sender<Batch>>,
-    settled: UnboundedSender<Vec<Settled>>,
+    settled: Settling,
 }
 
 impl Clerk {
     /// Creates a batcher. `last_time` is the time of the journal's newest entry.
-    pub(crate) fn new(
-        writer: Sender<Batch>,
-        settled: UnboundedSender<Vec<Settled>>,
-        last_time: u64,
-    ) -> Self {
+    pub(crate) fn new(writer: Sender<Batch>, settled: Settling, last_time: u64) -> Self {
         let waiting = Vec::new();
         let (writer, time) = (Some(writer), last_time);
         let desk = Desk { waiting, ahead: None, changes: 0, time, passed: 0, writer, settled };
@@ -237,7 +186,7 @@ fn sign(
     let (mut drafts, mut replies) =
         (Vec::with_capacity(waiting.len()), Vec::with_capacity(waiting.len()));
     for Submission { entry, hidden, reply, .. } in
-        waiting.extract_if(.., |it| it.may_go_ahead(signer))
+        waiting.extract_if(.., |it| may_sign_ahead(it, signer))
     {
         drafts.push((entry, None, hidden));
         replies.push(reply);
@@ -250,11 +199,14 @@ fn sign(
     Some((commit, settled.map(|(reply, receipt)| Settled { reply, result: Ok((receipt, None)) })))
 }
 
-impl Settled {
-    fn tell(self) {
-        // If the submitter is gone, the entry is still in the journal.
-        let _gone = self.reply.send(self.result);
-    }
+/// Returns whether a submission may be signed before it is written.
+fn may_sign_ahead(submission: &Submission, signer: &Signer) -> bool {
+    let key = signer.keys.layer_key().public();
+    submission.mode == JournalMode::ASYNC
+        && !submission.needs_index
+        && submission.rows.is_empty()
+        && submission.begin.is_none()
+        && submission.sealed_by.is_none_or(|sealed_by| sealed_by == key)
 }
 
 /// Delivers results to submitters. Returns when the batcher and the writer are gone.
@@ -285,14 +237,17 @@ const FEW: usize = 16;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
+    use std::sync::Arc;
     use std::sync::mpsc::{Receiver, channel};
 
     use cmtp_codec::log::log_origin;
     use futures::FutureExt;
     use tokio::sync::mpsc::unbounded_channel;
+    use tokio::sync::oneshot;
 
     use super::*;
-    use crate::storage::journal::Draft;
+    use crate::node_keys::NodeKeys;
+    use crate::storage::journal::{Acknowledged, Draft};
 
     const LATE: u64 = 1 << 60;
 

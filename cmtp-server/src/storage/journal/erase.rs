@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::Journal;
-use crate::storage::journal::batcher::Moving;
+use crate::storage::journal::messages::Moving;
 
 impl Journal {
     /// Reads the piece of entry `index`.

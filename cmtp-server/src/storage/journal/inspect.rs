@@ -12,7 +12,7 @@ use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, KnownStatements, Message, PublicKey, ReceiptError};
 use cmtp_spec::{EntryFlags, EntryType};
 
-use crate::storage::journal::open::Walk;
+use crate::storage::journal::scan::Walk;
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
 /// One entry, as reported by [`check_journal`].

@@ -9,7 +9,7 @@ use cmtp_codec::{Entry, Receipt, Signature};
 use cmtp_spec::{EntryFlags, JournalMode};
 
 use crate::node_keys::NodeKeys;
-use crate::storage::journal::batcher::Note;
+use crate::storage::journal::messages::Note;
 
 /// The signing keys, and the values that a commit's signature covers besides its entries.
 #[derive(Clone)]

@@ -12,11 +12,11 @@ use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 
-use super::open::Found;
+use super::committer::{CommitError, Committer};
+use super::recovery::Found;
 use super::segment::Segment;
 use super::signer::Signer;
 use super::wal::{self, LogFile, Wal};
-use super::writer::{CommitError, Committer};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
     check_journal, hide,

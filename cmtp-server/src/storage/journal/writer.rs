@@ -8,123 +8,27 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use cmtp_codec::journal::{ALIGN, Commit, HEADER, Hidden, PREFIX};
-use cmtp_codec::{Entry, PublicKey, Receipt};
+use cmtp_codec::Receipt;
+use cmtp_codec::journal::{ALIGN, Commit, HEADER, PREFIX};
 use cmtp_spec::JournalMode;
 use rustix::io::Errno;
-use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use crate::descriptors;
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::batcher::{Ahead, Batch, Begin, Clerk, Errand, Moving, Note, Settled};
+use crate::storage::journal::batcher::{Ahead, Clerk};
+use crate::storage::journal::committer::{CommitError, Committer};
 use crate::storage::journal::condition::Condition;
+use crate::storage::journal::messages::{
+    Batch, Begin, Errand, Moving, Note, Settled, Settling, Submission,
+};
 use crate::storage::journal::mover::Chore;
 use crate::storage::journal::reserve::{Reserve, is_full};
-use crate::storage::journal::signer::Signer;
 use crate::storage::journal::store::Store;
-use crate::storage::journal::wal::{self, LogFile, Spare, Wal};
-use crate::storage::journal::{Acknowledged, JournalError, JournalMetrics, Learn};
+use crate::storage::journal::wal::{self, Spare, Wal};
+use crate::storage::journal::{JournalError, JournalMetrics, Learn};
 use crate::storage::lock;
-
-/// A piece to journal, and the channel for its result.
-pub(crate) struct Submission {
-    pub(crate) mode: JournalMode,
-    pub(crate) is_urgent: bool,
-    /// The entry without its time, which the commit sets.
-    pub(crate) entry: Entry,
-    /// The key in the seal hash F, if F includes one.
-    pub(crate) sealed_by: Option<PublicKey>,
-    /// Index of the message's first entry, or `None` if this is the first.
-    pub(crate) begin: Option<u64>,
-    pub(crate) hidden: Hidden,
-    /// Whether the submitter needs the entry's index.
-    pub(crate) needs_index: bool,
-    /// Whether it is journalled all-or-nothing with the other atomic submissions of its batch. Each
-    /// of them depends on those before it.
-    pub(crate) is_whole: bool,
-    /// Index changes to apply once the entry is durable.
-    pub(crate) rows: Vec<Row>,
-    pub(crate) reply: oneshot::Sender<Acknowledged>,
-}
-
-impl Submission {
-    /// Returns an upper bound on its size in the WAL, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        COMMIT + Entry::LENGTH + self.hidden.size()
-    }
-
-    /// Returns whether the batcher may sign it before it is written.
-    pub(crate) fn may_go_ahead(&self, signer: &Signer) -> bool {
-        let key = signer.keys.layer_key().public();
-        self.mode == JournalMode::ASYNC
-            && !self.needs_index
-            && self.rows.is_empty()
-            && self.begin.is_none()
-            && self.sealed_by.is_none_or(|sealed_by| sealed_by == key)
-    }
-}
-
-/// Signs commits and appends them to the WAL. Uses no threads or channels.
-pub(crate) struct Committer<F> {
-    pub(crate) wal: Wal<F>,
-    pub(crate) next: u64,
-    pub(crate) last_time: u64,
-    pub(crate) signer: Signer,
-}
-
-impl<F: LogFile> Committer<F> {
-    /// Builds and signs a commit of these records. Writes nothing.
-    pub(crate) fn prepare(
-        &mut self,
-        mode: JournalMode,
-        drafts: Vec<Note>,
-        now: u64,
-    ) -> (Commit, Vec<Receipt>) {
-        // [JRN-8] Entry times MUST NOT decrease, whatever the clock does.
-        self.last_time = self.last_time.max(now);
-        self.signer.sign(mode, (self.next, self.last_time), drafts)
-    }
-
-    /// Assigns entry indexes to a commit that the batcher signed ahead.
-    pub(crate) fn place(&mut self, commit: &mut Commit) {
-        self.last_time = self.last_time.max(commit.time);
-        commit.first = self.next;
-        for (index, record) in (self.next..).zip(&mut commit.pieces) {
-            record.begin = index;
-        }
-    }
-
-    /// Writes a prepared commit, and in mode `wal` makes it durable. Returns its offset in the
-    /// file.
-    ///
-    /// # Errors
-    /// After [`CommitError::Write`], nothing was committed. After [`CommitError::Sync`], the file
-    /// can no longer be relied on.
-    pub(crate) fn commit(&mut self, commit: &mut Commit) -> Result<u64, CommitError> {
-        let (at, _) = self.wal.append(commit).map_err(CommitError::Write)?;
-        self.next += commit.pieces.len() as u64;
-        if let Some(opened) = self.signer.opened_origin(commit) {
-            self.signer.log_origin = opened;
-        }
-        // [JRN-1] A response is not sent before its entry and the layers under it are durable.
-        if commit.mode == JournalMode::WAL {
-            self.wal.sync().map_err(CommitError::Sync)?;
-        }
-        Ok(at)
-    }
-}
-
-/// The step at which a commit failed.
-#[derive(Debug)]
-pub(crate) enum CommitError {
-    Write(io::Error),
-    Sync(io::Error),
-}
-
-/// The channel for the results of a batch.
-type Settling = UnboundedSender<Vec<Settled>>;
 
 /// State of the writer thread.
 pub(crate) struct Writer {
@@ -552,8 +456,6 @@ impl Writer {
 const COMMIT_ENTRIES: usize = 1024;
 /// Size in bytes at which a commit accepts no further batch. Bounds the write buffer.
 const COMMIT_BYTES: usize = 32 << 20;
-/// Upper bound on the bytes that a one-entry commit needs besides its entry, keys and content.
-const COMMIT: usize = 256;
 /// Bytes of a WAL file held back for the writer's own notes.
 const NOTES_ROOM: u64 = 64 * 1024;
 /// Maximum time until an entry of mode `async` is synced.

@@ -1,0 +1,101 @@
+//! Messages between the batcher, the writer and the signer.
+
+use std::sync::Arc;
+
+use cmtp_codec::journal::{Commit, Hidden};
+use cmtp_codec::{Entry, PublicKey};
+use cmtp_spec::JournalMode;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+
+use crate::node_keys::NodeKeys;
+use crate::storage::index::Row;
+use crate::storage::journal::{Acknowledged, JournalError};
+
+/// A piece to journal, and the channel for its result.
+pub(crate) struct Submission {
+    pub(crate) mode: JournalMode,
+    pub(crate) is_urgent: bool,
+    /// The entry without its time, which the commit sets.
+    pub(crate) entry: Entry,
+    /// The key in the seal hash F, if F includes one.
+    pub(crate) sealed_by: Option<PublicKey>,
+    /// Index of the message's first entry, or `None` if this is the first.
+    pub(crate) begin: Option<u64>,
+    pub(crate) hidden: Hidden,
+    /// Whether the submitter needs the entry's index.
+    pub(crate) needs_index: bool,
+    /// Whether it is journalled all-or-nothing with the other atomic submissions of its batch. Each
+    /// of them depends on those before it.
+    pub(crate) is_whole: bool,
+    /// Index changes to apply once the entry is durable.
+    pub(crate) rows: Vec<Row>,
+    pub(crate) reply: oneshot::Sender<Acknowledged>,
+}
+
+impl Submission {
+    /// Returns an upper bound on its size in the WAL, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        COMMIT + Entry::LENGTH + self.hidden.size()
+    }
+}
+
+/// A group of submissions sent to the writer together.
+pub(crate) struct Batch {
+    /// A commit that the batcher has already signed. It is written first.
+    pub(crate) signed: Option<Commit>,
+    pub(crate) submissions: Vec<Submission>,
+    /// The channel for the results of `submissions`.
+    pub(crate) settled: Settling,
+    pub(crate) errand: Option<Errand>,
+    /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
+    pub(crate) time: u64,
+    /// Total bytes sent to the writer since the journal was opened, including this batch.
+    pub(crate) passed: u64,
+    /// Number of changes of the signing keys or the transparency log, including this batch.
+    pub(crate) changes: u64,
+}
+
+/// An action for the writer to take after all earlier submissions.
+pub(crate) enum Errand {
+    Move(Moving),
+    Begin(Begin),
+}
+
+/// A switch to other signing keys. The journal records it before the keys sign anything else.
+pub(crate) struct Begin {
+    /// The new keys, or `None` to continue with the current ones.
+    pub(crate) keys: Option<Arc<NodeKeys>>,
+    pub(crate) notes: Vec<Note>,
+    /// If set, the notes are committed immediately, not with the next commit, and the result is
+    /// sent here.
+    pub(crate) noted: Option<oneshot::Sender<Result<(), JournalError>>>,
+}
+
+/// A record before its commit gives it an index and a time.
+pub(crate) type Note = (Entry, Option<u64>, Hidden);
+
+/// A request to move the WAL file that holds `entry` to a segment, and to report completion.
+pub(crate) struct Moving {
+    pub(crate) entry: u64,
+    pub(crate) moved: oneshot::Sender<()>,
+}
+
+/// The result of a submission, and the channel to send it to.
+pub(crate) struct Settled {
+    pub(crate) reply: oneshot::Sender<Acknowledged>,
+    pub(crate) result: Acknowledged,
+}
+
+impl Settled {
+    pub(crate) fn tell(self) {
+        // If the submitter is gone, the entry is still in the journal.
+        let _gone = self.reply.send(self.result);
+    }
+}
+
+/// The channel for the results of a batch.
+pub(crate) type Settling = UnboundedSender<Vec<Settled>>;
+
+/// Upper bound on the bytes that a one-entry commit needs besides its entry, keys and content.
+const COMMIT: usize = 256;

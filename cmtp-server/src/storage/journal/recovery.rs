@@ -1,0 +1,195 @@
+//! Crash recovery: removes incomplete files, discards a torn last commit, and replays the journal
+//! for the index.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cmtp_codec::PublicKey;
+use cmtp_codec::journal::{Commit, HEADER, Record, Scanned};
+use rustix::fs::FallocateFlags;
+
+use crate::storage::index::Seals;
+use crate::storage::journal::lock::lock;
+use crate::storage::journal::reserve::{is_full, is_reserve};
+use crate::storage::journal::scan::{Place, expect, files, read_log};
+use crate::storage::journal::segment::{ENTRIES, Segment};
+use crate::storage::journal::store::Store;
+use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
+use crate::storage::journal::{JournalOpenError, JournalReport};
+
+/// A locked journal after crash recovery, before its writer has started.
+pub(crate) struct Found {
+    folder: PathBuf,
+    pub(super) lock: File,
+    pub(super) report: JournalReport,
+    pub(super) store: Arc<Store>,
+    /// WAL files that were moved but not yet removed when the node crashed.
+    pub(super) moved: Vec<PathBuf>,
+    /// First entry index of each WAL file that still has to be moved.
+    pub(super) full: Vec<u64>,
+    /// First entry index of the current WAL file.
+    pub(super) first: u64,
+    pub(super) wal: Wal<File>,
+}
+
+impl Found {
+    /// Locks and recovers the journal, and locates its commits. Creates a WAL file if there is
+    /// none. Does not read the records of segments.
+    pub(crate) fn look(
+        folder: &Path,
+        segment_bytes: u64,
+        node: &PublicKey,
+    ) -> Result<Self, JournalOpenError> {
+        let lock = lock(folder)?;
+        remove_unfinished(folder)?;
+        let (store, mut report) = (Arc::new(Store::default()), JournalReport::default());
+        let (mut logs, mut moved) = (Vec::new(), Vec::new());
+        for (first, place) in files(folder)? {
+            let path = wal::path(folder, first, WAL);
+            let io = |source| JournalOpenError::Io { path: path.clone(), source };
+            if let Place::Moved { log_is_left } = place {
+                expect(folder, (first, ENTRIES), report.entries)?;
+                let entries = wal::path(folder, first, ENTRIES);
+                let io = |source| JournalOpenError::Io { path: entries.clone(), source };
+                let segment = Segment::open(folder, node, first).map_err(io)?;
+                let outline = segment.outline().map_err(io)?;
+                report.entries = report.entries.max(outline.next);
+                report.commits += outline.commits;
+                store.add_segment(first, segment, outline);
+                moved.extend(log_is_left.then_some(path));
+                continue;
+            }
+            expect(folder, (first, WAL), report.entries)?;
+            let scanned = read_log(folder, node, first)?;
+            let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
+            let size = cut(&file, &scanned).map_err(io)?;
+            for (commit, _) in &scanned.commits {
+                store.log_opened(commit);
+                report.entries += commit.pieces.len() as u64;
+            }
+            report.commits += scanned.commits.len() as u64;
+            report.torn |= scanned.torn;
+            let places = scanned.commits.iter().map(|(commit, at)| (commit.first, *at)).collect();
+            store.add_log(first, file.try_clone().map_err(io)?, places);
+            logs.push((first, Wal::new(file, scanned.end, size)));
+        }
+        let (first, wal) = match logs.pop() {
+            Some(log) => log,
+            None => {
+                let (first, size) = (report.entries, segment_bytes);
+                let path = wal::path(folder, first, WAL);
+                let io = |source| JournalOpenError::Io { path: path.clone(), source };
+                let file = wal::create(&path, node, first, size).map_err(io)?;
+                store.add_log(first, file.try_clone().map_err(io)?, Vec::new());
+                (first, Wal::new(file, HEADER as u64, size))
+            }
+        };
+        let full = logs.into_iter().map(|(first, _)| first).collect();
+        store.synced(report.entries);
+        Ok(Self { folder: folder.to_owned(), lock, report, store, moved, full, first, wal })
+    }
+
+    /// Returns a summary of the journal.
+    pub(crate) const fn report(&self) -> &JournalReport {
+        &self.report
+    }
+
+    /// Returns a lookup of each entry's seal hash F, for opening the index before the journal is
+    /// replayed.
+    pub(crate) fn seals(&self) -> Box<Seals> {
+        let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
+        Box::new(move |entry| {
+            store.sync(&folder, entry)?;
+            store.seal(entry)
+        })
+    }
+
+    /// Reads the piece of entry `index`.
+    pub(crate) fn piece(&self, index: u64) -> io::Result<Record> {
+        self.store.piece(index)
+    }
+
+    /// Calls `visit` for each commit, oldest first, starting with the one that holds entry `from`.
+    /// Earlier commits are not read.
+    pub(crate) fn read(
+        &self,
+        from: u64,
+        mut show: impl FnMut(&Commit),
+    ) -> Result<(), JournalOpenError> {
+        if from >= self.report.entries {
+            return Ok(());
+        }
+        let mut said = Instant::now();
+        for first in self.store.files_from(from) {
+            let extension = if self.store.segment(first).is_some() { ENTRIES } else { WAL };
+            let path = wal::path(&self.folder, first, extension);
+            let io = |source| JournalOpenError::Io { path: path.clone(), source };
+            for commit in self.store.commits_of(first, from).map_err(io)? {
+                let commit = commit.map_err(io)?;
+                show(&commit);
+                if said.elapsed() >= SAY {
+                    said = Instant::now();
+                    let (read, entries) = (commit.first, self.report.entries);
+                    tracing::info!(read, entries, "replaying the journal");
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Zeroes everything after the last complete commit, so that it is never mistaken for a commit.
+/// Returns the file's size.
+fn cut(file: &File, scanned: &Scanned) -> io::Result<u64> {
+    let size = file.metadata()?.len();
+    if !fill_holes(file, scanned.end, size)? {
+        // The disk is full. Shrink the file to its contents; the writer grows it later.
+        file.set_len(scanned.end)?;
+        file.sync_all()?;
+        return Ok(scanned.end);
+    }
+    if scanned.torn {
+        file.set_len(scanned.end)?;
+        wal::allocate(file, scanned.end..size)?;
+        file.sync_all()?;
+    }
+    // The last commit may exist only in the page cache, and after a failed sync the kernel treats
+    // it as written. New commits build on it, so write and sync it again.
+    let at = scanned.end - scanned.last.len() as u64;
+    file.write_all_at(&scanned.last, at)?;
+    file.sync_data()?;
+    Ok(size)
+}
+
+/// Reallocates the space that a sparse copy lost: a copy has holes where the node never wrote.
+/// Returns `false` if the disk is full.
+fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
+    let room = file.metadata()?.blocks().saturating_mul(512);
+    if room >= size || end >= size {
+        return Ok(true);
+    }
+    let filled = rustix::fs::fallocate(file, FallocateFlags::empty(), end, size - end);
+    // Ignore other errors. If the file system cannot allocate, or under-reports its blocks, the
+    // file is no worse than before.
+    Ok(!filled.is_err_and(|error| is_full(&error.into())))
+}
+
+fn remove_unfinished(folder: &Path) -> Result<(), JournalOpenError> {
+    let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
+    for entry in fs::read_dir(folder).map_err(io)? {
+        let path = entry.map_err(io)?.path();
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        let is_reserve = path.file_name().is_some_and(is_reserve);
+        if extension.is_some_and(|extension| extension.ends_with(UNFINISHED)) && !is_reserve {
+            fs::remove_file(&path).map_err(io)?;
+        }
+    }
+    Ok(())
+}
+
+/// Interval between progress messages during replay.
+const SAY: Duration = Duration::from_secs(5);

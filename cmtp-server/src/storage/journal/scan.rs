@@ -1,0 +1,155 @@
+//! Read-only scanning of a journal's directory. A node may be running on it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
+
+use cmtp_codec::PublicKey;
+use cmtp_codec::journal::{Commit, Scanned, scan};
+
+use crate::storage::journal::JournalOpenError;
+use crate::storage::journal::mover::open_segment;
+use crate::storage::journal::segment::ENTRIES;
+use crate::storage::journal::wal::{self, WAL};
+
+/// A summary of a journal's contents when it was opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JournalReport {
+    /// Total number of entries.
+    pub entries: u64,
+    /// Total number of commits.
+    pub commits: u64,
+    /// Whether the WAL ended in a torn commit, which was discarded. Nothing in it had been
+    /// acknowledged.
+    pub torn: bool,
+}
+
+/// A read-only pass over a journal's commits, in order.
+pub(crate) struct Walk<'a> {
+    folder: &'a Path,
+    node: &'a PublicKey,
+    next: u64,
+    report: JournalReport,
+}
+
+impl<'a> Walk<'a> {
+    pub(crate) const fn new(folder: &'a Path, node: &'a PublicKey) -> Self {
+        let report = JournalReport { entries: 0, commits: 0, torn: false };
+        Self { folder, node, next: 0, report }
+    }
+
+    /// Calls `visit` for every commit.
+    pub(crate) fn all(
+        &mut self,
+        mut show: impl FnMut(&Commit),
+    ) -> Result<JournalReport, JournalOpenError> {
+        for (first, place) in files(self.folder)? {
+            match place {
+                Place::Moved { .. } => self.segment(first, &mut show)?,
+                Place::Log => match self.log(first, &mut show) {
+                    // A running node has moved the file since it was listed.
+                    Err(JournalOpenError::Io { source, .. })
+                        if source.kind() == io::ErrorKind::NotFound =>
+                    {
+                        self.segment(first, &mut show)?;
+                    }
+                    read => read?,
+                },
+            }
+        }
+        Ok(self.report.clone())
+    }
+
+    fn segment(
+        &mut self,
+        first: u64,
+        show: &mut impl FnMut(&Commit),
+    ) -> Result<(), JournalOpenError> {
+        expect(self.folder, (first, ENTRIES), self.next)?;
+        let path = wal::path(self.folder, first, ENTRIES);
+        open_segment(self.folder, self.node, first, |commit| self.take(commit, show))
+            .map(drop)
+            .map_err(|source| JournalOpenError::Io { path, source })
+    }
+
+    fn log(&mut self, first: u64, show: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
+        expect(self.folder, (first, WAL), self.next)?;
+        let scanned = read_log(self.folder, self.node, first)?;
+        scanned.commits.iter().for_each(|(commit, _)| self.take(commit, show));
+        self.report.torn |= scanned.torn;
+        Ok(())
+    }
+
+    fn take(&mut self, commit: &Commit, show: &mut impl FnMut(&Commit)) {
+        self.next = commit.first + commit.pieces.len() as u64;
+        self.report.entries = self.next;
+        self.report.commits += 1;
+        show(commit);
+    }
+}
+
+/// The form in which a range of entries is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Log,
+    Moved { log_is_left: bool },
+}
+
+/// Lists the journal's files by the index of their first entry.
+pub(super) fn files(folder: &Path) -> Result<BTreeMap<u64, Place>, JournalOpenError> {
+    let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
+    let (mut logs, mut moved) = (Vec::new(), Vec::new());
+    for entry in fs::read_dir(folder).map_err(io)? {
+        let path = entry.map_err(io)?.path();
+        logs.extend(wal::first_of(&path, WAL));
+        moved.extend(wal::first_of(&path, ENTRIES));
+    }
+    let mut files: BTreeMap<_, _> = logs.into_iter().map(|first| (first, Place::Log)).collect();
+    for first in moved {
+        let log_is_left = files.contains_key(&first);
+        files.insert(first, Place::Moved { log_is_left });
+    }
+    Ok(files)
+}
+
+/// Checks that a file starts at entry `next`. Otherwise, entries are missing before it.
+pub(super) fn expect(
+    folder: &Path,
+    (first, extension): (u64, &str),
+    next: u64,
+) -> Result<(), JournalOpenError> {
+    if first == next {
+        return Ok(());
+    }
+    Err(JournalOpenError::Missing { path: wal::path(folder, first, extension), next })
+}
+
+pub(super) fn read_log(
+    folder: &Path,
+    node: &PublicKey,
+    first: u64,
+) -> Result<Scanned, JournalOpenError> {
+    let path = wal::path(folder, first, WAL);
+    let io = |source| JournalOpenError::Io { path: path.clone(), source };
+    let read = || {
+        let bytes = fs::read(&path).map_err(io)?.into();
+        // A moved WAL file is renamed before it is overwritten for reuse. If the name still exists,
+        // the read was intact.
+        fs::metadata(&path).map_err(io)?;
+        let damaged = |damage| JournalOpenError::Damaged { path: path.clone(), damage };
+        scan(&bytes, node, first).map_err(damaged)
+    };
+    let mut scanned = read();
+    // A read that races with a running node can see a partial commit followed by the next one. That
+    // looks like damage, so retry.
+    for _ in 1..ATTEMPTS {
+        if matches!(scanned, Err(JournalOpenError::Damaged { .. })) {
+            scanned = read();
+        }
+    }
+    scanned
+}
+
+/// Number of times a WAL file is read before it is reported as damaged.
+const ATTEMPTS: usize = 3;
