@@ -61,7 +61,7 @@ pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };
 pub use crate::storage::journal::lock::is_in_use;
-use crate::storage::journal::messages::{Begin, Submission};
+use crate::storage::journal::messages::{Begin, Note, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
 pub use crate::storage::journal::open::JournalOpenError;
 pub(crate) use crate::storage::journal::recovery::Found as FoundJournal;
@@ -373,7 +373,10 @@ impl Journal {
     /// The notes are journalled before anything else that the keys sign. If the disk has no space
     /// for the notes, nothing is signed until it has.
     pub(crate) fn begin(&self, keys: Arc<NodeKeys>, notes: Vec<Draft>) {
-        let notes = notes.into_iter().map(|note| (note.entry(), None, note.hidden)).collect();
+        let notes = notes
+            .into_iter()
+            .map(|note| Note { entry: note.entry(), begin: None, hidden: note.hidden })
+            .collect();
         self.clerk.begin(Begin { keys: Some(keys), notes, noted: None });
     }
 

@@ -210,7 +210,8 @@ impl Ledger {
             let layer = mark_dispatched(layer(Step::SERVE)?, &refusal);
             (layer, EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
         };
-        let draft = closing(key, (&piece.entry, core), begin, layer, (entry_type, flags))?;
+        let message = UnclosedMessage { begin, last: &piece.entry, core };
+        let draft = closing(message, key, layer, entry_type, flags)?;
         Ok(self.journal.record(draft).await?.index)
     }
 }
@@ -224,13 +225,23 @@ fn last_core(piece: &Record, is_first: bool) -> Result<Core, RecordError> {
     }
 }
 
-/// Builds the draft that closes this message with a final layer, sealed by `key`.
-fn closing(
-    key: PublicKey,
-    (last, core): (&Entry, Core),
+/// A message that has no final seal.
+struct UnclosedMessage<'a> {
+    /// Index of its first entry.
     begin: u64,
+    /// Its last entry so far.
+    last: &'a Entry,
+    /// The core of its last layer.
+    core: Core,
+}
+
+/// Builds the draft that closes a message with a final layer, sealed by `key`.
+fn closing(
+    UnclosedMessage { begin, last, core }: UnclosedMessage<'_>,
+    key: PublicKey,
     layer: Layer,
-    (entry_type, flags): (EntryType, EntryFlags),
+    entry_type: EntryType,
+    flags: EntryFlags,
 ) -> Result<Draft, RebuildError> {
     let mut chain = Chain::ending_with(core);
     chain.append(&layer).map_err(RecordError::from).map_err(ReadError::from)?;

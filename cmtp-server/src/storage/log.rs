@@ -94,7 +94,7 @@ impl Log {
             None => Checkpointed::nothing(),
         };
         let edge = restore(&folder, &journal, &last)?;
-        config.past.check(config.number, &journal, &folder, (&last, &edge))?;
+        config.past.check(config.number, &journal, &folder, &last, &edge)?;
         if last.size > 0 {
             let tree = SignedCheckpoint::parse(&last.note)?;
             cosigners.check(&tree, &|before| consistency(&folder, &last, before))?;

@@ -151,14 +151,15 @@ impl Writes {
             (claimed(None), has_room)
         };
         // No other task can execute this write now, so the index lookup cannot become stale.
-        self.recorded(claimed, (caller, message_id), origin, has_room)
+        self.recorded(claimed, caller, message_id, origin, has_room)
     }
 
     /// Looks up a claimed write in the index. The claim is released unless the result contains it.
     fn recorded(
         &self,
         mut claimed: Claimed,
-        (caller, message_id): Id,
+        caller: PublicKey,
+        message_id: [u8; 16],
         origin: Digest,
         has_room: bool,
     ) -> io::Result<Claim> {

@@ -12,8 +12,8 @@ use std::time::Instant;
 use cmtp_codec::Digest;
 use redb::backends::FileBackend;
 use redb::{
-    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend,
-    TableDefinition, TableHandle,
+    AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
+    StorageBackend, TableDefinition, TableHandle,
 };
 use rustix::fs::{Advice, fadvise};
 
@@ -214,7 +214,7 @@ impl RowsFile {
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
-        sound(|| Ok(self.0.get(key)?.map(|row| kept(row.value()))))
+        sound(|| Ok(self.0.get(key)?.map(|row| kept(&row))))
     }
 
     /// Returns the greatest key in `keys` that has a row.
@@ -234,7 +234,7 @@ impl Snapshot {
         Ok(std::iter::from_fn(move || {
             let row = sound(|| {
                 let row = rows.next().transpose()?;
-                Ok(row.map(|(key, row)| (key.value().to_vec(), Some(kept(row.value())))))
+                Ok(row.map(|(key, row)| (key.value().to_vec(), Some(kept(&row)))))
             });
             row.transpose()
         }))
@@ -267,7 +267,8 @@ pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
-fn kept((entry, value): (u64, &[u8])) -> Kept {
+fn kept(row: &AccessGuard<'_, (u64, &'static [u8])>) -> Kept {
+    let (entry, value) = row.value();
     Kept { entry, value: value.to_vec() }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use crate::clock::now;
 use crate::storage::journal::JournalError;
 use crate::storage::journal::messages::{
-    Batch, Begin, Errand, Moving, Settled, Settling, Submission,
+    Batch, Begin, Errand, Moving, Note, Settled, Settling, Submission, Watermark,
 };
 use crate::storage::journal::signer::Signer;
 
@@ -30,9 +30,9 @@ use crate::storage::journal::signer::Signer;
 /// after it has committed pending notes and allocated space, or it reports why there is no space.
 pub(crate) struct Ahead {
     pub(crate) signer: Signer,
-    /// The current WAL file has space up to this value of [`Progress::bytes`].
+    /// The current WAL file has space up to this value of [`Watermark::bytes`].
     pub(crate) until: u64,
-    /// The value of [`Progress::epoch`] for which the lease is valid.
+    /// The value of [`Watermark::epoch`] for which the lease is valid.
     pub(crate) changes: u64,
 }
 
@@ -45,9 +45,8 @@ pub(crate) struct Clerk {
 struct Desk {
     waiting: Vec<Submission>,
     ahead: Option<Ahead>,
-    changes: u64,
     time: u64,
-    passed: u64,
+    watermark: Watermark,
     /// `None` once the journal is closed.
     writer: Option<Sender<Batch>>,
     settled: Settling,
@@ -58,7 +57,8 @@ impl Clerk {
     pub(crate) fn new(writer: Sender<Batch>, settled: Settling, last_time: u64) -> Self {
         let waiting = Vec::new();
         let (writer, time) = (Some(writer), last_time);
-        let desk = Desk { waiting, ahead: None, changes: 0, time, passed: 0, writer, settled };
+        let desk =
+            Desk { waiting, ahead: None, time, watermark: Watermark::default(), writer, settled };
         Self { desk: Mutex::new(desk), handed_in: Notify::new() }
     }
 
@@ -123,7 +123,7 @@ impl Clerk {
         let mut desk = self.desk();
         // New keys may be on their way to the writer. It grants another lease once it has
         // journalled them.
-        let changes = desk.changes;
+        let changes = desk.watermark.epoch;
         desk.ahead = ahead.filter(|ahead| ahead.changes == changes);
     }
 
@@ -150,8 +150,8 @@ impl Desk {
         }
         self.time = self.time.max(now());
         let size: usize = self.waiting.iter().map(Submission::size).sum();
-        self.passed += size as u64;
-        let ahead = self.ahead.as_ref().filter(|ahead| self.passed <= ahead.until);
+        self.watermark.bytes += size as u64;
+        let ahead = self.ahead.as_ref().filter(|ahead| self.watermark.bytes <= ahead.until);
         let (signed, told) =
             ahead.and_then(|ahead| sign(&ahead.signer, self.time, &mut self.waiting)).unzip();
         // Drain, so that the queue retains its capacity for the next turn.
@@ -161,11 +161,11 @@ impl Desk {
             // [NKY-5] [LOG-19] Later entries belong to another log, or are signed by new keys once
             // those are journalled.
             self.ahead = None;
-            self.changes += 1;
+            self.watermark.epoch += 1;
         }
         let settled = self.settled.clone();
-        let (time, passed, changes) = (self.time, self.passed, self.changes);
-        let batch = Batch { signed, submissions, settled, errand, time, passed, changes };
+        let (time, watermark) = (self.time, self.watermark);
+        let batch = Batch { signed, submissions, settled, errand, time, watermark };
         if writer.send(batch).is_err() {
             self.writer = None;
             return false;
@@ -188,13 +188,13 @@ fn sign(
     for Submission { entry, hidden, reply, .. } in
         waiting.extract_if(.., |it| may_sign_ahead(it, signer))
     {
-        drafts.push((entry, None, hidden));
+        drafts.push(Note { entry, begin: None, hidden });
         replies.push(reply);
     }
     if drafts.is_empty() {
         return None;
     }
-    let (commit, receipts) = signer.sign(JournalMode::ASYNC, (0, time), drafts);
+    let (commit, receipts) = signer.sign(JournalMode::ASYNC, 0, time, drafts);
     let settled = replies.into_iter().zip(receipts);
     Some((commit, settled.map(|(reply, receipt)| Settled { reply, result: Ok((receipt, None)) })))
 }
@@ -255,9 +255,15 @@ mod tests {
         Arc::new(NodeKeys::from_seed(&[seed; 32]).unwrap())
     }
 
-    fn clerk() -> (Clerk, Receiver<Batch>) {
+    /// A batcher, and the writer's end of its channel.
+    struct BatcherFixture {
+        clerk: Clerk,
+        batches: Receiver<Batch>,
+    }
+
+    fn fixture() -> BatcherFixture {
         let (sender, batches) = channel();
-        (Clerk::new(sender, unbounded_channel().0, LATE), batches)
+        BatcherFixture { clerk: Clerk::new(sender, unbounded_channel().0, LATE), batches }
     }
 
     fn ahead(until: u64, changes: u64) -> Option<Ahead> {
@@ -269,7 +275,7 @@ mod tests {
     /// Submits one exchange and flushes. Returns the submitter's result so far, and the batch for
     /// the writer.
     fn pass(
-        (clerk, batches): &(Clerk, Receiver<Batch>),
+        BatcherFixture { clerk, batches }: &BatcherFixture,
         submission: impl FnOnce(Submission) -> Submission,
     ) -> (Option<Acknowledged>, Batch) {
         let (reply, told) = oneshot::channel();
@@ -294,12 +300,12 @@ mod tests {
 
     #[test]
     fn a_receipt_in_mode_async_waits_for_no_disk() {
-        let desk = clerk();
+        let fixture = fixture();
         // Nothing is signed ahead until the writer grants a lease.
-        let (told, batch) = pass(&desk, |usual| usual);
+        let (told, batch) = pass(&fixture, |usual| usual);
         assert!(told.is_none() && batch.signed.is_none() && batch.submissions.len() == 1);
-        desk.0.sign_ahead(ahead(1 << 20, 0));
-        let (told, batch) = pass(&desk, |usual| usual);
+        fixture.clerk.sign_ahead(ahead(1 << 20, 0));
+        let (told, batch) = pass(&fixture, |usual| usual);
         let (receipt, index) = told.unwrap().unwrap();
         let commit = batch.signed.unwrap();
         let entry = commit.pieces[0].entry;
@@ -315,7 +321,7 @@ mod tests {
             |usual| Submission { sealed_by: Some(keys(8).layer_key().public()), ..usual },
         ];
         for other in others {
-            let (told, batch) = pass(&desk, other);
+            let (told, batch) = pass(&fixture, other);
             assert!(told.is_none() && batch.signed.is_none() && batch.submissions.len() == 1);
         }
     }
@@ -323,23 +329,23 @@ mod tests {
     #[test]
     fn nothing_is_signed_ahead_that_the_log_has_no_room_for() {
         // [JRN-4]
-        let desk = clerk();
-        desk.0.sign_ahead(ahead(2_000, 0));
-        let signed = (0..9).filter(|_| pass(&desk, |usual| usual).1.signed.is_some()).count();
+        let fixture = fixture();
+        fixture.clerk.sign_ahead(ahead(2_000, 0));
+        let signed = (0..9).filter(|_| pass(&fixture, |usual| usual).1.signed.is_some()).count();
         assert!((1..8).contains(&signed), "{signed}");
     }
 
     #[test]
     fn other_keys_sign_once_they_are_noted() {
         // [NKY-5]
-        let desk = clerk();
-        desk.0.sign_ahead(ahead(1 << 20, 0));
-        desk.0.begin(Begin { keys: Some(keys(8)), notes: Vec::new(), noted: None });
-        assert_eq!(desk.1.try_recv().unwrap().changes, 1);
+        let fixture = fixture();
+        fixture.clerk.sign_ahead(ahead(1 << 20, 0));
+        fixture.clerk.begin(Begin { keys: Some(keys(8)), notes: Vec::new(), noted: None });
+        assert_eq!(fixture.batches.try_recv().unwrap().watermark.epoch, 1);
         // The writer granted this lease before it saw the new keys.
-        desk.0.sign_ahead(ahead(1 << 20, 0));
-        assert!(pass(&desk, |usual| usual).1.signed.is_none());
-        desk.0.sign_ahead(ahead(1 << 20, 1));
-        assert!(pass(&desk, |usual| usual).1.signed.is_some());
+        fixture.clerk.sign_ahead(ahead(1 << 20, 0));
+        assert!(pass(&fixture, |usual| usual).1.signed.is_none());
+        fixture.clerk.sign_ahead(ahead(1 << 20, 1));
+        assert!(pass(&fixture, |usual| usual).1.signed.is_some());
     }
 }

@@ -29,7 +29,7 @@ impl<F: LogFile> Committer<F> {
     ) -> (Commit, Vec<Receipt>) {
         // [JRN-8] Entry times MUST NOT decrease, whatever the clock does.
         self.last_time = self.last_time.max(now);
-        self.signer.sign(mode, (self.next, self.last_time), drafts)
+        self.signer.sign(mode, self.next, self.last_time, drafts)
     }
 
     /// Assigns entry indexes to a commit that the batcher signed ahead.

@@ -50,10 +50,17 @@ pub(crate) struct Batch {
     pub(crate) errand: Option<Errand>,
     /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
     pub(crate) time: u64,
-    /// Total bytes sent to the writer since the journal was opened, including this batch.
-    pub(crate) passed: u64,
-    /// Number of changes of the signing keys or the transparency log, including this batch.
-    pub(crate) changes: u64,
+    /// The batcher's counters, including this batch.
+    pub(crate) watermark: Watermark,
+}
+
+/// A position in the stream of batches, counted since the journal was opened.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Watermark {
+    /// Bytes sent to the writer.
+    pub(crate) bytes: u64,
+    /// Number of changes of the signing keys or the transparency log.
+    pub(crate) epoch: u64,
 }
 
 /// An action for the writer to take after all earlier submissions.
@@ -73,7 +80,13 @@ pub(crate) struct Begin {
 }
 
 /// A record before its commit gives it an index and a time.
-pub(crate) type Note = (Entry, Option<u64>, Hidden);
+#[derive(Clone)]
+pub(crate) struct Note {
+    pub(crate) entry: Entry,
+    /// Index of the message's first entry, or `None` if this is the first.
+    pub(crate) begin: Option<u64>,
+    pub(crate) hidden: Hidden,
+}
 
 /// A request to move the WAL file that holds `entry` to a segment, and to report completion.
 pub(crate) struct Moving {

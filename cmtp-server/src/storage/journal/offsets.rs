@@ -42,11 +42,7 @@ impl Outline {
     /// Returns `None` if the header does not match the records file's `size` and the segment's
     /// `next` and `time`, or if a transparency log was opened in the segment. The whole file must
     /// then be read.
-    pub(crate) fn read(
-        file: &File,
-        size: u64,
-        (next, time): (u64, u64),
-    ) -> io::Result<Option<Self>> {
+    pub(crate) fn read(file: &File, size: u64, next: u64, time: u64) -> io::Result<Option<Self>> {
         let head = words::<4>(file, 0)?;
         let commits = head[3];
         let length = commits.checked_mul(ROW).and_then(|rows| rows.checked_add(HEAD + DIGEST));

@@ -52,7 +52,7 @@ impl Found {
             let path = wal::path(folder, first, WAL);
             let io = |source| JournalOpenError::Io { path: path.clone(), source };
             if let Place::Moved { log_is_left } = place {
-                expect(folder, (first, ENTRIES), report.entries)?;
+                expect(folder, first, ENTRIES, report.entries)?;
                 let entries = wal::path(folder, first, ENTRIES);
                 let io = |source| JournalOpenError::Io { path: entries.clone(), source };
                 let segment = Segment::open(folder, node, first).map_err(io)?;
@@ -63,7 +63,7 @@ impl Found {
                 moved.extend(log_is_left.then_some(path));
                 continue;
             }
-            expect(folder, (first, WAL), report.entries)?;
+            expect(folder, first, WAL, report.entries)?;
             let scanned = read_log(folder, node, first)?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
             let size = cut(&file, &scanned).map_err(io)?;

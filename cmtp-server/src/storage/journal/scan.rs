@@ -66,7 +66,7 @@ impl<'a> Walk<'a> {
         first: u64,
         show: &mut impl FnMut(&Commit),
     ) -> Result<(), JournalOpenError> {
-        expect(self.folder, (first, ENTRIES), self.next)?;
+        expect(self.folder, first, ENTRIES, self.next)?;
         let path = wal::path(self.folder, first, ENTRIES);
         open_segment(self.folder, self.node, first, |commit| self.take(commit, show))
             .map(drop)
@@ -74,7 +74,7 @@ impl<'a> Walk<'a> {
     }
 
     fn log(&mut self, first: u64, show: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
-        expect(self.folder, (first, WAL), self.next)?;
+        expect(self.folder, first, WAL, self.next)?;
         let scanned = read_log(self.folder, self.node, first)?;
         scanned.commits.iter().for_each(|(commit, _)| self.take(commit, show));
         self.report.torn |= scanned.torn;
@@ -116,7 +116,8 @@ pub(super) fn files(folder: &Path) -> Result<BTreeMap<u64, Place>, JournalOpenEr
 /// Checks that a file starts at entry `next`. Otherwise, entries are missing before it.
 pub(super) fn expect(
     folder: &Path,
-    (first, extension): (u64, &str),
+    first: u64,
+    extension: &str,
     next: u64,
 ) -> Result<(), JournalOpenError> {
     if first == next {

@@ -199,8 +199,9 @@ impl Segment {
 
     /// Returns the metadata needed at startup. The cost does not grow with the number of commits.
     pub(crate) fn outline(&self) -> io::Result<Outline> {
-        let (size, last) = (self.size()?, self.last()?);
-        let stored = self.file(PLACES).and_then(|stored| Outline::read(&stored, size, last));
+        let size = self.size()?;
+        let (next, time) = self.last()?;
+        let stored = self.file(PLACES).and_then(|stored| Outline::read(&stored, size, next, time));
         match stored {
             Ok(Some(outline)) => Ok(outline),
             _ => self.places().map(Places::outline),

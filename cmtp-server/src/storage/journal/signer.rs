@@ -24,10 +24,11 @@ impl Signer {
     pub(crate) fn sign(
         &self,
         mode: JournalMode,
-        (first, time): (u64, u64),
+        first: u64,
+        time: u64,
         drafts: Vec<Note>,
     ) -> (Commit, Vec<Receipt>) {
-        let record = |(index, (entry, begin, hidden)): (u64, Note)| {
+        let record = |(index, Note { entry, begin, hidden }): (u64, Note)| {
             let mut entry = Entry { time, ..entry };
             // [RCP-14] The entry flag `async` MUST be set in mode `async`, and in no other.
             if mode == JournalMode::ASYNC {

@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cmtp_client::audit::{self, Next, RecordKeys};
-use cmtp_codec::journal::{Broken, Commit, HEADER, Hidden, PREFIX, header, scan};
+use cmtp_codec::journal::{Broken, Commit, HEADER, PREFIX, header, scan};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 
 use super::committer::{CommitError, Committer};
+use super::messages::Note;
 use super::recovery::Found;
 use super::segment::Segment;
 use super::signer::Signer;
@@ -96,7 +97,7 @@ fn committer(disk: &Disk, key: &Arc<NodeKeys>) -> Committer<Disk> {
     }
 }
 
-fn draft(number: u64) -> (Entry, Option<u64>, Hidden) {
+fn draft(number: u64) -> Note {
     let seal = Digest::of(&number.to_be_bytes());
     let entry = Entry {
         entry_type: EntryType::EXCHANGE,
@@ -108,7 +109,7 @@ fn draft(number: u64) -> (Entry, Option<u64>, Hidden) {
         message_id: [0; 16],
         seal,
     };
-    (entry, None, hide(b"cores", &[number as u8; 100], &seal).unwrap())
+    Note { entry, begin: None, hidden: hide(b"cores", &[number as u8; 100], &seal).unwrap() }
 }
 
 /// Writes 20 commits of one to four entries, and returns the acknowledged seals.
@@ -116,7 +117,7 @@ fn acknowledge(committer: &mut Committer<Disk>, mode: JournalMode) -> Vec<Digest
     let mut acknowledged = Vec::new();
     for round in 0..20_u64 {
         let drafts: Vec<_> = (0..=round % 4).map(|it| draft(round * 10 + it)).collect();
-        let seals: Vec<_> = drafts.iter().map(|(entry, ..)| entry.seal).collect();
+        let seals: Vec<_> = drafts.iter().map(|record| record.entry.seal).collect();
         let (mut commit, receipts) = committer.prepare(mode, drafts, 1_000 - round);
         committer.commit(&mut commit).unwrap();
         for (receipt, seal) in receipts.iter().zip(&seals) {

@@ -21,7 +21,7 @@ use crate::storage::journal::batcher::{Ahead, Clerk};
 use crate::storage::journal::committer::{CommitError, Committer};
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::messages::{
-    Batch, Begin, Errand, Moving, Note, Settled, Settling, Submission,
+    Batch, Begin, Errand, Moving, Note, Settled, Settling, Submission, Watermark,
 };
 use crate::storage::journal::mover::Chore;
 use crate::storage::journal::reserve::{Reserve, is_full};
@@ -100,10 +100,10 @@ impl Writer {
     fn take(&mut self, first: Batch, incoming: &Receiver<Batch>) {
         let (mut quick, mut durable, mut errands) = (Vec::new(), Vec::new(), Vec::new());
         let mut urgent = Vec::new();
-        let (mut signed, mut bytes, mut until) = (0, 0, (0, 0));
+        let (mut signed, mut bytes, mut watermark) = (0, 0, Watermark::default());
         let mut next = Some(first);
         while let Some(batch) = next {
-            (self.time, until) = (batch.time, (batch.passed, batch.changes));
+            (self.time, watermark) = (batch.time, batch.watermark);
             if let Some(commit) = batch.signed {
                 (signed, bytes) = (signed + commit.pieces.len(), bytes + commit.size());
                 self.write_signed(commit);
@@ -139,7 +139,7 @@ impl Writer {
             }
         }
         if is_asked {
-            self.let_sign_ahead(until);
+            self.let_sign_ahead(watermark);
         }
     }
 
@@ -154,14 +154,18 @@ impl Writer {
     }
 
     /// Lets the batcher sign entries of mode `async`, up to the free space in the current WAL file.
-    /// `progress` is that of the last batch committed.
-    fn let_sign_ahead(&self, (passed, changes): (u64, u64)) {
+    /// `watermark` is that of the last batch committed.
+    fn let_sign_ahead(&self, watermark: Watermark) {
         let Committer { wal, signer, .. } = &self.committer;
         // [JRN-20] The reserved WAL file is for urgent entries only.
         let has_room = self.condition.shortage().is_none() && wal.size() >= self.segment_bytes;
         let may = has_room && self.notes.is_empty() && self.failed.borrow().is_none();
-        let until = passed + wal.room().saturating_sub(NOTES_ROOM);
-        self.clerk.sign_ahead(may.then(|| Ahead { signer: signer.clone(), until, changes }));
+        let until = watermark.bytes + wal.room().saturating_sub(NOTES_ROOM);
+        self.clerk.sign_ahead(may.then(|| Ahead {
+            signer: signer.clone(),
+            until,
+            epoch: watermark.epoch,
+        }));
     }
 
     /// [NKY-5] Switches the signing keys. The change is journalled before the new keys sign
@@ -183,7 +187,7 @@ impl Writer {
         if self.notes.is_empty() {
             return Ok(());
         }
-        self.try_commit(JournalMode::WAL, (self.notes.clone(), Vec::new()), true)?;
+        self.try_commit(JournalMode::WAL, self.notes.clone(), Vec::new(), true)?;
         self.notes.clear();
         Ok(())
     }
@@ -228,7 +232,7 @@ impl Writer {
                 }
                 let Submission { entry, begin, hidden, reply, rows, .. } = submission;
                 changes.extend(rows.into_iter().map(|row| (drafts.len() as u64, row)));
-                drafts.push((entry, begin, hidden));
+                drafts.push(Note { entry, begin, hidden });
                 replies.push(reply);
             }
             if !outdated.is_empty() {
@@ -240,8 +244,8 @@ impl Writer {
         if drafts.is_empty() {
             return;
         }
-        let drafts = (drafts, changes);
-        let committed = self.note().and_then(|()| self.try_commit(mode, drafts, is_urgent));
+        let committed =
+            self.note().and_then(|()| self.try_commit(mode, drafts, changes, is_urgent));
         let mut results = committed.map(|(first, receipts)| {
             (first..).zip(receipts).map(|(index, receipt)| (receipt, Some(index)))
         });
@@ -263,7 +267,8 @@ impl Writer {
     fn try_commit(
         &mut self,
         mode: JournalMode,
-        (drafts, changes): (Vec<Note>, Vec<(u64, Row)>),
+        drafts: Vec<Note>,
+        changes: Vec<(u64, Row)>,
         is_urgent: bool,
     ) -> Result<(u64, Vec<Receipt>), JournalError> {
         let (mut commit, receipts) = self.committer.prepare(mode, drafts, self.time);

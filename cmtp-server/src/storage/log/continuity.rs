@@ -87,7 +87,7 @@ impl Past {
             None => {
                 let (size, nothing) = (journal.durable(), Checkpointed::nothing());
                 let folder = Folder::new(PathBuf::new());
-                let root = root_at(size, journal, &folder, (&nothing, &Edge::default()))?;
+                let root = root_at(size, journal, &folder, &nothing, &Edge::default())?;
                 let origin = keys.log_key(current)?.name().to_owned();
                 Checkpoint { origin, size, root: Digest(root.0) }.text()
             }
@@ -102,7 +102,8 @@ impl Past {
         number: u32,
         journal: &Follower,
         folder: &Folder,
-        (last, edge): (&Checkpointed, &Edge),
+        last: &Checkpointed,
+        edge: &Edge,
     ) -> Result<(), LogError> {
         let entries = journal.durable();
         let newest = self.0.iter().max_by_key(|known| known.number);
@@ -122,7 +123,7 @@ impl Past {
             }
             // A witness that reported only a size is checked later, by asking it to cosign.
             let Some(checkpoint) = checkpoint else { continue };
-            if root_at(size, journal, folder, (last, edge))?.0 != checkpoint.root.0 {
+            if root_at(size, journal, folder, last, edge)?.0 != checkpoint.root.0 {
                 return Err(LogError::WitnessOther { witness: witness.clone(), size });
             }
         }
@@ -135,7 +136,8 @@ fn root_at(
     size: u64,
     journal: &Follower,
     folder: &Folder,
-    (last, edge): (&Checkpointed, &Edge),
+    last: &Checkpointed,
+    edge: &Edge,
 ) -> Result<Hash, LogError> {
     if size <= last.size {
         let reader = TileHashReader::new(last.size, last.root, folder);

@@ -124,9 +124,8 @@ impl Keeper {
             full.clear();
         }
         self.folder.write(&self.edge.partial())?;
-        let next = (self.edge.size(), self.edge.root());
-        self.check_consistent(next)?;
-        let (size, root) = next;
+        let (size, root) = (self.edge.size(), self.edge.root());
+        self.check_consistent(size, root)?;
         let origin = self.signer.public().name().to_owned();
         let checkpoint = Checkpoint { origin, size, root: Digest(root.0) }.sign(&self.signer);
         // [LOG-25] Store it before anyone else sees it, so that no other tree of this size is
@@ -180,7 +179,7 @@ impl Keeper {
 
     /// [LOG-5] Ensures that no smaller or different tree is signed. The tiles on disk must prove
     /// that the new tree extends the last one.
-    fn check_consistent(&self, (size, root): (u64, tlog::Hash)) -> Result<(), LogError> {
+    fn check_consistent(&self, size: u64, root: tlog::Hash) -> Result<(), LogError> {
         let (before, same) = (&self.last, self.last.size == size);
         if before.size == 0 || same && before.root == root {
             return Ok(());
