@@ -24,7 +24,7 @@ pub(crate) use crate::node_keys::current::CurrentKeys;
 pub use crate::node_keys::error::{NodeKeysError, RootKeyError, RotateError};
 pub use crate::node_keys::http::HttpKey;
 pub(crate) use crate::node_keys::online::Moment;
-use crate::node_keys::online::Online;
+use crate::node_keys::online::OnlineKeys;
 pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
 pub(crate) use crate::node_keys::rotate::rotate;
@@ -56,17 +56,17 @@ impl fmt::Debug for Seed {
 struct Secrets {
     secret: hmac::Key,
     /// Secrets that are stored by purpose, such as those once derived from the root key.
-    kept: Vec<(String, [u8; 32])>,
+    stored: Vec<(String, [u8; 32])>,
 }
 
 impl Secrets {
-    fn new(secret: &[u8; 32], kept: Vec<(String, [u8; 32])>) -> Self {
-        Self { secret: hmac::Key::new(hmac::HMAC_SHA256, secret), kept }
+    fn new(secret: &[u8; 32], stored: Vec<(String, [u8; 32])>) -> Self {
+        Self { secret: hmac::Key::new(hmac::HMAC_SHA256, secret), stored }
     }
 
     fn derived(&self, purpose: &str) -> [u8; 32] {
-        let kept = self.kept.iter().find(|(of, _)| of == purpose);
-        kept.map_or_else(|| derive(&self.secret, purpose), |(_, secret)| *secret)
+        let stored = self.stored.iter().find(|(of, _)| of == purpose);
+        stored.map_or_else(|| derive(&self.secret, purpose), |(_, secret)| *secret)
     }
 }
 
@@ -89,10 +89,10 @@ impl NodeKeys {
             Err(RootKeyError::Missing { .. } | RootKeyError::Offline { .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let online = match (Online::load(data)?, &root) {
+        let online = match (OnlineKeys::load(data)?, &root) {
             (Some(online), _) => online,
             // If two processes race, the second one uses the keys of the first.
-            (None, Some(root)) => Online::create(data, root, is_new, moment(&root.public()))?,
+            (None, Some(root)) => OnlineKeys::create(data, root, is_new, moment(&root.public()))?,
             (None, None) => return Err(NodeKeysError::Lost { path: data.join(online::FILE) }),
         };
         let path = || data.join(online::FILE);
@@ -105,15 +105,15 @@ impl NodeKeys {
     /// Reloads the keys from the data directory.
     pub(crate) fn load(data: &Path) -> Result<Self, NodeKeysError> {
         let path = || data.join(online::FILE);
-        let online = Online::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path() })?;
+        let online = OnlineKeys::load(data)?.ok_or_else(|| NodeKeysError::Lost { path: path() })?;
         Self::new(online)?.ok_or_else(|| NodeKeysError::Malformed { path: path() })
     }
 
     /// Returns a value that changes when the keys on disk do, or `None` if the file's metadata
     /// cannot be read.
-    pub(crate) async fn stamp(data: &Path) -> Option<Stamp> {
+    pub(crate) async fn stamp(data: &Path) -> Option<KeysFileStamp> {
         let found = tokio::fs::metadata(data.join(online::FILE)).await.ok()?;
-        Some(Stamp {
+        Some(KeysFileStamp {
             file: std::os::unix::fs::MetadataExt::ino(&found),
             size: found.len(),
             changed: found.modified().ok(),
@@ -121,20 +121,20 @@ impl NodeKeys {
     }
 
     /// Returns `None` if the list's signature is invalid or the list lacks one of the keys.
-    fn new(online: Online) -> Result<Option<Self>, NodeKeysError> {
-        let Online { seeds, secret, kept, list } = online;
+    fn new(online: OnlineKeys) -> Result<Option<Self>, NodeKeysError> {
+        let OnlineKeys { seeds, secret, stored, list } = online;
         let Ok(list) = list.verify() else { return Ok(None) };
         let keys = Self {
             tls: SigningKey::from_seed(&seeds.tls)?,
             token: SigningKey::from_seed(&seeds.token)?,
             layer: SigningKey::from_seed(&seeds.layer)?,
             log: (SigningKey::from_seed(&seeds.log)?.public(), Seed(seeds.log)),
-            secrets: Secrets::new(&secret, kept),
+            secrets: Secrets::new(&secret, stored),
             list,
         };
         let is_listed = |key_use| keys.list.lists(key_use, &keys.current(key_use));
-        let is_whole = USES.into_iter().all(is_listed);
-        Ok(is_whole.then_some(keys))
+        let is_complete = USES.into_iter().all(is_listed);
+        Ok(is_complete.then_some(keys))
     }
 
     /// Uses one key for everything but the log, as nodes did before key lists existed. Writes
@@ -144,8 +144,8 @@ impl NodeKeys {
         let root = RootKey::from_seed(*seed)?;
         let seeds =
             online::Seeds { tls: *seed, token: *seed, layer: *seed, log: root.derived(LOG_KEY) };
-        let list = KeyList::sign(root.key(), 1, online::before(&root)?);
-        let online = Online { seeds, secret: *seed, kept: Vec::new(), list };
+        let list = KeyList::sign(root.key(), 1, online::legacy_keys(&root)?);
+        let online = OnlineKeys { seeds, secret: *seed, stored: Vec::new(), list };
         Self::new(online)?.ok_or(NodeKeysError::Crypto(SignatureError::Mismatch))
     }
 
@@ -218,13 +218,13 @@ impl NodeKeys {
     pub fn identity(&self) -> Result<Identity, NodeKeysError> {
         let recovery = SigningKey::from_seed(&self.derived("own recovery"))?;
         let identity = Identity::from_seed(&self.derived(OWN_PERSONA));
-        let identity = identity.map_err(|_refused| SignatureError::Mismatch)?;
+        let identity = identity.map_err(|_rejected| SignatureError::Mismatch)?;
         Ok(identity.committed(RecoveryCommitment::to(&recovery.public())))
     }
 
     /// [NKY-13] Returns the node's former personas, whose keys may be compromised.
     pub(crate) fn retired_personas(&self) -> impl Iterator<Item = PublicKey> {
-        let retired = self.secrets.kept.iter().filter(|(purpose, _)| purpose == RETIRED);
+        let retired = self.secrets.stored.iter().filter(|(purpose, _)| purpose == RETIRED);
         retired.map(|(_, persona)| PublicKey(*persona))
     }
 
@@ -256,7 +256,7 @@ impl fmt::Debug for Secrets {
 
 /// A file's inode, size and modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct KeysFileStamp {
     file: u64,
     size: u64,
     changed: Option<SystemTime>,

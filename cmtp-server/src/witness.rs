@@ -25,7 +25,7 @@ use cmtp_codec::log::{
 use crate::storage::log::{CHECKPOINT, log_name};
 pub use crate::witness::http::WitnessHttp;
 pub use crate::witness::key::WitnessKey;
-use crate::witness::store::{Lock, Remembered};
+use crate::witness::store::{CheckpointStore, DirLock};
 
 /// A witness: its key, the logs that it watches, and the last checkpoint of each.
 ///
@@ -37,16 +37,16 @@ pub struct Witness {
     /// The log keys in the policy.
     keys: Vec<VerifierKey>,
     /// Watched logs, by the name used in URLs.
-    logs: RwLock<BTreeMap<String, Arc<Watched>>>,
+    logs: RwLock<BTreeMap<String, Arc<WatchedLog>>>,
     /// Held for the witness's lifetime. Two processes with separate state could cosign a split
     /// view.
-    _lock: Lock,
+    _lock: DirLock,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedLog {
     keys: Vec<VerifierKey>,
-    remembered: Remembered,
+    store: CheckpointStore,
 }
 
 impl Witness {
@@ -59,7 +59,7 @@ impl Witness {
         if policy.logs.is_empty() {
             return Err(WitnessError::NoLog);
         }
-        let lock = Lock::take(data)?;
+        let lock = DirLock::take(data)?;
         let (data, keys) = (data.to_owned(), policy.logs.clone());
         let witness = Self { data, signer, keys, logs: RwLock::default(), _lock: lock };
         for key in &policy.logs {
@@ -85,19 +85,19 @@ impl Witness {
     }
 
     /// Starts watching a log, resuming from its stored checkpoint if there is one.
-    fn watch(&self, origin: &str, keys: Vec<VerifierKey>) -> Result<Arc<Watched>, WitnessError> {
+    fn watch(&self, origin: &str, keys: Vec<VerifierKey>) -> Result<Arc<WatchedLog>, WitnessError> {
         let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
         let name = log_name(origin);
         if let Some(watched) = logs.get(&name) {
             return Ok(Arc::clone(watched));
         }
-        if logs.len() >= self.keys.len() + FOLLOWING {
+        if logs.len() >= self.keys.len() + FOLLOWERS_MAX {
             return Err(WitnessError::TooMany);
         }
-        let remembered = Remembered::open(self.data.join(&name), origin.to_owned(), |note| {
-            recognize(note, &keys, self.signer.public())
+        let store = CheckpointStore::open(self.data.join(&name), origin.to_owned(), |note| {
+            verify_stored(note, &keys, self.signer.public())
         })?;
-        let watched = Arc::new(Watched { keys, remembered });
+        let watched = Arc::new(WatchedLog { keys, store });
         logs.insert(name, Arc::clone(&watched));
         Ok(watched)
     }
@@ -105,8 +105,8 @@ impl Witness {
     /// Resumes watching the stored logs that follow a log in the policy.
     fn watch_followers(&self) -> Result<(), WitnessError> {
         let io = |source| WitnessError::Io { path: self.data.clone(), source };
-        for folder in fs::read_dir(&self.data).map_err(io)? {
-            let file = folder.map_err(io)?.path().join(CHECKPOINT);
+        for dir in fs::read_dir(&self.data).map_err(io)? {
+            let file = dir.map_err(io)?.path().join(CHECKPOINT);
             // Damage is reported only for the logs that the policy names.
             let note = fs::read_to_string(file).ok();
             let note = note.and_then(|note| SignedCheckpoint::parse_foreign(&note).ok());
@@ -145,7 +145,7 @@ impl Witness {
         }
         // [LOG-22] Checking, storing and responding are atomic. No other request for this log runs
         // in between.
-        watched.remembered.replace(|known| {
+        watched.store.replace(|known| {
             if growth.old != known.size {
                 return Err(Refused::OtherSize { known: known.size });
             }
@@ -155,17 +155,17 @@ impl Witness {
             let line = self.signer.cosign(&growth.checkpoint, now);
             // Store no signature lines from other parties, whatever name they use.
             let signed = growth.checkpoint.signed_only_by(key).map_err(Refused::NotTrusted)?;
-            let kept = signed.with_signatures(&line)?;
+            let stored = signed.with_signatures(&line)?;
             // The next start must be able to verify the stored note too.
-            verify(&kept, &watched.keys).map_err(Refused::NotTrusted)?;
-            Ok((kept, line))
+            verify(&stored, &watched.keys).map_err(Refused::NotTrusted)?;
+            Ok((stored, line))
         })
     }
 
     /// Returns the last cosigned checkpoint of the log that has this name in URLs.
     pub fn checkpoint(&self, name: &str) -> Option<String> {
         let logs = self.logs.read().unwrap_or_else(PoisonError::into_inner);
-        logs.get(name)?.remembered.note()
+        logs.get(name)?.store.note()
     }
 }
 
@@ -188,7 +188,7 @@ fn verify<'a>(
 ///
 /// The witness cosigns only what the log signed, so its own signature is enough to prove what it
 /// saw. Earlier releases could store another line in place of the log's.
-fn recognize(
+fn verify_stored(
     note: SignedCheckpoint,
     logs: &[VerifierKey],
     own: &VerifierKey,
@@ -251,7 +251,7 @@ pub enum Refused {
 pub enum WitnessError {
     /// Too many logs follow those in the policy.
     #[error(
-        "more than {FOLLOWING} logs follow those in the policy; list the newest logs in the policy"
+        "more than {FOLLOWERS_MAX} logs follow those in the policy; list the newest logs in the policy"
     )]
     TooMany,
     /// The policy lists no log.
@@ -306,6 +306,6 @@ pub(crate) fn default_name(key: &cmtp_codec::PublicKey) -> String {
 }
 
 /// Maximum number of logs that may follow those in the policy. No node is restored this often.
-const FOLLOWING: usize = 256;
+const FOLLOWERS_MAX: usize = 256;
 /// The type of signature that a witness makes.
 const KIND: NoteKind = NoteKind::Cosignature;

@@ -36,8 +36,8 @@ impl CurrentKeys {
     }
 
     /// Borrows the keys briefly, without cloning them.
-    pub(crate) fn with<T>(&self, look: impl FnOnce(&NodeKeys) -> T) -> T {
-        look(&self.keys.borrow())
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&NodeKeys) -> T) -> T {
+        read(&self.keys.borrow())
     }
 
     /// Subscribes to key rotations.

@@ -9,7 +9,7 @@ use cmtp_codec::{PublicKey, SignatureError};
 use cmtp_spec::{KeyUse, limits};
 
 /// Returns the advice for a file error: `usual`, unless the file belongs to another user.
-fn cure(path: &Path, error: &io::Error, usual: &str) -> String {
+fn advice(path: &Path, error: &io::Error, usual: &str) -> String {
     let own = rustix::process::geteuid().as_raw();
     let foreign = path.metadata().ok().map(|file| file.uid()).filter(|&owner| owner != own);
     match foreign.filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
@@ -33,7 +33,7 @@ pub enum NodeKeysError {
     #[error(transparent)]
     Root(#[from] RootKeyError),
     /// A file cannot be read or written.
-    #[error("node keys {}: {source}; {}", path.display(), cure(path, source, DATA))]
+    #[error("node keys {}: {source}; {}", path.display(), advice(path, source, DATA))]
     Io {
         /// The file.
         path: PathBuf,
@@ -77,7 +77,7 @@ pub enum NodeKeysError {
 #[non_exhaustive]
 pub enum RootKeyError {
     /// The file cannot be read or written.
-    #[error("root key {}: {source}; {}", path.display(), cure(path, source, DATA_OR_ELSEWHERE))]
+    #[error("root key {}: {source}; {}", path.display(), advice(path, source, DATA_OR_ELSEWHERE))]
     Io {
         /// The file.
         path: PathBuf,

@@ -27,7 +27,7 @@ impl NodeKeys {
 impl HttpKey {
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Result<Self, SignatureError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed)
-            .map_err(|_refused| SignatureError::Mismatch)?;
+            .map_err(|_rejected| SignatureError::Mismatch)?;
         let mut key = Self { pair, id: String::new() };
         // The id is the RFC 7638 thumbprint: a hash of the required members, sorted by name.
         let members = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, key.public());

@@ -17,12 +17,12 @@ use crate::node_keys::root::RootKey;
 use crate::node_keys::{LOG_KEY, OWN_PERSONA, RETIRED, Secrets, random};
 
 /// The contents of the file. The list's signature has not been verified yet.
-pub(super) struct Online {
+pub(super) struct OnlineKeys {
     pub(super) seeds: Seeds,
     /// The secret from which those for new purposes are derived.
     pub(super) secret: [u8; 32],
     /// Secrets that are stored by purpose, such as those that a node had before it had this file.
-    pub(super) kept: Vec<(String, [u8; 32])>,
+    pub(super) stored: Vec<(String, [u8; 32])>,
     pub(super) list: KeyList,
 }
 
@@ -51,7 +51,7 @@ impl Seeds {
     }
 }
 
-impl Online {
+impl OnlineKeys {
     /// Reads the file in the data directory, if it exists.
     pub(super) fn load(data: &Path) -> Result<Option<Self>, NodeKeysError> {
         let path = data.join(FILE);
@@ -71,8 +71,9 @@ impl Online {
         is_new: bool,
         moment: Moment,
     ) -> Result<Self, NodeKeysError> {
-        let made = if is_new { Self::first(root, moment)? } else { Self::upgraded(root, moment)? };
-        match made.save(data, Existing::Keep) {
+        let created =
+            if is_new { Self::first(root, moment)? } else { Self::upgraded(root, moment)? };
+        match created.save(data, Existing::Keep) {
             Err(NodeKeysError::Io { source, .. })
                 if source.kind() == io::ErrorKind::AlreadyExists => {}
             saved => saved?,
@@ -85,7 +86,7 @@ impl Online {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
         let list = KeyList::sign(root.key(), FIRST, keys);
-        Ok(Self { seeds, secret: random()?, kept: Vec::new(), list })
+        Ok(Self { seeds, secret: random()?, stored: Vec::new(), list })
     }
 
     /// Upgrades a node that used its root key for everything but the log, and derived its secrets
@@ -95,27 +96,27 @@ impl Online {
         let mut keys = current(&mut seeds, moment)?;
         // The log key stays the same from the first checkpoint on.
         keys.retain(|listed| listed.key_use != KeyUse::LOG);
-        keys.extend(before(root)?.into_iter().filter_map(|listed| match listed.key_use {
+        keys.extend(legacy_keys(root)?.into_iter().filter_map(|listed| match listed.key_use {
             KeyUse::LOG => Some(listed),
             // No handshake is in flight, because the node is not listening yet.
             KeyUse::TLS => None,
-            other => Some(ListedKey { not_after: moment.usual_end(other), ..listed }),
+            other => Some(ListedKey { not_after: moment.normal_expiry(other), ..listed }),
         }));
         let list = KeyList::sign(root.key(), FIRST + 1, keys);
-        let kept = DERIVED.iter().map(|&purpose| (purpose.to_owned(), root.derived(purpose)));
-        Ok(Self { seeds, secret: random()?, kept: kept.collect(), list })
+        let stored = DERIVED.iter().map(|&purpose| (purpose.to_owned(), root.derived(purpose)));
+        Ok(Self { seeds, secret: random()?, stored: stored.collect(), list })
     }
 
     /// [NKY-13] Replaces the secret. Everything derived from the old one becomes invalid, except
     /// the hash keys that identify erased data.
     pub(super) fn replace_secret(&mut self) -> Result<(), NodeKeysError> {
-        let secrets = Secrets::new(&self.secret, self.kept.clone());
+        let secrets = Secrets::new(&self.secret, self.stored.clone());
         let own = SigningKey::from_seed(&secrets.derived(OWN_PERSONA))?.public();
-        let mut kept: Vec<_> =
+        let mut stored: Vec<_> =
             ERASED.iter().map(|&purpose| (purpose.to_owned(), secrets.derived(purpose))).collect();
-        kept.extend(self.kept.drain(..).filter(|(purpose, _)| purpose == RETIRED));
-        kept.push((RETIRED.to_owned(), own.0));
-        (self.kept, self.secret) = (kept, random()?);
+        stored.extend(self.stored.drain(..).filter(|(purpose, _)| purpose == RETIRED));
+        stored.push((RETIRED.to_owned(), own.0));
+        (self.stored, self.secret) = (stored, random()?);
         Ok(())
     }
 
@@ -138,8 +139,8 @@ impl Online {
             text += &format!("{name} {}\n", hex(seed));
         }
         text += &format!("{SECRET} {}\n", hex(&self.secret));
-        for (purpose, secret) in &self.kept {
-            text += &format!("{KEPT} {} {purpose}\n", hex(secret));
+        for (purpose, secret) in &self.stored {
+            text += &format!("{STORED} {} {purpose}\n", hex(secret));
         }
         text + &format!("{LIST} {}\n", hex(&self.list.to_bytes()))
     }
@@ -153,18 +154,18 @@ impl Online {
         let seeds =
             Seeds { tls: seed(TLS)?, token: seed(TOKEN)?, layer: seed(LAYER)?, log: seed(LOG)? };
         let secret = seed(SECRET)?;
-        let mut kept = Vec::new();
+        let mut stored = Vec::new();
         loop {
             let (name, rest) = lines.next()?.split_once(' ')?;
             match name {
-                KEPT => {
+                STORED => {
                     let (secret, purpose) = rest.split_once(' ')?;
-                    kept.push((purpose.to_owned(), decode(secret)?));
+                    stored.push((purpose.to_owned(), decode(secret)?));
                 }
                 LIST => {
                     let bytes = HEXLOWER_PERMISSIVE.decode(rest.as_bytes()).ok()?;
                     let list = KeyList::from_bytes(bytes).ok()?;
-                    return lines.next().is_none().then_some(Self { seeds, secret, kept, list });
+                    return lines.next().is_none().then_some(Self { seeds, secret, stored, list });
                 }
                 _ => return None,
             }
@@ -191,12 +192,12 @@ pub(crate) struct Moment {
 
 impl Moment {
     /// Returns whether `time` has passed.
-    pub(super) const fn is_over(self, time: u64) -> bool {
+    pub(super) const fn has_passed(self, time: u64) -> bool {
         time <= self.now
     }
 
     /// Returns the expiry time for a key that stays valid for `seconds` more.
-    pub(super) fn end(self, key_use: KeyUse, seconds: u64) -> u64 {
+    pub(super) fn expiry(self, key_use: KeyUse, seconds: u64) -> u64 {
         let from = match key_use {
             KeyUse::TLS | KeyUse::TOKEN => self.now,
             // [NKY-14] Everything that it has sealed so far stays valid, whatever the clock says.
@@ -206,9 +207,12 @@ impl Moment {
     }
 
     /// [NKY-3] Returns the normal expiry time for a key that is replaced now.
-    pub(super) fn usual_end(self, key_use: KeyUse) -> u64 {
+    pub(super) fn normal_expiry(self, key_use: KeyUse) -> u64 {
         let is_token = key_use == KeyUse::TOKEN;
-        self.end(key_use, if is_token { limits::TOKEN_LIFETIME_MAX } else { limits::KEYS_OVERLAP })
+        self.expiry(
+            key_use,
+            if is_token { limits::TOKEN_LIFETIME_MAX } else { limits::KEYS_OVERLAP },
+        )
     }
 
     /// Returns the list row for a new key.
@@ -226,7 +230,7 @@ impl Moment {
 }
 
 /// Returns the keys that a node had before online keys existed. They count as list 1.
-pub(super) fn before(root: &RootKey) -> Result<Vec<ListedKey>, NodeKeysError> {
+pub(super) fn legacy_keys(root: &RootKey) -> Result<Vec<ListedKey>, NodeKeysError> {
     let log = SigningKey::from_seed(&root.derived(LOG_KEY))?.public();
     let listed = |key_use| ListedKey {
         key_use,
@@ -259,7 +263,7 @@ const TOKEN: &str = "token";
 const LAYER: &str = "layer";
 const LOG: &str = "log";
 const SECRET: &str = "secret";
-const KEPT: &str = "derived";
+const STORED: &str = "derived";
 const LIST: &str = "list";
 /// Number of the first list.
 const FIRST: u64 = 1;

@@ -39,8 +39,8 @@ impl RootKey {
             Ok(text) => Self::parse(&text, &path),
             Err(RootKeyError::Missing { path }) => {
                 let note = fs::read_to_string(data.join(NOTE)).unwrap_or_default();
-                let said = note.trim_end().strip_prefix(NOTE_HEADER);
-                Err(match said.and_then(|said| said.split_once(' ')) {
+                let text = note.trim_end().strip_prefix(NOTE_HEADER);
+                Err(match text.and_then(|text| text.split_once(' ')) {
                     Some((node, file)) => {
                         RootKeyError::Offline { node: node.to_owned(), file: file.to_owned() }
                     }
@@ -85,9 +85,9 @@ impl RootKey {
     pub(super) fn create(data: &Path) -> Result<Self, RootKeyError> {
         let mut seed = [0; 32];
         aws_lc_rs::rand::fill(&mut seed).map_err(|_no_entropy| RootKeyError::NoEntropy)?;
-        let (path, made) = (data.join(FILE), Self::from_seed(seed)?);
+        let (path, created) = (data.join(FILE), Self::from_seed(seed)?);
         let saved = fs::create_dir_all(data)
-            .and_then(|()| write_whole(&path, made.to_text().as_bytes(), Existing::Keep));
+            .and_then(|()| write_whole(&path, created.to_text().as_bytes(), Existing::Keep));
         match saved {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             saved => saved.map_err(|source| RootKeyError::Io { path, source })?,
@@ -129,9 +129,9 @@ impl RootKey {
         if again.is_ok_and(|again| again.seed.0 == root.seed.0) {
             let (path, note) = (data.join(FILE), data.join(NOTE));
             let file = std::path::absolute(to).unwrap_or_else(|_nowhere| to.to_owned());
-            let said = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
+            let text = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
             // Write the note first, so that a crash between the two steps leaves the key in place.
-            write_whole(&note, said.as_bytes(), Existing::Replace)
+            write_whole(&note, text.as_bytes(), Existing::Replace)
                 .map_err(|source| io(&note, source))?;
             let removed =
                 fs::remove_file(&path).and_then(|()| File::open(data)).and_then(|it| it.sync_all());
@@ -152,7 +152,7 @@ impl RootKey {
     /// [`RootKeyError::Crypto`].
     pub fn identity(&self) -> Result<Identity, RootKeyError> {
         // For an identity that is not stored, only the seed can be invalid.
-        Identity::from_seed(&self.seed.0).map_err(|_refused| SignatureError::Mismatch.into())
+        Identity::from_seed(&self.seed.0).map_err(|_rejected| SignatureError::Mismatch.into())
     }
 
     #[cfg(test)]

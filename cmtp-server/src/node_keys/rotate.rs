@@ -8,7 +8,7 @@ use cmtp_codec::{KeyList, ListedKey, Mark, SigningKey, Verified};
 use cmtp_spec::{KeyUse, limits};
 
 use crate::node_keys::error::{NodeKeysError, RotateError};
-use crate::node_keys::online::{Moment, Online, lock};
+use crate::node_keys::online::{Moment, OnlineKeys, lock};
 use crate::node_keys::random;
 use crate::node_keys::root::RootKey;
 
@@ -35,7 +35,7 @@ pub(crate) fn rotate(
         return Err(RotateError::Log);
     }
     let _lock = lock(data)?;
-    let mut online = Online::load(data)?.ok_or(RotateError::NoKeys)?;
+    let mut online = OnlineKeys::load(data)?.ok_or(RotateError::NoKeys)?;
     if online.list.root != root.public() {
         let (node, shown) = (online.list.root, root.public());
         return Err(RotateError::OtherRoot { node, shown });
@@ -46,7 +46,7 @@ pub(crate) fn rotate(
         if rotation.uses.contains(&KeyUse::LAYER) {
             // [NKY-12] A holder of the old key can put any time in a seal, but cannot add to this
             // tree.
-            let mark = KeyList::mark(log, moment.end(KeyUse::LAYER, TAKEN_OVER));
+            let mark = KeyList::mark(log, moment.expiry(KeyUse::LAYER, PICKUP_DELAY));
             // If the log has not grown since the last rotation, it already has this mark. A list
             // cannot have duplicate rows.
             let of_same = |it: &ListedKey| {
@@ -76,23 +76,23 @@ pub(crate) fn rotate(
 fn retire(keys: &[ListedKey], rotation: &Rotation, moment: Moment) -> Vec<ListedKey> {
     let retired = |listed: &ListedKey| {
         let key_use = listed.key_use;
-        let has_past = !matches!(key_use, KeyUse::TLS | KeyUse::TOKEN);
+        let verifies_old_data = !matches!(key_use, KeyUse::TLS | KeyUse::TOKEN);
         if !rotation.uses.contains(&key_use) {
             // [NKY-2] An expired key of use `tls` or `token` is not needed to verify old data.
-            return (has_past || !moment.is_over(listed.not_after)).then_some(*listed);
+            return (verifies_old_data || !moment.has_passed(listed.not_after)).then_some(*listed);
         }
-        let not_after = match (rotation.at_once, has_past) {
+        let not_after = match (rotation.at_once, verifies_old_data) {
             // [NKY-3] Current and former keys of use `tls` and `token` are removed from the list.
             (true, false) => return None,
-            (true, true) => moment.end(key_use, TAKEN_OVER),
-            (false, _) => moment.usual_end(key_use),
+            (true, true) => moment.expiry(key_use, PICKUP_DELAY),
+            (false, _) => moment.normal_expiry(key_use),
         };
         // [NKY-2] An expiry that a list has stated is never extended.
         let listed = ListedKey { not_after: listed.not_after.min(not_after), ..*listed };
-        (has_past || !moment.is_over(listed.not_after)).then_some(listed)
+        (verifies_old_data || !moment.has_passed(listed.not_after)).then_some(listed)
     };
     keys.iter().filter_map(retired).collect()
 }
 
 /// Seconds within which a running node picks up a new list.
-const TAKEN_OVER: u64 = 2;
+const PICKUP_DELAY: u64 = 2;

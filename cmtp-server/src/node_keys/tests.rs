@@ -17,7 +17,7 @@ const SEED: [u8; 32] = [7; 32];
 const SECOND: u64 = 1_000_000;
 
 /// Creates a data directory in the format from before online keys existed.
-fn old_folder() -> tempfile::TempDir {
+fn legacy_dir() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     let text = format!("cmtp-node-key-v0 {}\n", HEXLOWER.encode(&SEED));
     fs::write(data.path().join(root::FILE), text).unwrap();
@@ -46,16 +46,16 @@ fn a_new_node_has_a_key_for_each_use_and_reads_them_again() {
     // [NKY-1]
     let data = tempfile::tempdir().unwrap();
     assert!(!NodeKeys::is_in(data.path()));
-    let made = load(data.path());
+    let created = load(data.path());
     assert!(NodeKeys::is_in(data.path()));
-    let keys: BTreeSet<_> = made.list.keys.iter().map(|listed| listed.key).collect();
+    let keys: BTreeSet<_> = created.list.keys.iter().map(|listed| listed.key).collect();
     assert_eq!(keys.len(), 4);
-    assert!(!keys.contains(&made.public()));
-    assert!(made.list.keys.iter().all(|listed| made.is_current(listed)));
-    assert_eq!(made.list.number, 1);
+    assert!(!keys.contains(&created.public()));
+    assert!(created.list.keys.iter().all(|listed| created.is_current(listed)));
+    assert_eq!(created.list.number, 1);
     let read = load(data.path());
-    assert_eq!(made.list, read.list);
-    assert_eq!(made.derived("a new purpose"), read.derived("a new purpose"));
+    assert_eq!(created.list, read.list);
+    assert_eq!(created.derived("a new purpose"), read.derived("a new purpose"));
     for file in [root::FILE, online::FILE] {
         let mode = fs::metadata(data.path().join(file)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{file}");
@@ -63,7 +63,7 @@ fn a_new_node_has_a_key_for_each_use_and_reads_them_again() {
 }
 
 #[test]
-fn those_that_are_first_at_once_get_the_same_keys() {
+fn concurrent_first_starts_get_the_same_keys() {
     let data = tempfile::tempdir().unwrap();
     let keys = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..8).map(|_| scope.spawn(|| load(data.path()).list)).collect();
@@ -75,7 +75,7 @@ fn those_that_are_first_at_once_get_the_same_keys() {
 #[test]
 fn a_file_that_holds_no_keys_is_not_overwritten() {
     for file in [root::FILE, online::FILE] {
-        let data = old_folder();
+        let data = legacy_dir();
         fs::write(data.path().join(file), "hello").unwrap();
         NodeKeys::load_or_create(data.path()).unwrap_err();
         assert_eq!(fs::read_to_string(data.path().join(file)).unwrap(), "hello");
@@ -83,9 +83,9 @@ fn a_file_that_holds_no_keys_is_not_overwritten() {
 }
 
 #[test]
-fn a_folder_of_before_is_upgraded_and_keeps_its_past() {
+fn upgrading_a_legacy_directory_preserves_old_keys_and_secrets() {
     // [NKY-2] [LOG-21]
-    let data = old_folder();
+    let data = legacy_dir();
     let before = NodeKeys::from_seed(&SEED).unwrap();
     let keys = load(data.path());
     assert_eq!(keys.public(), before.public());
@@ -110,7 +110,7 @@ fn a_folder_of_before_is_upgraded_and_keeps_its_past() {
 }
 
 #[test]
-fn a_replaced_key_ends_and_stays_where_it_has_a_past() {
+fn a_replaced_key_expires_and_stays_listed_if_it_sealed() {
     // [NKY-2] [NKY-3]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
@@ -140,7 +140,7 @@ fn a_replaced_key_ends_and_stays_where_it_has_a_past() {
 }
 
 #[tokio::test]
-async fn keys_are_replaced_under_a_clock_that_is_off() {
+async fn rotation_tolerates_a_wrong_clock() {
     // [NKY-14]
     let data = tempfile::tempdir().unwrap();
     let first = load(data.path());
@@ -165,26 +165,26 @@ async fn keys_are_replaced_under_a_clock_that_is_off() {
 }
 
 #[test]
-fn a_stolen_key_ends_at_once() {
+fn a_stolen_key_expires_immediately() {
     // [NKY-3]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
     let first = load(data.path());
     let second = rotated(data.path(), &all(false), now);
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let third = rotated(data.path(), &all(true), now + SECOND);
     // The list was signed after waiting for the log.
-    let made = now + SECOND + begun.elapsed().as_micros() as u64;
+    let created = now + SECOND + started.elapsed().as_micros() as u64;
     for keys in [&first, &second] {
         assert!(!third.list.lists(KeyUse::TLS, &keys.tls.public()));
         assert!(!third.list.lists(KeyUse::TOKEN, &keys.token.public()));
         assert!(third.list.allows(KeyUse::LAYER, &keys.layer.public(), now));
-        assert!(!third.list.allows(KeyUse::LAYER, &keys.layer.public(), made + 2 * SECOND));
+        assert!(!third.list.allows(KeyUse::LAYER, &keys.layer.public(), created + 2 * SECOND));
     }
 }
 
 #[test]
-fn keys_are_replaced_at_once_again_before_the_log_grows() {
+fn immediate_rotation_can_repeat_before_the_log_grows() {
     // [NKY-12] [RCP-1]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
@@ -200,7 +200,7 @@ fn keys_are_replaced_at_once_again_before_the_log_grows() {
 }
 
 #[test]
-fn a_full_list_and_a_log_key_are_refused() {
+fn rotation_rejects_a_full_list_and_the_log_key() {
     // [NKY-4] [NKY-11]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
@@ -226,26 +226,26 @@ fn a_full_list_and_a_log_key_are_refused() {
 }
 
 #[test]
-fn nobody_else_replaces_keys() {
+fn only_the_root_key_can_rotate_keys() {
     // [NKY-1]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
     let keys = load(data.path());
     let stranger = RootKey::from_seed(SEED).unwrap();
-    let refused = crate::rotate(data.path(), &stranger, &all(false), now);
-    assert!(matches!(refused, Err(RotateError::OtherRoot { .. })));
+    let result = crate::rotate(data.path(), &stranger, &all(false), now);
+    assert!(matches!(result, Err(RotateError::OtherRoot { .. })));
     // A list that the root key did not sign is rejected too.
-    let mut forged = Online::load(data.path()).unwrap().unwrap();
+    let mut forged = OnlineKeys::load(data.path()).unwrap().unwrap();
     let signer = SigningKey::from_seed(&SEED).unwrap();
     let list = KeyList::sign(&signer, 9, keys.list.keys.clone());
     forged.list = KeyList { root: keys.public(), ..list };
     forged.save(data.path(), cmtp_client::Existing::Replace).unwrap();
-    let refused = NodeKeys::load_or_create(data.path());
-    assert!(matches!(refused, Err(NodeKeysError::Malformed { .. })));
+    let result = NodeKeys::load_or_create(data.path());
+    assert!(matches!(result, Err(NodeKeysError::Malformed { .. })));
 }
 
 #[test]
-fn the_root_key_goes_and_the_node_stays() {
+fn the_node_runs_without_its_exported_root_key() {
     // [NKY-1]
     let now = clock::now();
     let data = tempfile::tempdir().unwrap();
@@ -277,8 +277,8 @@ fn the_root_key_goes_and_the_node_stays() {
 }
 
 #[test]
-fn a_root_key_is_removed_only_once_it_is_elsewhere() {
-    let data = old_folder();
+fn the_root_key_is_removed_only_after_a_successful_export() {
+    let data = legacy_dir();
     load(data.path());
     let taken = data.path().join("taken");
     fs::write(&taken, "mine").unwrap();

@@ -27,7 +27,7 @@ use cmtp_codec::Digest;
 pub use crate::storage::index::check::{IndexCheck, check_index};
 pub(crate) use crate::storage::index::checksums::Damage;
 use crate::storage::index::file::{RowsFile, Snapshot};
-use crate::storage::index::flush::{Flusher, Pace};
+use crate::storage::index::flush::{FlushThresholds, Flusher};
 use crate::storage::index::layered::layered;
 
 /// Rows derived from durable entries. The first byte of a key identifies the component that owns
@@ -36,7 +36,7 @@ use crate::storage::index::layered::layered;
 /// The default index is in memory only. Dropping an index writes its pending changes to the file.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    view: Arc<RwLock<View>>,
+    view: Arc<RwLock<IndexView>>,
     flusher: Option<Flusher>,
     /// Path of the file, if any.
     path: Option<PathBuf>,
@@ -76,7 +76,7 @@ type Changes = BTreeMap<Vec<u8>, Option<Kept>>;
 /// The layers that a reader sees, newest first. They are swapped under one lock, so a row is never
 /// missing while it moves between layers.
 #[derive(Debug, Default)]
-struct View {
+struct IndexView {
     fresh: Changes,
     /// The number of entries covered, including those whose changes are in `fresh`.
     next: u64,
@@ -94,16 +94,20 @@ impl Index {
     /// # Errors
     /// If the file cannot be opened or created.
     pub(crate) fn open(path: &Path, seals: Box<Seals>) -> io::Result<Self> {
-        Self::with_pace(path, seals, Pace::default())
+        Self::with_thresholds(path, seals, FlushThresholds::default())
     }
 
-    fn with_pace(path: &Path, seals: Box<Seals>, pace: Pace) -> io::Result<Self> {
+    fn with_thresholds(
+        path: &Path,
+        seals: Box<Seals>,
+        thresholds: FlushThresholds,
+    ) -> io::Result<Self> {
         let (file, next) = RowsFile::open(path, &seals)?;
         let snapshot = Some(Arc::new(file.snapshot()?));
-        let view = View { next, file: snapshot, ..View::default() };
+        let view = IndexView { next, file: snapshot, ..IndexView::default() };
         let view = Arc::new(RwLock::new(view));
         let damage = file.damage.clone();
-        let flusher = Flusher::start(Arc::clone(&view), file, seals, pace);
+        let flusher = Flusher::start(Arc::clone(&view), file, seals, thresholds);
         Ok(Self { view, flusher: Some(flusher), path: Some(path.to_owned()), damage })
     }
 
@@ -156,9 +160,9 @@ impl Index {
             let view = read(&self.view);
             // After `max` rows that are not removals, no further change can affect the result.
             let mut left = max;
-            let fresh = changes(&view.fresh, &keys).take_while(|(_, kept)| {
+            let fresh = changes(&view.fresh, &keys).take_while(|(_, stored)| {
                 let is_wanted = left > 0;
-                left -= usize::from(is_wanted && kept.is_some());
+                left -= usize::from(is_wanted && stored.is_some());
                 is_wanted
             });
             (fresh.collect::<Vec<_>>(), Arc::clone(&view.frozen), view.file.clone())
@@ -166,11 +170,11 @@ impl Index {
         let file = file.as_ref().map(|file| file.range(&keys)).transpose()?;
         let rows = layered(changes(&frozen, &keys), file.into_iter().flatten());
         let rows = layered(fresh.into_iter(), rows);
-        let there = rows.filter_map(|row| match row {
-            Ok((key, kept)) => Some(Ok((key, kept?))),
+        let present = rows.filter_map(|row| match row {
+            Ok((key, stored)) => Some(Ok((key, stored?))),
             Err(error) => Some(Err(error)),
         });
-        there.take(max).collect()
+        present.take(max).collect()
     }
 
     /// Returns the greatest key in `keys` that has a row. A removed row counts until its removal is
@@ -210,22 +214,22 @@ impl Index {
     ///
     /// Blocks if the file is a whole batch behind.
     pub(crate) fn merge(&self, rows: impl IntoIterator<Item = (u64, Row)>, next: u64) {
-        self.take(rows, Some(next));
+        self.apply(rows, Some(next));
     }
 
     /// Applies changes that come from no entry, such as expiry. They have to be repeated if the
     /// node crashes before they are written.
     pub(crate) fn change(&self, rows: impl IntoIterator<Item = Row>) {
-        self.take(rows.into_iter().map(|row| (0, row)), None);
+        self.apply(rows.into_iter().map(|row| (0, row)), None);
     }
 
     /// Announces how many entries startup has to replay. Returns `true` if there are many, in which
     /// case the file is written in larger batches.
     pub(crate) fn lacks(&self, entries: u64) -> bool {
         if let Some(flusher) = &self.flusher {
-            flusher.in_bulk(entries > MANY);
+            flusher.set_bulk(entries > BULK_ENTRIES);
         }
-        entries > MANY
+        entries > BULK_ENTRIES
     }
 
     /// Makes the removal of rows durable, and schedules a rewrite of the file so that its free pages lose them too.
@@ -236,15 +240,15 @@ impl Index {
     /// If the file can be neither written nor unlinked: removed rows would come back after a crash.
     pub(crate) fn purge(&self) -> io::Result<()> {
         let Some(flusher) = &self.flusher else { return Ok(()) };
-        self.change([Row { key: scrub::WANTED.to_vec(), value: Some(Vec::new()) }]);
-        flusher.keep_or_unlink()
+        self.change([Row { key: scrub::REQUEST_KEY.to_vec(), value: Some(Vec::new()) }]);
+        flusher.sync_or_unlink()
     }
 
     /// Durably removes the index file at `path`, if there is one.
     pub(crate) fn remove(path: &Path) -> io::Result<()> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => file::sync_folder(path),
+            _ => file::sync_dir(path),
         }
     }
 
@@ -252,11 +256,11 @@ impl Index {
     /// anyway and they are written later.
     pub(crate) fn keep(&self) {
         if let Some(flusher) = &self.flusher {
-            flusher.keep();
+            flusher.sync();
         }
     }
 
-    fn take(&self, rows: impl IntoIterator<Item = (u64, Row)>, next: Option<u64>) {
+    fn apply(&self, rows: impl IntoIterator<Item = (u64, Row)>, next: Option<u64>) {
         let waiting = {
             let mut view = write(&self.view);
             for (entry, Row { key, value }) in rows {
@@ -282,14 +286,14 @@ fn changes<'a>(
 ) -> impl DoubleEndedIterator<Item = (Vec<u8>, Option<Kept>)> + use<'a> {
     let keys = (Bound::Included(keys.start), Bound::Excluded(keys.end));
     let changes = changes.range::<[u8], _>(keys);
-    changes.map(|(key, kept)| (key.clone(), kept.clone()))
+    changes.map(|(key, stored)| (key.clone(), stored.clone()))
 }
 
-fn read(view: &RwLock<View>) -> RwLockReadGuard<'_, View> {
+fn read(view: &RwLock<IndexView>) -> RwLockReadGuard<'_, IndexView> {
     view.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn write(view: &RwLock<View>) -> RwLockWriteGuard<'_, View> {
+fn write(view: &RwLock<IndexView>) -> RwLockWriteGuard<'_, IndexView> {
     view.write().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -298,4 +302,4 @@ const ROW_OVERHEAD: usize = 16;
 /// Number of rows read at a time.
 const PAGE: usize = 1 << 12;
 /// Replay length that counts as bulk loading: more entries than a start after a crash has to read.
-const MANY: u64 = 50_000;
+const BULK_ENTRIES: u64 = 50_000;

@@ -53,7 +53,7 @@ use tokio::sync::{oneshot, watch};
 use crate::node_keys::NodeKeys;
 use crate::share::pot::Account;
 use crate::storage::index::{Damage, Index, Row};
-use crate::storage::journal::batcher::Clerk;
+use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
 pub(crate) use crate::storage::journal::find::{FindError, Found, Named};
@@ -61,21 +61,21 @@ pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };
 pub use crate::storage::journal::lock::is_in_use;
-use crate::storage::journal::messages::{Begin, Note, Submission};
+use crate::storage::journal::messages::{KeyChange, PendingRecord, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
 pub use crate::storage::journal::open::JournalOpenError;
-pub(crate) use crate::storage::journal::recovery::Found as FoundJournal;
+pub(crate) use crate::storage::journal::recovery::FoundJournal;
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;
 pub use crate::storage::journal::scan::JournalReport;
-use crate::storage::journal::store::Store;
+use crate::storage::journal::store::JournalStore;
 pub(crate) use crate::storage::journal::store::{EntryBytes, last_time};
 
 /// A node's journal. Closing it makes every entry durable.
 pub(crate) struct Journal {
-    clerk: Arc<Clerk>,
+    batcher: Arc<Batcher>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    store: Arc<Store>,
+    store: Arc<JournalStore>,
     failed: watch::Receiver<Option<String>>,
     /// A damaged index fails the journal too: only a restart rebuilds it.
     index_damage: Damage,
@@ -83,7 +83,7 @@ pub(crate) struct Journal {
     condition: Arc<Condition>,
     reserve: Reserve,
     node: PublicKey,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The current signing keys.
     signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Held until the journal is closed, so that no other node writes to it.
@@ -92,7 +92,7 @@ pub(crate) struct Journal {
 
 /// An entry's index and its time, in microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dated {
+pub(crate) struct DatedEntry {
     pub(crate) index: u64,
     pub(crate) time: u64,
 }
@@ -100,7 +100,7 @@ pub(crate) struct Dated {
 /// A read handle that follows the durable entries in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    store: Arc<Store>,
+    store: Arc<JournalStore>,
     durable: watch::Receiver<u64>,
 }
 
@@ -161,7 +161,7 @@ impl Follower {
     }
 
     /// Returns the newest durable entry that is not later than `time`. Blocks on the disk.
-    pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<Dated>> {
+    pub(crate) fn last_until(&self, time: u64) -> io::Result<Option<DatedEntry>> {
         let (mut first, mut end, mut found) = (0, self.durable(), None);
         while first < end {
             let middle = first + (end - first) / 2;
@@ -169,7 +169,8 @@ impl Follower {
             // [JRN-8] Entry times do not decrease.
             match entry.filter(|entry| entry.time <= time) {
                 Some(entry) => {
-                    (first, found) = (middle + 1, Some(Dated { index: middle, time: entry.time }))
+                    (first, found) =
+                        (middle + 1, Some(DatedEntry { index: middle, time: entry.time }))
                 }
                 None => end = middle,
             }
@@ -285,7 +286,7 @@ pub(crate) struct Recorded {
 }
 
 /// The result of a submission: the receipt R0, and the entry's index if it has one yet.
-type Acknowledged = Result<(Receipt, Option<u64>), JournalError>;
+type SubmitResult = Result<(Receipt, Option<u64>), JournalError>;
 
 /// An error journalling an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -308,7 +309,7 @@ impl Journal {
         &self,
         draft: Draft,
     ) -> impl Future<Output = Result<Recorded, JournalError>> + Send + use<> {
-        let recorded = self.hand_in(draft, true);
+        let recorded = self.submit(draft, true);
         async move {
             let (receipt, index) = recorded.await?;
             Ok(Recorded { receipt, index: index.ok_or(JournalError::Failed)? })
@@ -321,7 +322,7 @@ impl Journal {
         &self,
         draft: Draft,
     ) -> impl Future<Output = Result<Receipt, JournalError>> + Send + use<> {
-        let recorded = self.hand_in(draft, false);
+        let recorded = self.submit(draft, false);
         async move { Ok(recorded.await?.0) }
     }
 
@@ -334,12 +335,12 @@ impl Journal {
             .into_iter()
             .map(|draft| {
                 let (submission, recorded) = submission(draft, true);
-                (Submission { mode: JournalMode::WAL, is_whole: true, ..submission }, recorded)
+                (Submission { mode: JournalMode::WAL, is_atomic: true, ..submission }, recorded)
             })
             .unzip();
-        let handed_in = self.clerk.hand_in_whole(submissions);
+        let submitted = self.batcher.submit_atomic(submissions);
         async move {
-            handed_in?;
+            submitted?;
             let mut all = Vec::with_capacity(recorded.len());
             for recorded in recorded {
                 let (receipt, index) = recorded.await.unwrap_or(Err(JournalError::Failed))?;
@@ -349,15 +350,15 @@ impl Journal {
         }
     }
 
-    fn hand_in(
+    fn submit(
         &self,
         draft: Draft,
         needs_index: bool,
-    ) -> impl Future<Output = Acknowledged> + Send + use<> {
+    ) -> impl Future<Output = SubmitResult> + Send + use<> {
         let (submission, recorded) = submission(draft, needs_index);
-        let handed_in = self.clerk.hand_in(submission);
+        let submitted = self.batcher.submit(submission);
         async move {
-            handed_in?;
+            submitted?;
             // The sender is dropped if the writer has exited.
             recorded.await.unwrap_or(Err(JournalError::Failed))
         }
@@ -375,15 +376,15 @@ impl Journal {
     pub(crate) fn begin(&self, keys: Arc<NodeKeys>, notes: Vec<Draft>) {
         let notes = notes
             .into_iter()
-            .map(|note| Note { entry: note.entry(), begin: None, hidden: note.hidden })
+            .map(|note| PendingRecord { entry: note.entry(), begin: None, hidden: note.hidden })
             .collect();
-        self.clerk.begin(Begin { keys: Some(keys), notes, noted: None });
+        self.batcher.change_keys(KeyChange { keys: Some(keys), notes, noted: None });
     }
 
     /// Waits until the notes of [`Journal::begin`] are durable.
     pub(crate) async fn noted(&self) -> Result<(), JournalError> {
         let (noted, done) = oneshot::channel();
-        self.clerk.begin(Begin { keys: None, notes: Vec::new(), noted: Some(noted) });
+        self.batcher.change_keys(KeyChange { keys: None, notes: Vec::new(), noted: Some(noted) });
         done.await.unwrap_or(Err(JournalError::Failed))
     }
 
@@ -426,7 +427,7 @@ impl Journal {
             match failed.wait_for(Option::is_some).await.map(|reason| reason.clone()) {
                 Ok(reason) => reason.unwrap_or_default(),
                 // A writer that exits before the journal is closed has panicked.
-                Err(_closed) if self.clerk.is_open() => "the writer thread exited".to_owned(),
+                Err(_closed) if self.batcher.is_open() => "the writer thread exited".to_owned(),
                 Err(_closed) => std::future::pending().await,
             }
         };
@@ -453,7 +454,7 @@ impl Journal {
 
     /// Makes all submitted entries durable, and stops the journal's threads.
     pub(crate) fn close(&self) {
-        self.clerk.close();
+        self.batcher.close();
         let threads =
             std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
@@ -471,7 +472,7 @@ impl Drop for Journal {
 }
 
 /// Converts a draft to a submission and the receiver for its result.
-fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver<Acknowledged>) {
+fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver<SubmitResult>) {
     let (reply, recorded) = oneshot::channel();
     let entry = draft.entry();
     let Draft { mode, is_urgent, sealed_by, begin, hidden, rows, .. } = draft;
@@ -483,7 +484,7 @@ fn submission(draft: Draft, needs_index: bool) -> (Submission, oneshot::Receiver
         begin,
         hidden,
         needs_index,
-        is_whole: false,
+        is_atomic: false,
         rows,
         reply,
     };

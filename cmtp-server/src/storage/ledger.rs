@@ -114,16 +114,16 @@ impl Ledger {
     /// [JRN-21] Returns the error for this payer if one of its networks has used up its journal
     /// quota.
     pub(crate) fn over_quota(&self, payer: &Payer, now: u64) -> Option<Refusal> {
-        self.quota.refusal(payer, now)?;
+        self.quota.check(payer, now)?;
         // Measure again: space may have been freed since the last WAL rotation, and none happens
         // while all requests are rejected.
-        self.journal.reserve().look();
-        self.quota.refusal(payer, now)
+        self.journal.reserve().measure();
+        self.quota.check(payer, now)
     }
 
     /// Returns a warning for the operator if a caller recently exceeded its quota.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.quota.trouble()
+        self.quota.warning()
     }
 
     /// Closes a message that has no final seal because of a crash or a full disk. Returns all of
@@ -161,7 +161,7 @@ impl Ledger {
         let (writes, journal) = (Arc::clone(&self.writes), Arc::clone(&self.journal));
         let dropping = tokio::task::spawn_blocking(move || {
             writes.recall(&journal, clock::now())?;
-            writes.drop_over(clock::now())
+            writes.drop_expired(clock::now())
         });
         if let Ok(Err(error)) = dropping.await {
             tracing::warn!(%error, "cannot drop or restore the records of old writes");
@@ -182,7 +182,7 @@ impl Ledger {
                 claimed.settled();
                 Ok(closed)
             }
-            Err(RebuildError::Journal(short)) => Err(short),
+            Err(RebuildError::Journal(error)) => Err(error),
             Err(_unreadable) => {
                 claimed.settled();
                 Err(JournalError::Full)

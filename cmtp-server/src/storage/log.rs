@@ -32,21 +32,21 @@ use crate::storage::journal::Follower;
 use crate::storage::lock;
 pub(crate) use crate::storage::log::continuity::{Past, newest as newest_checkpoint};
 pub(crate) use crate::storage::log::cosigners::Cosigners;
-use crate::storage::log::directory::Folder;
+use crate::storage::log::directory::LogDir;
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
 pub use crate::storage::log::marked::marked_proof;
 pub(crate) use crate::storage::log::marked::marked_tree;
-use crate::storage::log::sequencer::{Keeper, Recent, restore};
+use crate::storage::log::sequencer::{RecentSeals, Sequencer, restore};
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.
 pub(crate) struct Log {
-    folder: Folder,
+    dir: LogDir,
     published: watch::Receiver<Checkpointed>,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<RecentSeals>>,
     running: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
     /// Whether to warn if a caller reports having seen a larger tree.
-    hears: AtomicBool,
+    may_warn: AtomicBool,
 }
 
 /// A signed tree head.
@@ -88,25 +88,25 @@ impl Log {
         journal: Follower,
         mut cosigners: Cosigners,
     ) -> Result<Self, LogError> {
-        let folder = Folder::new(config.folder);
-        let last = match folder.checkpoint()? {
+        let dir = LogDir::new(config.folder);
+        let last = match dir.checkpoint()? {
             Some(note) => read(&note, signer.public())?,
             None => Checkpointed::nothing(),
         };
-        let edge = restore(&folder, &journal, &last)?;
-        config.past.check(config.number, &journal, &folder, &last, &edge)?;
+        let edge = restore(&dir, &journal, &last)?;
+        config.past.check(config.number, &journal, &dir, &last, &edge)?;
         if last.size > 0 {
             let tree = SignedCheckpoint::parse(&last.note)?;
-            cosigners.check(&tree, &|before| consistency(&folder, &last, before))?;
+            cosigners.check(&tree, &|before| consistency(&dir, &last, before))?;
         }
         let (publishing, published) = watch::channel(last.clone());
-        let recent = Arc::new(Mutex::new(Recent::default()));
-        let keeper = Keeper {
-            folder: folder.clone(),
+        let recent = Arc::new(Mutex::new(RecentSeals::default()));
+        let sequencer = Sequencer {
+            dir: dir.clone(),
             journal,
             signer,
             cosigners,
-            asked: Instant::now(),
+            last_request: Instant::now(),
             interval: config.interval,
             edge,
             last,
@@ -115,11 +115,11 @@ impl Log {
         };
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("cmtpd-log".to_owned());
-        let thread = thread.spawn(move || keeper.run(&stopped))?;
+        let thread = thread.spawn(move || sequencer.run(&stopped))?;
         let running = Mutex::new(Some((stop, thread)));
         // If this log follows another, a caller may know the earlier one, which had more entries.
-        let hears = AtomicBool::new(config.number == 0);
-        Ok(Self { folder, published, recent, running, hears })
+        let may_warn = AtomicBool::new(config.number == 0);
+        Ok(Self { dir, published, recent, running, may_warn })
     }
 
     /// Returns the latest checkpoint.
@@ -133,7 +133,7 @@ impl Log {
     /// Warns the operator once.
     pub(crate) fn heard_of(&self, size: u64) {
         let has = self.checkpoint().size;
-        if size > has && self.hears.swap(false, Ordering::Relaxed) {
+        if size > has && self.may_warn.swap(false, Ordering::Relaxed) {
             tracing::warn!(
                 said = size,
                 has,
@@ -156,12 +156,12 @@ impl Log {
 
     /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
     pub(crate) fn proof(&self, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
-        prove(&self.folder, tree, index)
+        prove(&self.dir, tree, index)
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
     pub(crate) fn growth(&self, tree: &Checkpointed, old: u64) -> Result<Growth, LogError> {
-        let path = consistency(&self.folder, tree, old)?;
+        let path = consistency(&self.dir, tree, old)?;
         let checkpoint = SignedCheckpoint::parse(&tree.note)?;
         Ok(Growth { old, path, checkpoint })
     }
@@ -185,8 +185,8 @@ impl Drop for Log {
 }
 
 /// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the log's tiles.
-fn prove(folder: &Folder, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
-    let reader = TileHashReader::new(tree.size, tree.root, folder);
+fn prove(dir: &LogDir, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
+    let reader = TileHashReader::new(tree.size, tree.root, dir);
     let path = digests(prove_record(tree.size, index, &reader))?;
     let checkpoint = SignedCheckpoint::parse(&tree.note)?;
     Ok(LogProof { index, path, checkpoint })
@@ -201,11 +201,11 @@ pub(crate) fn read(note: &str, log: &VerifierKey) -> Result<Checkpointed, LogErr
 
 /// [LOG-7] Returns the hashes of a consistency proof from `old` leaves to `tree`. There are none if
 /// `old` is 0 or the size of `tree`. Blocks on the disk.
-fn consistency(folder: &Folder, tree: &Checkpointed, old: u64) -> Result<Vec<Digest>, LogError> {
+fn consistency(dir: &LogDir, tree: &Checkpointed, old: u64) -> Result<Vec<Digest>, LogError> {
     if old == 0 || old == tree.size {
         return Ok(Vec::new());
     }
-    digests(prove_tree(tree.size, old, &TileHashReader::new(tree.size, tree.root, folder)))
+    digests(prove_tree(tree.size, old, &TileHashReader::new(tree.size, tree.root, dir)))
 }
 
 fn digests(proof: Result<Vec<tlog::Hash>, tlog::Error>) -> Result<Vec<Digest>, LogError> {

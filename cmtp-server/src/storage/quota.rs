@@ -16,15 +16,15 @@ use crate::storage::lock;
 #[derive(Debug)]
 pub(crate) struct Quota {
     /// Bytes that one address may add in a day.
-    most: u64,
+    daily_max: u64,
     /// Free bytes below which the disk counts as full. All callers then get that error, no matter
     /// which of them filled it.
-    least: u64,
+    free_min: u64,
     /// Free bytes on the journal's disk, as last measured.
     free: Arc<AtomicU64>,
-    used: Mutex<HashMap<Network, Arc<Mutex<Used>>>>,
+    used: Mutex<HashMap<Network, Arc<Mutex<Usage>>>>,
     /// Time and description of the last rejection.
-    refused: Mutex<Option<(Instant, String)>>,
+    last_rejection: Mutex<Option<(Instant, String)>>,
 }
 
 /// A caller's address, to which journal usage is charged. After the first charge it caches its
@@ -32,7 +32,7 @@ pub(crate) struct Quota {
 #[derive(Debug)]
 pub(crate) struct Payer {
     address: IpAddr,
-    networks: OnceLock<Vec<Arc<Mutex<Used>>>>,
+    networks: OnceLock<Vec<Arc<Mutex<Usage>>>>,
 }
 
 impl Payer {
@@ -44,18 +44,18 @@ impl Payer {
 
 /// A network's usage in its current day, which started at `since` (microseconds since 1970).
 #[derive(Clone, Copy, Debug)]
-struct Used {
+struct Usage {
     bytes: u64,
     since: u64,
 }
 
 impl Quota {
-    pub(crate) fn new(most: u64, least: u64, free: Arc<AtomicU64>) -> Self {
-        Self { most, least, free, used: Mutex::default(), refused: Mutex::default() }
+    pub(crate) fn new(daily_max: u64, free_min: u64, free: Arc<AtomicU64>) -> Self {
+        Self { daily_max, free_min, free, used: Mutex::default(), last_rejection: Mutex::default() }
     }
 
     /// Returns the error for this payer's requests if one of its networks has used up its quota.
-    pub(crate) fn refusal(&self, payer: &Payer, now: u64) -> Option<Refusal> {
+    pub(crate) fn check(&self, payer: &Payer, now: u64) -> Option<Refusal> {
         let (detail, seconds) = match payer.networks.get() {
             Some(networks) => self.over(networks.iter().map(|used| Some(*lock(used))), now),
             None => {
@@ -65,7 +65,8 @@ impl Quota {
             }
         }?;
         let address = payer.address;
-        *lock(&self.refused) = Some((Instant::now(), format!("callers from {address}: {detail}")));
+        *lock(&self.last_rejection) =
+            Some((Instant::now(), format!("callers from {address}: {detail}")));
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 
@@ -73,57 +74,57 @@ impl Quota {
     /// wait. `networks` is ordered from narrowest to widest.
     fn over(
         &self,
-        networks: impl Iterator<Item = Option<Used>>,
+        networks: impl Iterator<Item = Option<Usage>>,
         now: u64,
     ) -> Option<(&'static str, u64)> {
         // [JRN-21] A network may not add more than remains free for others.
-        let free = Some(self.free.load(Ordering::Relaxed)).filter(|&free| free >= self.least);
+        let free = Some(self.free.load(Ordering::Relaxed)).filter(|&free| free >= self.free_min);
         let widths = (0..).map(|wider| limits::WIDER_NETWORK.saturating_pow(wider));
         networks.zip(widths).find_map(|(used, width)| {
-            let used = used.filter(|used| !used.is_over(now))?;
-            if used.bytes > self.most.saturating_mul(width) {
-                return Some((TOO_MUCH, (used.since + DAY - now).div_ceil(SECOND)));
+            let used = used.filter(|used| !used.is_expired(now))?;
+            if used.bytes > self.daily_max.saturating_mul(width) {
+                return Some((QUOTA_EXCEEDED, (used.since + DAY - now).div_ceil(SECOND)));
             }
             // Space may be freed at any time.
-            free.is_some_and(|free| used.bytes > free).then_some((NO_ROOM, LOOK_AGAIN))
+            free.is_some_and(|free| used.bytes > free).then_some((NO_SPACE, NO_SPACE_RETRY))
         })
     }
 
     /// Returns a warning for the operator about the last rejection, if it was recent.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        let refused = lock(&self.refused);
-        let (at, why) = refused.as_ref()?;
-        (at.elapsed() < LATE).then(|| format!("refused in the last minute, {why}"))
+    pub(crate) fn warning(&self) -> Option<String> {
+        let last_rejection = lock(&self.last_rejection);
+        let (at, why) = last_rejection.as_ref()?;
+        (at.elapsed() < WARNING_DURATION).then(|| format!("refused in the last minute, {why}"))
     }
 
     /// Charges journalled bytes to a payer.
     pub(crate) fn count(&self, payer: &Payer, bytes: usize, now: u64) {
         for used in payer.networks.get_or_init(|| self.networks(payer.address, now)) {
             let mut used = lock(used);
-            if used.is_over(now) {
-                *used = Used { bytes: 0, since: now };
+            if used.is_expired(now) {
+                *used = Usage { bytes: 0, since: now };
             }
             used.bytes = used.bytes.saturating_add(bytes as u64);
         }
     }
 
-    fn networks(&self, address: IpAddr, now: u64) -> Vec<Arc<Mutex<Used>>> {
+    fn networks(&self, address: IpAddr, now: u64) -> Vec<Arc<Mutex<Usage>>> {
         let mut all = self.used();
         if all.len() as u64 >= limits::SESSION_ADDRESSES_MAX {
-            forget_some(&mut all, now);
+            evict(&mut all, now);
         }
-        let new = || Arc::new(Mutex::new(Used { bytes: 0, since: now }));
+        let new = || Arc::new(Mutex::new(Usage { bytes: 0, since: now }));
         let networks = Network::of(address);
         networks.map(|network| Arc::clone(all.entry(network).or_insert_with(new))).collect()
     }
 
-    fn used(&self) -> MutexGuard<'_, HashMap<Network, Arc<Mutex<Used>>>> {
+    fn used(&self) -> MutexGuard<'_, HashMap<Network, Arc<Mutex<Usage>>>> {
         lock(&self.used)
     }
 }
 
-impl Used {
-    const fn is_over(self, now: u64) -> bool {
+impl Usage {
+    const fn is_expired(self, now: u64) -> bool {
         // The start is in the future if the clock was set back.
         now >= self.since + DAY || now + DAY <= self.since
     }
@@ -131,9 +132,9 @@ impl Used {
 
 /// Evicts networks whose day is over. If there are still too many, evicts those that added the
 /// least. Counters that a connection holds are never evicted.
-fn forget_some(all: &mut HashMap<Network, Arc<Mutex<Used>>>, now: u64) {
-    let is_held = |used: &Arc<Mutex<Used>>| Arc::strong_count(used) > 1;
-    all.retain(|_, used| is_held(used) || !lock(used).is_over(now));
+fn evict(all: &mut HashMap<Network, Arc<Mutex<Usage>>>, now: u64) {
+    let is_held = |used: &Arc<Mutex<Usage>>| Arc::strong_count(used) > 1;
+    all.retain(|_, used| is_held(used) || !lock(used).is_expired(now));
     if all.len() as u64 >= limits::SESSION_ADDRESSES_MAX {
         let mean = all.values().map(|used| lock(used).bytes).sum::<u64>() / all.len() as u64;
         all.retain(|_, used| is_held(used) || lock(used).bytes > mean);
@@ -143,11 +144,11 @@ fn forget_some(all: &mut HashMap<Network, Arc<Mutex<Used>>>, now: u64) {
 const SECOND: u64 = 1_000_000;
 const DAY: u64 = 24 * 60 * 60 * SECOND;
 /// Seconds after which to retry a request that was rejected for lack of disk space.
-const LOOK_AGAIN: u64 = 60;
+const NO_SPACE_RETRY: u64 = 60;
 /// Duration for which a rejection is reported to the operator.
-const LATE: Duration = Duration::from_secs(60);
-const TOO_MUCH: &str = "this network added as much to the node's journal as it may in a day (address-journal-max under [limits])";
-const NO_ROOM: &str =
+const WARNING_DURATION: Duration = Duration::from_secs(60);
+const QUOTA_EXCEEDED: &str = "this network added as much to the node's journal as it may in a day (address-journal-max under [limits])";
+const NO_SPACE: &str =
     "this network added more to the node's journal today than the journal's disk has left";
 
 #[cfg(test)]
@@ -160,11 +161,11 @@ mod tests {
     }
 
     #[test]
-    fn a_network_adds_no_more_than_stays_free() {
+    fn a_network_adds_no_more_than_remains_free() {
         // [JRN-21]
         let free = Arc::new(AtomicU64::new(1_000));
         let quota = Quota::new(u64::MAX, 10, Arc::clone(&free));
-        let may = |address: &str, now| quota.refusal(&ip(address), now).is_none();
+        let may = |address: &str, now| quota.check(&ip(address), now).is_none();
         for host in 0..100 {
             let address = format!("192.0.2.{host}");
             assert_eq!(may(&address, 0), host <= 50, "{host}");
@@ -174,9 +175,9 @@ mod tests {
             }
         }
         assert!(may("198.51.100.1", 0), "another network");
-        let refusal = quota.refusal(&ip("192.0.2.1"), SECOND).unwrap();
-        assert_eq!(refusal.retry_after, Some(LOOK_AGAIN));
-        assert!(quota.trouble().unwrap().contains("callers from 192.0.2.1: this network added"));
+        let refusal = quota.check(&ip("192.0.2.1"), SECOND).unwrap();
+        assert_eq!(refusal.retry_after, Some(NO_SPACE_RETRY));
+        assert!(quota.warning().unwrap().contains("callers from 192.0.2.1: this network added"));
         assert!(may("192.0.2.1", DAY));
         // A full disk is not blamed on one network. The journal rejects all of them.
         free.store(0, Ordering::Relaxed);
@@ -184,10 +185,10 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_may_set_less() {
+    fn a_configured_quota_applies_to_each_network() {
         // [JRN-21]
         let quota = Quota::new(100, 10, Arc::new(AtomicU64::new(1 << 40)));
-        let may = |address: &str| quota.refusal(&ip(address), 0).is_none();
+        let may = |address: &str| quota.check(&ip(address), 0).is_none();
         quota.count(&ip("2001:db8:1:1::1"), 101, 0);
         assert!(!may("2001:db8:1:1::2") && may("2001:db8:1:2::1"));
         for subnet in 2..17 {
@@ -198,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_added_least_is_forgotten_first() {
+    fn networks_with_the_least_usage_are_evicted_first() {
         let quota = Quota::new(100, 10, Arc::new(AtomicU64::new(1 << 40)));
         quota.count(&ip("192.0.2.1"), 1_000, 0);
         for host in 0..limits::SESSION_ADDRESSES_MAX {
             let address = [10, (host >> 8) as u8, host as u8, 1];
             quota.count(&Payer::new(address.into()), 1, 0);
         }
-        assert!(quota.refusal(&ip("192.0.2.1"), 0).is_some());
+        assert!(quota.check(&ip("192.0.2.1"), 0).is_some());
         assert!(quota.used().len() as u64 <= limits::SESSION_ADDRESSES_MAX + 3);
     }
 }

@@ -21,17 +21,17 @@ use crate::node_keys::keyed_hash;
 use crate::share::holders::Holders;
 use crate::storage::index::{Index, Row};
 use crate::storage::lock;
-use crate::storage::writes::rows::Known;
+use crate::storage::writes::rows::WriteRecord;
 pub(crate) use crate::storage::writes::rows::{forgotten, forgotten_row, id_of, rows, unfinished};
 
 /// The identity of a write: its caller and its message id.
-type Id = (PublicKey, [u8; 16]);
+type WriteId = (PublicKey, [u8; 16]);
 
 /// The table of writes from the most recent id windows.
 #[derive(Debug)]
 pub(crate) struct Writes {
     index: Arc<Index>,
-    running: Mutex<Running>,
+    running: Mutex<InFlightWrites>,
     /// Maximum number of writes in flight.
     max: u64,
     /// The key for the hashes that identify erased writes.
@@ -42,28 +42,28 @@ pub(crate) struct Writes {
     /// Key of the last dropped record. Earlier keys need not be scanned again.
     dropped: Mutex<Vec<u8>>,
     /// The last attempt to restore dropped records.
-    recalled: Mutex<Option<recall::Attempt>>,
+    recalled: Mutex<Option<recall::RecallAttempt>>,
 }
 
 /// Writes that have no outcome in the journal.
 #[derive(Debug, Default)]
-struct Running {
-    writes: HashMap<Id, Write>,
+struct InFlightWrites {
+    writes: HashMap<WriteId, InFlightWrite>,
     holders: Holders,
     /// Dispatched writes whose outcome could not be journalled, with their entries.
-    unclosed: HashMap<Id, Vec<u64>>,
+    unclosed: HashMap<WriteId, Vec<u64>>,
 }
 
 #[derive(Clone, Debug)]
-struct Write {
+struct InFlightWrite {
     origin: Digest,
     /// The caller's address.
     address: IpAddr,
-    state: Progress,
+    state: WriteState,
 }
 
 #[derive(Clone, Debug)]
-enum Progress {
+enum WriteState {
     Running(watch::Receiver<()>),
     /// The write was dispatched, as these entries record, but its outcome could not be journalled.
     Unknown(Vec<u64>),
@@ -95,7 +95,7 @@ pub(crate) enum Claim {
 pub(crate) struct Claimed {
     writes: Arc<Writes>,
     /// `None` for a write that gets no record.
-    id: Option<Id>,
+    id: Option<WriteId>,
     dispatched: Option<Vec<u64>>,
     _running: watch::Sender<()>,
 }
@@ -129,16 +129,16 @@ impl Writes {
             let writes = Arc::clone(self);
             Claimed { writes, id: Some(id), dispatched, _running: sender }
         };
-        let (claimed, has_room) = {
+        let (claimed, has_capacity) = {
             let mut known = self.running();
             if let Some(write) = known.writes.get_mut(&id) {
                 return Ok(match &write.state {
                     // [IDM-1] A write with a known id and a different L_0 is rejected with 422.
                     _ if write.origin != origin => Claim::Other,
-                    Progress::Running(running) => Claim::Running(running.clone()),
-                    Progress::Unknown(pieces) => {
+                    WriteState::Running(running) => Claim::Running(running.clone()),
+                    WriteState::Unknown(pieces) => {
                         let pieces = pieces.clone();
-                        write.state = Progress::Running(running);
+                        write.state = WriteState::Running(running);
                         known.unclosed.remove(&id);
                         Claim::Unknown(claimed(Some(pieces.clone())), pieces)
                     }
@@ -146,12 +146,13 @@ impl Writes {
             }
             // [IDM-4] No caller may hold more slots than remain free.
             let free = self.max.saturating_sub(known.writes.len() as u64);
-            let has_room = known.holders.allow((caller, Some(address)), free);
-            known.insert(id, Write { origin, address, state: Progress::Running(running) });
-            (claimed(None), has_room)
+            let has_capacity = known.holders.allow((caller, Some(address)), free);
+            known
+                .insert(id, InFlightWrite { origin, address, state: WriteState::Running(running) });
+            (claimed(None), has_capacity)
         };
         // No other task can execute this write now, so the index lookup cannot become stale.
-        self.recorded(claimed, caller, message_id, origin, has_room)
+        self.recorded(claimed, caller, message_id, origin, has_capacity)
     }
 
     /// Looks up a claimed write in the index. The claim is released unless the result contains it.
@@ -161,7 +162,7 @@ impl Writes {
         caller: PublicKey,
         message_id: [u8; 16],
         origin: Digest,
-        has_room: bool,
+        has_capacity: bool,
     ) -> io::Result<Claim> {
         // [ERA-5] A write that was erased MUST NOT be executed again.
         let erased = rows::erased(&self.index, &message_id)?;
@@ -171,15 +172,15 @@ impl Writes {
                 return Ok(if *erased == bytes { Claim::Erased } else { Claim::Other });
             }
         }
-        Ok(match Known::find(&self.index, &caller, &message_id)? {
+        Ok(match WriteRecord::find(&self.index, &caller, &message_id)? {
             // [IDM-1] As above.
             Some(known) if known.origin != origin => Claim::Other,
-            Some(Known { pieces, has_outcome: true, .. }) => Claim::Recorded(pieces),
-            Some(Known { pieces, .. }) => {
+            Some(WriteRecord { pieces, has_outcome: true, .. }) => Claim::Recorded(pieces),
+            Some(WriteRecord { pieces, .. }) => {
                 claimed.dispatched = Some(pieces.clone());
                 Claim::Unknown(claimed, pieces)
             }
-            None if has_room => Claim::Fresh(claimed),
+            None if has_capacity => Claim::Fresh(claimed),
             None => Claim::Full,
         })
     }
@@ -189,10 +190,10 @@ impl Writes {
     pub(crate) fn take_unclosed(self: &Arc<Self>) -> Vec<(Claimed, Vec<u64>)> {
         let mut known = self.running();
         let unclosed = std::mem::take(&mut known.unclosed);
-        let take = |(id, pieces): (Id, Vec<u64>)| {
+        let take = |(id, pieces): (WriteId, Vec<u64>)| {
             let (sender, running) = watch::channel(());
             if let Some(write) = known.writes.get_mut(&id) {
-                write.state = Progress::Running(running);
+                write.state = WriteState::Running(running);
             }
             let (writes, dispatched) = (Arc::clone(self), Some(pieces.clone()));
             (Claimed { writes, id: Some(id), dispatched, _running: sender }, pieces)
@@ -211,16 +212,17 @@ impl Writes {
     ///
     /// # Errors
     /// If the index cannot be read.
-    pub(crate) fn drop_over(&self, now: u64) -> io::Result<()> {
+    pub(crate) fn drop_expired(&self, now: u64) -> io::Result<()> {
         let mut dropped = lock(&self.dropped);
         for _ in 0..PAGES {
-            let over = rows::before(&self.index, &dropped, now.saturating_sub(KEPT), PAGE)?;
-            let Some(last) = over.last() else { return Ok(()) };
+            let expired =
+                rows::before(&self.index, &dropped, now.saturating_sub(RECORD_LIFETIME), PAGE)?;
+            let Some(last) = expired.last() else { return Ok(()) };
             dropped.clone_from(last);
             if let Some(id) = id_of(last) {
                 self.forgotten.fetch_max(id_time(id), Ordering::Relaxed);
             }
-            let gone = over.into_iter().map(|key| Row { key, value: None });
+            let gone = expired.into_iter().map(|key| Row { key, value: None });
             self.index.change(gone.chain([forgotten_row(self.forgotten())]));
         }
         Ok(())
@@ -245,7 +247,7 @@ impl Writes {
         (id, hash(&[&caller.0, message_id, &origin.0]))
     }
 
-    fn running(&self) -> MutexGuard<'_, Running> {
+    fn running(&self) -> MutexGuard<'_, InFlightWrites> {
         lock(&self.running)
     }
 }
@@ -271,7 +273,7 @@ impl Drop for Claimed {
         match self.dispatched.take() {
             Some(pieces) => {
                 if let Some(write) = known.writes.get_mut(&id) {
-                    write.state = Progress::Unknown(pieces.clone());
+                    write.state = WriteState::Unknown(pieces.clone());
                 }
                 known.unclosed.insert(id, pieces);
             }
@@ -281,13 +283,13 @@ impl Drop for Claimed {
     }
 }
 
-impl Running {
-    fn insert(&mut self, id: Id, write: Write) {
+impl InFlightWrites {
+    fn insert(&mut self, id: WriteId, write: InFlightWrite) {
         self.holders.add((id.0, Some(write.address)));
         self.writes.insert(id, write);
     }
 
-    fn remove(&mut self, id: &Id) {
+    fn remove(&mut self, id: &WriteId) {
         if let Some(write) = self.writes.remove(id) {
             self.holders.remove((id.0, Some(write.address)));
         }
@@ -314,11 +316,11 @@ pub(crate) fn wait(until: u64, id_time: u64, now: u64) -> Option<u64> {
 /// [IDM-3] Returns the time at which a write's record expires. Records outlast the id window: they
 /// are stored until the node would reject the id, plus an hour for clock corrections.
 pub(crate) fn expiry(message_id: &[u8; 16]) -> u64 {
-    id_time(message_id).saturating_add(KEPT)
+    id_time(message_id).saturating_add(RECORD_LIFETIME)
 }
 
 /// Lifetime of a record after its id's time, in microseconds.
-const KEPT: u64 = 2 * limits::ID_WINDOW * 1_000_000;
+const RECORD_LIFETIME: u64 = 2 * limits::ID_WINDOW * 1_000_000;
 /// Records dropped per page, and pages per second. The product is more than a node can create.
 const PAGE: usize = 1 << 12;
 const PAGES: usize = 16;

@@ -56,7 +56,7 @@ impl WitnessHttp {
 
 async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Body) -> Response {
     // Both the size limit and the timeout apply while the body is read.
-    let body = match timeout(READ, to_bytes(body, BODY_MAX)).await {
+    let body = match timeout(READ_TIMEOUT, to_bytes(body, BODY_MAX)).await {
         Ok(Ok(body)) => body,
         Ok(Err(_too_long)) => return StatusCode::PAYLOAD_TOO_LARGE.into_response(),
         Err(_elapsed) => return StatusCode::REQUEST_TIMEOUT.into_response(),
@@ -66,10 +66,10 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Body) -> Resp
     };
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // This blocks on the disk, and runs to completion even if the client disconnects.
-    let judged = spawn_blocking(move || witness.add_checkpoint(&body, since.as_secs())).await;
-    match judged {
+    let result = spawn_blocking(move || witness.add_checkpoint(&body, since.as_secs())).await;
+    match result {
         Ok(Ok(line)) => (StatusCode::OK, line).into_response(),
-        Ok(Err(refused)) => refused.into_response(),
+        Ok(Err(error)) => error.into_response(),
         Err(error) => {
             tracing::error!(%error, "the witness failed");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
@@ -118,6 +118,6 @@ impl IntoResponse for Refused {
 /// Maximum body size: the `old` line, 63 hashes and the checkpoint.
 const BODY_MAX: usize = 64 * 45 + 32 + SignedCheckpoint::FOREIGN_MAX;
 /// Timeout for reading a body of a few kilobytes.
-const READ: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const TEXT: &str = "text/plain; charset=utf-8";
 const SIZE: &str = "text/x.tlog.size";

@@ -15,39 +15,39 @@ use crate::witness::{Refused, WitnessError, write};
 
 /// The last cosigned checkpoint of one log, in a file that is served unchanged.
 #[derive(Debug)]
-pub(crate) struct Remembered {
+pub(crate) struct CheckpointStore {
     file: PathBuf,
     /// The empty tree, which is used until the first checkpoint.
-    nothing: Checkpoint,
+    empty: Checkpoint,
     last: Mutex<Option<SignedCheckpoint>>,
 }
 
-impl Remembered {
-    /// Loads the stored checkpoint of the log with this origin, and verifies it with `recognize`.
+impl CheckpointStore {
+    /// Loads the stored checkpoint of the log with this origin, and verifies it with `verify_stored`.
     /// Creates the directory if it does not exist.
     pub(crate) fn open(
-        folder: PathBuf,
+        dir: PathBuf,
         origin: String,
-        recognize: impl FnOnce(SignedCheckpoint) -> Result<SignedCheckpoint, CheckpointError>,
+        verify_stored: impl FnOnce(SignedCheckpoint) -> Result<SignedCheckpoint, CheckpointError>,
     ) -> Result<Self, WitnessError> {
-        let io = |source| WitnessError::Io { path: folder.clone(), source };
-        fs::create_dir_all(&folder).map_err(io)?;
-        if let Some(above) = folder.parent() {
-            File::open(above).and_then(|above| above.sync_all()).map_err(io)?;
+        let io = |source| WitnessError::Io { path: dir.clone(), source };
+        fs::create_dir_all(&dir).map_err(io)?;
+        if let Some(parent) = dir.parent() {
+            File::open(parent).and_then(|parent| parent.sync_all()).map_err(io)?;
         }
-        let file = folder.join(CHECKPOINT);
+        let file = dir.join(CHECKPOINT);
         let damaged = |fault| WitnessError::Memory { path: file.clone(), fault };
         let last = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             read => {
                 let text = String::from_utf8(read.map_err(io)?);
                 let text = text.map_err(|_bytes| damaged(CheckpointError::Malformed))?;
-                let note = SignedCheckpoint::parse_foreign(&text).and_then(recognize);
+                let note = SignedCheckpoint::parse_foreign(&text).and_then(verify_stored);
                 Some(note.map_err(damaged)?)
             }
         };
-        let nothing = Checkpoint { origin, size: 0, root: Digest::of(&[]) };
-        Ok(Self { file, nothing, last: Mutex::new(last) })
+        let empty = Checkpoint { origin, size: 0, root: Digest::of(&[]) };
+        Ok(Self { file, empty, last: Mutex::new(last) })
     }
 
     /// Returns the last stored note.
@@ -59,14 +59,14 @@ impl Remembered {
     /// response only after that.
     pub(crate) fn replace<T>(
         &self,
-        judge: impl FnOnce(&Checkpoint) -> Result<(SignedCheckpoint, T), Refused>,
+        verify: impl FnOnce(&Checkpoint) -> Result<(SignedCheckpoint, T), Refused>,
     ) -> Result<T, Refused> {
         let mut last = self.last();
-        let known = last.as_ref().map_or(&self.nothing, SignedCheckpoint::untrusted);
-        let (note, answer) = judge(known)?;
+        let known = last.as_ref().map_or(&self.empty, SignedCheckpoint::untrusted);
+        let (note, response) = verify(known)?;
         write(&self.file, note.note(), Existing::Replace)?;
         *last = Some(note);
-        Ok(answer)
+        Ok(response)
     }
 
     fn last(&self) -> MutexGuard<'_, Option<SignedCheckpoint>> {
@@ -77,20 +77,20 @@ impl Remembered {
 
 /// An exclusive lock on a data directory.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub(crate) struct DirLock {
     _file: File,
 }
 
-impl Lock {
-    pub(crate) fn take(folder: &Path) -> Result<Self, WitnessError> {
-        let path = folder.join("lock");
+impl DirLock {
+    pub(crate) fn take(dir: &Path) -> Result<Self, WitnessError> {
+        let path = dir.join("lock");
         let io = |source: io::Error| WitnessError::Io { path: path.clone(), source };
-        fs::create_dir_all(folder).map_err(io)?;
+        fs::create_dir_all(dir).map_err(io)?;
         let options = &mut OpenOptions::new();
         let file = options.create(true).truncate(false).write(true).open(&path).map_err(io)?;
         match file.try_lock() {
             Ok(()) => Ok(Self { _file: file }),
-            Err(TryLockError::WouldBlock) => Err(WitnessError::InUse { folder: folder.to_owned() }),
+            Err(TryLockError::WouldBlock) => Err(WitnessError::InUse { folder: dir.to_owned() }),
             Err(TryLockError::Error(source)) => Err(io(source)),
         }
     }

@@ -47,16 +47,17 @@ pub fn check_index(data: &Path) -> io::Result<IndexCheck> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(IndexCheck::Missing),
             file => file?,
         };
-        let (begun, header, bytes) = (Instant::now(), read_page(&file, 0)?, file.metadata()?.len());
+        let (started, header, bytes) =
+            (Instant::now(), read_page(&file, 0)?, file.metadata()?.len());
         // redb writes its magic number last, so the creation of this file was cut short.
         if header.starts_with(&[0; 8]) {
             return Ok(IndexCheck::Missing);
         }
         read_ahead(&file)?;
-        let changes = Mutex::new(Changes { len: bytes, pages: [(0, header.clone())].into() });
+        let changes = Mutex::new(OverlayPages { len: bytes, pages: [(0, header.clone())].into() });
         let overlay = Overlay { file: file.try_clone()?, changes };
         match open_verified(overlay, Damage::default()) {
-            Ok(_database) => return Ok(IndexCheck::Sound { bytes, took: begun.elapsed() }),
+            Ok(_database) => return Ok(IndexCheck::Sound { bytes, took: started.elapsed() }),
             Err(error) if error.raw_os_error().is_some() => return Err(error),
             // Pages in use change only after a commit, and each commit changes the header.
             Err(_stale) if read_page(&file, 0)? != header => {}
@@ -72,11 +73,11 @@ pub fn check_index(data: &Path) -> io::Result<IndexCheck> {
 #[derive(Debug)]
 struct Overlay {
     file: File,
-    changes: Mutex<Changes>,
+    changes: Mutex<OverlayPages>,
 }
 
 #[derive(Debug)]
-struct Changes {
+struct OverlayPages {
     len: u64,
     /// By page number.
     pages: BTreeMap<u64, Vec<u8>>,

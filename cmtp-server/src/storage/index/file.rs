@@ -36,7 +36,7 @@ pub(super) struct Snapshot(ReadOnlyTable<&'static [u8], (u64, &'static [u8])>);
 
 /// The journal position up to which the file is current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct IndexPosition {
     /// The number of entries.
     pub(super) next: u64,
     /// The seal hash F of the last of them.
@@ -47,12 +47,12 @@ impl RowsFile {
     /// Opens the file, and returns the number of entries that it covers. Replaces it with an empty
     /// one if it is damaged or belongs to another journal.
     pub(super) fn open(path: &Path, seals: &Seals) -> io::Result<(Self, u64)> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let reason = match Self::read(path, Damage::default()) {
             Ok((file, None)) => return Ok((file, 0)),
-            Ok((file, Some(Position { next, seal }))) => {
+            Ok((file, Some(IndexPosition { next, seal }))) => {
                 if seals(next.saturating_sub(1))? == Some(seal) {
-                    tracing::info!(took = ?begun.elapsed(), "the index passed its integrity check");
+                    tracing::info!(took = ?started.elapsed(), "the index passed its integrity check");
                     return Ok((file, next));
                 }
                 "it does not belong to this journal".to_owned()
@@ -67,7 +67,7 @@ impl RowsFile {
     }
 
     /// Opens or creates the file, and verifies all of it. Damage that happens later is reported to `damage`.
-    pub(super) fn read(path: &Path, damage: Damage) -> io::Result<(Self, Option<Position>)> {
+    pub(super) fn read(path: &Path, damage: Damage) -> io::Result<(Self, Option<IndexPosition>)> {
         let mut options = OpenOptions::new();
         // The rows are not encrypted.
         let file =
@@ -75,12 +75,12 @@ impl RowsFile {
         read_ahead(&file)?;
         let database = Some(open_verified(FileBackend::new(file), damage.clone())?);
         let file = Self { path: path.to_owned(), database, unlinked: None, damage };
-        let position = sound(|| file.begin())?;
+        let position = catch_panic(|| file.init_tables())?;
         Ok((file, position))
     }
 
     /// Creates the tables if they are missing, and returns the stored journal position.
-    fn begin(&self) -> Result<Option<Position>, redb::Error> {
+    fn init_tables(&self) -> Result<Option<IndexPosition>, redb::Error> {
         let mut write = self.database()?.begin_write()?;
         write.set_two_phase_commit(true);
         // Delete tables of other formats. Their journal position is no longer known.
@@ -94,16 +94,16 @@ impl RowsFile {
         let position = {
             let positions = write.open_table(POSITION)?;
             let position = positions.get(())?;
-            position.map(|it| Position { next: it.value().0, seal: Digest(it.value().1) })
+            position.map(|it| IndexPosition { next: it.value().0, seal: Digest(it.value().1) })
         };
         write.commit()?;
         Ok(position)
     }
 
     /// Atomically writes changes and the journal position that they bring the file to.
-    pub(super) fn write(&self, changes: &Changes, position: Position) -> io::Result<()> {
-        self.has_room(changes)?;
-        sound(|| {
+    pub(super) fn write(&self, changes: &Changes, position: IndexPosition) -> io::Result<()> {
+        self.check_space(changes)?;
+        catch_panic(|| {
             let mut write = self.database()?.begin_write()?;
             write.set_durability(Durability::Immediate)?;
             // [ERA-9] Otherwise redb mistakes a damaged commit for a torn one, and falls back to
@@ -111,8 +111,8 @@ impl RowsFile {
             write.set_two_phase_commit(true);
             {
                 let mut rows = write.open_table(ROWS)?;
-                for (key, kept) in changes {
-                    match kept {
+                for (key, stored) in changes {
+                    match stored {
                         Some(Kept { entry, value }) => {
                             rows.insert(&key[..], (*entry, &value[..]))?;
                         }
@@ -149,7 +149,7 @@ impl RowsFile {
         if self.unlinked.is_none() {
             let file = match OpenOptions::new().read(true).write(true).open(&self.path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    return sync_folder(&self.path);
+                    return sync_dir(&self.path);
                 }
                 file => file?,
             };
@@ -157,7 +157,7 @@ impl RowsFile {
             self.unlinked = Some(file);
             tracing::warn!(path = %self.path.display(), "the index holds erased names and cannot be rewritten; removed it until there is disk space");
         }
-        sync_folder(&self.path)
+        sync_dir(&self.path)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -173,7 +173,7 @@ impl RowsFile {
         fs::rename(&new.path, &self.path)?;
         new.path.clone_from(&self.path);
         // Later writes go only to the new file, so its name must be durable.
-        if let Err(error) = sync_folder(&self.path) {
+        if let Err(error) = sync_dir(&self.path) {
             tracing::warn!(%error, "cannot sync the directory of the index");
         }
         Ok(std::mem::replace(self, new))
@@ -189,7 +189,7 @@ impl RowsFile {
     }
 
     /// Checks that writing `changes` will not fill the disk.
-    fn has_room(&self, changes: &Changes) -> io::Result<()> {
+    fn check_space(&self, changes: &Changes) -> io::Result<()> {
         let (disk, file) = match &self.unlinked {
             Some(file) => (rustix::fs::fstatvfs(file)?, file.metadata()?),
             None => (rustix::fs::statvfs(&self.path)?, fs::metadata(&self.path)?),
@@ -197,29 +197,29 @@ impl RowsFile {
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // In the worst case, each row is on its own page, which has to be rewritten.
         let pages = file.len().min(changes.len() as u64 * PAGE as u64);
-        let row = |(key, kept): (&Vec<u8>, &Option<Kept>)| {
-            key.len() + kept.as_ref().map_or(0, |kept| kept.value.len())
+        let row = |(key, stored): (&Vec<u8>, &Option<Kept>)| {
+            key.len() + stored.as_ref().map_or(0, |stored| stored.value.len())
         };
         let rows: usize = changes.iter().map(row).sum();
-        if free < ROOM + pages + 2 * rows as u64 {
+        if free < FREE_BYTES_MIN + pages + 2 * rows as u64 {
             return Err(ErrorKind::StorageFull.into());
         }
         Ok(())
     }
 
     pub(super) fn snapshot(&self) -> io::Result<Snapshot> {
-        sound(|| Ok(Snapshot(self.database()?.begin_read()?.open_table(ROWS)?)))
+        catch_panic(|| Ok(Snapshot(self.database()?.begin_read()?.open_table(ROWS)?)))
     }
 }
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
-        sound(|| Ok(self.0.get(key)?.map(|row| kept(&row))))
+        catch_panic(|| Ok(self.0.get(key)?.map(|row| stored(&row))))
     }
 
     /// Returns the greatest key in `keys` that has a row.
     pub(super) fn last(&self, keys: &Range<&[u8]>) -> io::Result<Option<Vec<u8>>> {
-        sound(|| {
+        catch_panic(|| {
             let row = self.0.range(keys.clone())?.next_back().transpose()?;
             Ok(row.map(|(key, _)| key.value().to_vec()))
         })
@@ -230,11 +230,11 @@ impl Snapshot {
         &self,
         keys: &Range<&[u8]>,
     ) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<'_>> {
-        let mut rows = sound(|| Ok(self.0.range(keys.clone())?))?;
+        let mut rows = catch_panic(|| Ok(self.0.range(keys.clone())?))?;
         Ok(std::iter::from_fn(move || {
-            let row = sound(|| {
+            let row = catch_panic(|| {
                 let row = rows.next().transpose()?;
-                Ok(row.map(|(key, row)| (key.value().to_vec(), Some(kept(&row)))))
+                Ok(row.map(|(key, row)| (key.value().to_vec(), Some(stored(&row)))))
             });
             row.transpose()
         }))
@@ -251,7 +251,7 @@ impl std::fmt::Debug for Snapshot {
 pub(super) fn open_verified(backend: impl StorageBackend, damage: Damage) -> io::Result<Database> {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
-    sound(|| Ok(builder.create_with_backend(Checksummed::new(backend, damage))?))
+    catch_panic(|| Ok(builder.create_with_backend(Checksummed::new(backend, damage))?))
 }
 
 /// Starts loading the file in order. The integrity check visits its pages in no order, which is slow on a cold cache.
@@ -263,18 +263,18 @@ pub(super) fn read_ahead(file: &File) -> io::Result<()> {
 }
 
 /// Syncs the parent directory of `path`.
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
-fn kept(row: &AccessGuard<'_, (u64, &'static [u8])>) -> Kept {
+fn stored(row: &AccessGuard<'_, (u64, &'static [u8])>) -> Kept {
     let (entry, value) = row.value();
     Kept { entry, value: value.to_vec() }
 }
 
 /// Runs a database operation. redb may panic on a damaged file, so a panic is converted to an
 /// error.
-fn sound<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(redb::Error::Io(error))) => Err(error),
@@ -295,4 +295,4 @@ const CACHE: usize = 64 << 20;
 /// Bytes of one read-ahead request. Linux cuts a larger one down to the device's limit.
 const READ_AHEAD: u64 = 128 << 10;
 /// Bytes of disk space to leave free for other writers.
-const ROOM: u64 = 4 << 20;
+const FREE_BYTES_MIN: u64 = 4 << 20;

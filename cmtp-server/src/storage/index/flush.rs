@@ -7,13 +7,13 @@ use std::sync::{Arc, RwLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::storage::index::file::{Position, RowsFile};
-use crate::storage::index::scrub::{Scrub, WANTED};
-use crate::storage::index::{Changes, Seals, View, read, write};
+use crate::storage::index::file::{IndexPosition, RowsFile};
+use crate::storage::index::scrub::{REQUEST_KEY, Scrub};
+use crate::storage::index::{Changes, IndexView, Seals, read, write};
 
 /// Thresholds for writing rows to the file.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct FlushThresholds {
     /// Number of rows in memory that triggers a write. During a write, up to twice as many may
     /// accumulate before updates block.
     pub(super) rows: usize,
@@ -21,7 +21,7 @@ pub(super) struct Pace {
     pub(super) every: Duration,
 }
 
-impl Default for Pace {
+impl Default for FlushThresholds {
     /// Startup replays what the file lacks: at most 20,000 writes of two rows each, which takes
     /// less than a second. Smaller batches would spend more time on syncs than on rows.
     fn default() -> Self {
@@ -31,7 +31,7 @@ impl Default for Pace {
 
 /// A caller that waits until all rows are written.
 #[derive(Debug)]
-struct Waiter {
+struct FlushWaiter {
     /// Whether to unlink the file if the write fails.
     or_unlink: bool,
     done: mpsc::Sender<io::Result<()>>,
@@ -41,42 +41,48 @@ struct Waiter {
 #[derive(Debug)]
 pub(super) struct Flusher {
     /// A rendezvous channel: a send blocks until the previous batch is written.
-    full: Option<SyncSender<Option<Waiter>>>,
+    sender: Option<SyncSender<Option<FlushWaiter>>>,
     thread: Option<JoinHandle<()>>,
     rows: AtomicUsize,
-    pace: Pace,
+    thresholds: FlushThresholds,
 }
 
 impl Flusher {
     pub(super) fn start(
-        view: Arc<RwLock<View>>,
+        view: Arc<RwLock<IndexView>>,
         file: RowsFile,
         seals: Box<Seals>,
-        pace: Pace,
+        thresholds: FlushThresholds,
     ) -> Self {
-        let (full, is_full) = mpsc::sync_channel(0);
+        let (sender, requests) = mpsc::sync_channel(0);
         let written = read(&view).next;
         Scrub::remove_leftover(file.path());
-        let (scrub, replaced, look) = (None, None, Instant::now());
-        let writing = Writing { view, file, seals, written, failed: None, scrub, replaced, look };
-        let thread = thread::spawn(move || writing.run(&is_full, pace));
-        Self { full: Some(full), thread: Some(thread), rows: pace.rows.into(), pace }
+        let (scrub, replaced, next_check) = (None, None, Instant::now());
+        let worker =
+            FlushWorker { view, file, seals, written, failed: None, scrub, replaced, next_check };
+        let thread = thread::spawn(move || worker.run(&requests, thresholds));
+        Self {
+            sender: Some(sender),
+            thread: Some(thread),
+            rows: thresholds.rows.into(),
+            thresholds,
+        }
     }
 
     /// Enables or disables large batches. Every batch rewrites most pages of a large file, however
     /// few rows it has.
-    pub(super) fn in_bulk(&self, is_bulk: bool) {
-        self.rows.store(self.pace.rows * if is_bulk { BULK } else { 1 }, Ordering::Relaxed);
+    pub(super) fn set_bulk(&self, is_bulk: bool) {
+        self.rows.store(self.thresholds.rows * if is_bulk { BULK } else { 1 }, Ordering::Relaxed);
     }
 
     /// Starts a write if enough `rows` are in memory.
     pub(super) fn merged(&self, rows: usize) {
-        let part = self.rows.load(Ordering::Relaxed);
-        if rows >= 2 * part {
+        let batch = self.rows.load(Ordering::Relaxed);
+        if rows >= 2 * batch {
             self.flush();
-        } else if rows >= part {
+        } else if rows >= batch {
             // If a batch is being written, the next update tries again.
-            let _busy = self.full.as_ref().map(|full| full.try_send(None));
+            let _busy = self.sender.as_ref().map(|sender| sender.try_send(None));
         }
     }
 
@@ -84,37 +90,37 @@ impl Flusher {
     /// done.
     pub(super) fn flush(&self) {
         // If the thread has panicked, that was already reported, and the rows stay in memory.
-        let _ended = self.full.as_ref().map(|full| full.send(None));
+        let _ended = self.sender.as_ref().map(|sender| sender.send(None));
     }
 
     /// Writes all pending rows, and waits until that succeeds or fails.
-    pub(super) fn keep(&self) {
+    pub(super) fn sync(&self) {
         // The thread logs a failed write and retries it.
         let _retried = self.wait(false);
     }
 
     /// Writes all rows and waits. If that fails, unlinks the file.
-    pub(super) fn keep_or_unlink(&self) -> io::Result<()> {
+    pub(super) fn sync_or_unlink(&self) -> io::Result<()> {
         self.wait(true)
     }
 
     fn wait(&self, or_unlink: bool) -> io::Result<()> {
         let (done, result) = mpsc::channel();
         // If the thread has panicked, the waiter is dropped and `recv` fails.
-        drop(self.full.as_ref().map(|full| full.send(Some(Waiter { or_unlink, done }))));
+        drop(self.sender.as_ref().map(|sender| sender.send(Some(FlushWaiter { or_unlink, done }))));
         result.recv().map_err(io::Error::other)?
     }
 }
 
 impl Drop for Flusher {
     fn drop(&mut self) {
-        drop(self.full.take());
+        drop(self.sender.take());
         let _panicked = self.thread.take().map(JoinHandle::join);
     }
 }
 
-struct Writing {
-    view: Arc<RwLock<View>>,
+struct FlushWorker {
+    view: Arc<RwLock<IndexView>>,
     file: RowsFile,
     seals: Box<Seals>,
     /// The number of entries that the file covers.
@@ -126,49 +132,49 @@ struct Writing {
     replaced: Option<RowsFile>,
     /// Time of the next check for a requested rewrite. Erasures that are close together share one
     /// rewrite.
-    look: Instant,
+    next_check: Instant,
 }
 
-impl Writing {
-    fn run(mut self, is_full: &Receiver<Option<Waiter>>, pace: Pace) {
+impl FlushWorker {
+    fn run(mut self, requests: &Receiver<Option<FlushWaiter>>, thresholds: FlushThresholds) {
         loop {
-            let asked = is_full.recv_timeout(if self.scrub.is_some() {
+            let received = requests.recv_timeout(if self.scrub.is_some() {
                 Duration::ZERO
             } else {
-                pace.every
+                thresholds.every
             });
-            let ends = matches!(asked, Err(RecvTimeoutError::Disconnected));
-            let waiter = asked.ok().flatten();
-            let is_due = self.failed.is_none_or(|failed| failed.elapsed() >= AGAIN);
-            if ends || is_due || waiter.is_some() {
+            let is_closed = matches!(received, Err(RecvTimeoutError::Disconnected));
+            let waiter = received.ok().flatten();
+            let is_due = self.failed.is_none_or(|failed| failed.elapsed() >= WRITE_RETRY);
+            if is_closed || is_due || waiter.is_some() {
                 self.write();
             }
-            if ends {
+            if is_closed {
                 return;
             }
-            if let Some(Waiter { or_unlink, done }) = waiter {
+            if let Some(FlushWaiter { or_unlink, done }) = waiter {
                 let must_unlink = or_unlink && self.failed.is_some();
                 let _gone = done.send(if must_unlink { self.file.unlink() } else { Ok(()) });
             }
-            if let Err(error) = self.scrub(pace) {
+            if let Err(error) = self.scrub(thresholds) {
                 tracing::warn!(%error, "cannot rewrite the index; will retry");
                 if let Err(error) = self.file.unlink() {
                     tracing::warn!(%error, "the index may have erased names in free pages");
                 }
-                self.look = Instant::now() + SCRUB_AGAIN;
+                self.next_check = Instant::now() + SCRUB_RETRY;
             }
         }
     }
 
     /// Starts or continues a rewrite of the file, if one was requested.
-    fn scrub(&mut self, pace: Pace) -> io::Result<()> {
+    fn scrub(&mut self, thresholds: FlushThresholds) -> io::Result<()> {
         let Some(rows) = read(&self.view).file.clone() else { return Ok(()) };
         let mut scrub = match self.scrub.take() {
             Some(scrub) => scrub,
-            None if Instant::now() < self.look => return Ok(()),
+            None if Instant::now() < self.next_check => return Ok(()),
             None => {
-                (self.replaced, self.look) = (None, Instant::now() + pace.every);
-                if !self.file.is_unlinked() && rows.get(WANTED)?.is_none() {
+                (self.replaced, self.next_check) = (None, Instant::now() + thresholds.every);
+                if !self.file.is_unlinked() && rows.get(REQUEST_KEY)?.is_none() {
                     return Ok(());
                 }
                 // A copy of a file that lags would bring removed rows back.
@@ -178,7 +184,7 @@ impl Writing {
                 Scrub::begin(&self.file)?
             }
         };
-        if !scrub.copy(&rows, pace.rows, self.position(self.written)?)? {
+        if !scrub.copy(&rows, thresholds.rows, self.position(self.written)?)? {
             self.scrub = Some(scrub);
             return Ok(());
         }
@@ -187,17 +193,17 @@ impl Writing {
         }
         let snapshot = Arc::new(scrub.file.snapshot()?);
         self.replaced = Some(self.file.replace(scrub.file)?);
-        self.look = Instant::now() + pace.every;
+        self.next_check = Instant::now() + thresholds.every;
         write(&self.view).file = Some(snapshot);
         tracing::info!("rewrote the index; no erased data remains in it");
         Ok(())
     }
 
     /// Returns the journal position after `next` entries. `next` must be at least 1.
-    fn position(&self, next: u64) -> io::Result<Position> {
+    fn position(&self, next: u64) -> io::Result<IndexPosition> {
         let last = next.saturating_sub(1);
         let missing = || io::Error::new(ErrorKind::NotFound, format!("no entry {last}"));
-        Ok(Position { next, seal: (self.seals)(last)?.ok_or_else(missing)? })
+        Ok(IndexPosition { next, seal: (self.seals)(last)?.ok_or_else(missing)? })
     }
 
     /// Writes the changes in memory. If that fails, they stay in memory and are written with the
@@ -259,8 +265,8 @@ impl Writing {
 }
 
 /// Delay before a failed write is retried.
-const AGAIN: Duration = Duration::from_secs(1);
-const SCRUB_AGAIN: Duration = Duration::from_secs(60);
+const WRITE_RETRY: Duration = Duration::from_secs(1);
+const SCRUB_RETRY: Duration = Duration::from_secs(60);
 /// Batch size multiplier for bulk loading. Including the batch being written, it uses at most about
 /// 100 MB.
 const BULK: usize = 15;

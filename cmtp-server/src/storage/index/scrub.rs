@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::storage::index::Changes;
-use crate::storage::index::file::{Position, RowsFile, Snapshot};
+use crate::storage::index::file::{IndexPosition, RowsFile, Snapshot};
 
 /// A rewrite in progress. The new file is removed if this is dropped before the file has its final
 /// name.
@@ -16,23 +16,23 @@ pub(super) struct Scrub {
     pub(super) file: RowsFile,
     /// The first key that is still to be copied.
     from: Vec<u8>,
-    _unfinished: Unfinished,
+    _unfinished: ScrubFile,
 }
 
-struct Unfinished(PathBuf);
+struct ScrubFile(PathBuf);
 
 impl Scrub {
     pub(super) fn begin(old: &RowsFile) -> io::Result<Self> {
         let index = old.path();
         Self::remove_leftover(index);
-        let unfinished = Unfinished(index.with_file_name(NAME));
+        let unfinished = ScrubFile(index.with_file_name(NAME));
         let (file, _) = RowsFile::read(&unfinished.0, old.damage.clone())?;
         Ok(Self { file, from: Vec::new(), _unfinished: unfinished })
     }
 
     /// Removes the file of a rewrite that a crash interrupted.
     pub(super) fn remove_leftover(index: &Path) {
-        drop(Unfinished(index.with_file_name(NAME)));
+        drop(ScrubFile(index.with_file_name(NAME)));
     }
 
     /// Copies up to `rows` more rows. Returns `true` once all are copied.
@@ -40,10 +40,12 @@ impl Scrub {
         &mut self,
         old: &Snapshot,
         rows: usize,
-        position: Position,
+        position: IndexPosition,
     ) -> io::Result<bool> {
-        let part =
-            old.range(&(&self.from[..]..WANTED))?.take(rows).collect::<io::Result<Changes>>()?;
+        let part = old
+            .range(&(&self.from[..]..REQUEST_KEY))?
+            .take(rows)
+            .collect::<io::Result<Changes>>()?;
         self.file.write(&part, position)?;
         if let Some((last, _)) = part.last_key_value() {
             self.from = [last, &[0][..]].concat();
@@ -52,7 +54,7 @@ impl Scrub {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for ScrubFile {
     fn drop(&mut self) {
         let _none = fs::remove_file(&self.0);
     }
@@ -60,6 +62,6 @@ impl Drop for Unfinished {
 
 /// Key of the row that requests a rewrite, also across a restart. It sorts after all other keys and
 /// is not copied.
-pub(super) const WANTED: &[u8] = &[u8::MAX];
+pub(super) const REQUEST_KEY: &[u8] = &[u8::MAX];
 /// Name of the temporary file. Backups skip files with this name.
 const NAME: &str = ".cmtp-index";

@@ -20,7 +20,7 @@ fn seal(life: u8, entry: u64) -> Digest {
 }
 
 fn open(path: &Path, seals: Box<Seals>) -> Index {
-    Index::with_pace(path, seals, Pace { rows: 500, every: NEVER }).unwrap()
+    Index::with_thresholds(path, seals, FlushThresholds { rows: 500, every: NEVER }).unwrap()
 }
 
 /// Deterministic changes over few enough keys that many are overwritten or removed.
@@ -58,7 +58,7 @@ fn flush(index: &Index) {
     flusher.flush();
 }
 
-fn assert_holds(index: &Index, entries: u64) {
+fn assert_matches_model(index: &Index, entries: u64) {
     assert_eq!(index.next(), entries);
     let model = model(entries);
     let all = index.range(&[0][..]..&[1][..], usize::MAX).unwrap();
@@ -67,32 +67,34 @@ fn assert_holds(index: &Index, entries: u64) {
         let key = key.to_be_bytes();
         assert_eq!(index.get(&key).unwrap().as_ref(), model.get(&key[..]));
         let page = index.range(&key[..]..&[1][..], 5).unwrap();
-        assert!(page.iter().map(|(key, kept)| (key, kept)).eq(model.range(key.to_vec()..).take(5)));
+        assert!(
+            page.iter().map(|(key, stored)| (key, stored)).eq(model.range(key.to_vec()..).take(5))
+        );
     }
 }
 
 #[test]
-fn it_is_what_a_map_would_be() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
+fn the_index_behaves_like_a_map() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
     let (index, in_memory) = (open(&path, seals(0, u64::MAX)), Index::default());
     // Batches are written concurrently, so rows are in memory, being written, and in the file.
     for begin in (0..6_000).step_by(1_500) {
         merge(&index, begin..begin + 1_500);
-        assert_holds(&index, begin + 1_500);
+        assert_matches_model(&index, begin + 1_500);
     }
     merge(&in_memory, 0..6_000);
-    assert_holds(&in_memory, 6_000);
+    assert_matches_model(&in_memory, 6_000);
     drop(index);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     // After a clean close, the next start has nothing to replay.
-    assert_holds(&open(&path, seals(0, 6_000)), 6_000);
+    assert_matches_model(&open(&path, seals(0, 6_000)), 6_000);
 }
 
 #[test]
-fn what_the_file_lacks_does_not_grow_with_what_there_is() {
-    let folder = TempDir::new().unwrap();
-    let index = open(&folder.path().join("index"), seals(0, u64::MAX));
+fn unwritten_rows_are_bounded() {
+    let dir = TempDir::new().unwrap();
+    let index = open(&dir.path().join("index"), seals(0, u64::MAX));
     for entry in 0..20_000_u64 {
         let row = Row { key: entry.to_be_bytes().to_vec(), value: Some(vec![7]) };
         index.merge([(entry, row)], entry + 1);
@@ -104,9 +106,9 @@ fn what_the_file_lacks_does_not_grow_with_what_there_is() {
 }
 
 #[test]
-fn after_a_kill_it_goes_on_from_what_was_written() {
-    let folder = TempDir::new().unwrap();
-    let (path, killed) = (folder.path().join("index"), folder.path().join("killed"));
+fn replay_resumes_from_the_file_after_a_kill() {
+    let dir = TempDir::new().unwrap();
+    let (path, killed) = (dir.path().join("index"), dir.path().join("killed"));
     let index = open(&path, seals(0, u64::MAX));
     merge(&index, 0..700);
     flush(&index);
@@ -114,15 +116,15 @@ fn after_a_kill_it_goes_on_from_what_was_written() {
     // Copy the file as a killed process would leave it.
     fs::copy(&path, &killed).unwrap();
     let index = open(&killed, seals(0, 900));
-    assert_holds(&index, 700);
+    assert_matches_model(&index, 700);
     merge(&index, 700..900);
-    assert_holds(&index, 900);
+    assert_matches_model(&index, 900);
 }
 
 #[test]
-fn one_that_is_damaged_is_made_anew() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
+fn a_damaged_index_is_rebuilt() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
     let index = open(&path, seals(0, u64::MAX));
     merge(&index, 0..2_000);
     drop(index);
@@ -136,14 +138,14 @@ fn one_that_is_damaged_is_made_anew() {
         let index = open(&path, seals(0, 2_000));
         assert_eq!(index.next(), 0);
         merge(&index, 0..600);
-        assert_holds(&index, 600);
+        assert_matches_model(&index, 600);
     }
 }
 
 #[test]
-fn one_of_another_journal_or_ahead_of_it_is_made_anew() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
+fn an_index_that_does_not_match_the_journal_is_rebuilt() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
     // A restored journal has fewer entries, or different ones if it was extended since.
     for other in [seals(0, 999), seals(1, 2_000), seals(0, 0)] {
         let index = open(&path, seals(0, u64::MAX));
@@ -154,11 +156,11 @@ fn one_of_another_journal_or_ahead_of_it_is_made_anew() {
 }
 
 #[test]
-fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
-    let pace = Pace { rows: 100, every: Duration::from_millis(5) };
-    let index = Index::with_pace(&path, seals(0, u64::MAX), pace).unwrap();
+fn a_rewritten_file_has_all_rows_and_no_removed_data() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
+    let thresholds = FlushThresholds { rows: 100, every: Duration::from_millis(5) };
+    let index = Index::with_thresholds(&path, seals(0, u64::MAX), thresholds).unwrap();
     let secret = |value| [Row { key: b"jane-doe".to_vec(), value }];
     let is_left = || String::from_utf8_lossy(&fs::read(&path).unwrap()).contains("jane-doe");
     merge(&index, 0..3_000);
@@ -168,7 +170,7 @@ fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
     index.change(secret(None));
     index.purge().unwrap();
     let mut entries = 3_000;
-    while index.get(scrub::WANTED).unwrap().is_some() {
+    while index.get(scrub::REQUEST_KEY).unwrap().is_some() {
         merge(&index, entries..entries + 10);
         index.keep();
         entries += 10;
@@ -180,7 +182,7 @@ fn a_file_that_is_written_anew_has_all_rows_and_nothing_of_removed_ones() {
         (index.next(), index.all(0).map(Result::unwrap).collect()),
         (entries, model(entries))
     );
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 /// A small index with branch pages and free pages: as a kill leaves it, and as a clean stop does.
@@ -213,8 +215,8 @@ fn rows(index: &Index) -> io::Result<BTreeMap<Vec<u8>, Kept>> {
 #[test]
 fn a_flipped_bit_never_changes_a_row() {
     // In memory if possible: each round syncs the file several times.
-    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
-    let path = folder.path().join("index");
+    let dir = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+    let path = dir.path().join("index");
     let images = images(&path).map(|image| (used_bytes(&image), image));
     let models = BTreeMap::from([0, 150, ENTRIES].map(|entries| (entries, model(entries))));
     let mut rebuilt = 0;
@@ -234,8 +236,8 @@ fn a_flipped_bit_never_changes_a_row() {
 
 #[test]
 fn a_bit_that_flips_while_the_file_is_open_fails_the_read() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
     let ([_, image], model) = (images(&path), model(ENTRIES));
     let (used, mut found) = (used_bytes(&image), 0);
     for round in 0..100 {
@@ -258,9 +260,9 @@ fn a_bit_that_flips_while_the_file_is_open_fails_the_read() {
 
 #[test]
 fn the_check_reads_a_file_in_any_state_and_leaves_it_alone() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("index");
-    let check = || check_index(folder.path()).unwrap();
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("index");
+    let check = || check_index(dir.path()).unwrap();
     assert_eq!(check(), IndexCheck::Missing);
     for image in images(&path) {
         fs::write(&path, &image).unwrap();

@@ -7,8 +7,8 @@ use cmtp_codec::Receipt;
 use cmtp_codec::journal::Commit;
 use cmtp_spec::JournalMode;
 
-use crate::storage::journal::messages::Note;
-use crate::storage::journal::signer::Signer;
+use crate::storage::journal::messages::PendingRecord;
+use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::wal::{LogFile, Wal};
 
 /// Signs commits and appends them to the WAL. Uses no threads or channels.
@@ -16,7 +16,7 @@ pub(crate) struct Committer<F> {
     pub(crate) wal: Wal<F>,
     pub(crate) next: u64,
     pub(crate) last_time: u64,
-    pub(crate) signer: Signer,
+    pub(crate) signer: CommitSigner,
 }
 
 impl<F: LogFile> Committer<F> {
@@ -24,16 +24,16 @@ impl<F: LogFile> Committer<F> {
     pub(crate) fn prepare(
         &mut self,
         mode: JournalMode,
-        drafts: Vec<Note>,
+        records: Vec<PendingRecord>,
         now: u64,
     ) -> (Commit, Vec<Receipt>) {
         // [JRN-8] Entry times MUST NOT decrease, whatever the clock does.
         self.last_time = self.last_time.max(now);
-        self.signer.sign(mode, self.next, self.last_time, drafts)
+        self.signer.sign(mode, self.next, self.last_time, records)
     }
 
     /// Assigns entry indexes to a commit that the batcher signed ahead.
-    pub(crate) fn place(&mut self, commit: &mut Commit) {
+    pub(crate) fn assign_indexes(&mut self, commit: &mut Commit) {
         self.last_time = self.last_time.max(commit.time);
         commit.first = self.next;
         for (index, record) in (self.next..).zip(&mut commit.pieces) {

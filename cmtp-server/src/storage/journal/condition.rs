@@ -13,7 +13,7 @@ pub(crate) struct Condition {
     /// The reference point for `busy_since`.
     opened: Instant,
     /// Start of the writer's current work, in milliseconds after `opened`, or [`IDLE`].
-    at_work_since: AtomicU64,
+    busy_since: AtomicU64,
 }
 
 impl Default for Condition {
@@ -22,48 +22,49 @@ impl Default for Condition {
             is_full: AtomicBool::default(),
             lacks_descriptors: AtomicBool::default(),
             opened: Instant::now(),
-            at_work_since: AtomicU64::new(IDLE),
+            busy_since: AtomicU64::new(IDLE),
         }
     }
 }
 
 impl Condition {
     /// Marks the writer as busy.
-    pub(super) fn works(&self) {
-        self.at_work_since.store(self.now(), Ordering::Relaxed);
+    pub(super) fn set_busy(&self) {
+        self.busy_since.store(self.now(), Ordering::Relaxed);
     }
 
     /// Marks the writer as idle.
-    pub(super) fn rests(&self) {
-        self.at_work_since.store(IDLE, Ordering::Relaxed);
+    pub(super) fn set_idle(&self) {
+        self.busy_since.store(IDLE, Ordering::Relaxed);
     }
 
     /// Records a shortage. Returns `true` if it is new.
-    pub(super) fn lacks(&self, short: JournalError) -> bool {
-        !self.of(short).swap(true, Ordering::Relaxed)
+    pub(super) fn set_shortage(&self, shortage: JournalError) -> bool {
+        !self.flag(shortage).swap(true, Ordering::Relaxed)
     }
 
     /// Clears a shortage. Returns `true` if it was set.
-    pub(super) fn has(&self, short: JournalError) -> bool {
+    pub(super) fn clear_shortage(&self, shortage: JournalError) -> bool {
         // This runs for every commit, and a load is cheaper than a swap.
-        self.of(short).load(Ordering::Relaxed) && self.of(short).swap(false, Ordering::Relaxed)
+        self.flag(shortage).load(Ordering::Relaxed)
+            && self.flag(shortage).swap(false, Ordering::Relaxed)
     }
 
     /// Returns the current shortage, if any.
     pub(crate) fn shortage(&self) -> Option<JournalError> {
         let shortages = [JournalError::Full, JournalError::NoDescriptor];
-        shortages.into_iter().find(|&it| self.of(it).load(Ordering::Relaxed))
+        shortages.into_iter().find(|&it| self.flag(it).load(Ordering::Relaxed))
     }
 
     /// Returns how long the writer has been blocked on the disk, if that is unusually long.
     pub(crate) fn stall(&self) -> Option<Duration> {
-        let since = self.at_work_since.load(Ordering::Relaxed);
+        let since = self.busy_since.load(Ordering::Relaxed);
         let stall = Duration::from_millis(self.now().checked_sub(since)?);
         (stall >= STALL).then_some(stall)
     }
 
-    const fn of(&self, short: JournalError) -> &AtomicBool {
-        match short {
+    const fn flag(&self, shortage: JournalError) -> &AtomicBool {
+        match shortage {
             JournalError::NoDescriptor => &self.lacks_descriptors,
             _ => &self.is_full,
         }

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::storage::index::{Index, Kept, Row};
 use crate::storage::journal::Journal;
-use crate::storage::journal::messages::Moving;
+use crate::storage::journal::messages::MoveRequest;
 
 impl Journal {
     /// Reads the piece of entry `index`.
@@ -65,18 +65,18 @@ impl Journal {
     /// Finishes the WAL file that holds `entry`, and waits until it has been moved to a segment.
     pub(crate) async fn have_moved(&self, entry: u64) -> Result<(), DestroyError> {
         let (moved, is_moved) = oneshot::channel();
-        self.clerk.have_moved(Moving { entry, moved });
-        match tokio::time::timeout(MOVING, is_moved).await {
+        self.batcher.request_move(MoveRequest { entry, moved });
+        match tokio::time::timeout(MOVE_TIMEOUT, is_moved).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(DestroyError::NotMoved),
         }
     }
 
     /// Calls `visit` for every entry and its index.
-    pub(crate) fn each_entry(&self, mut show: impl FnMut(u64, Entry)) -> io::Result<()> {
+    pub(crate) fn each_entry(&self, mut visit: impl FnMut(u64, Entry)) -> io::Result<()> {
         self.store.each_entry(|index, bytes| {
             if let Some(entry) = Entry::from_bytes(bytes) {
-                show(index, entry);
+                visit(index, entry);
             }
         })
     }
@@ -116,9 +116,9 @@ impl Pending {
 
     /// Returns all pending erasures in the index.
     pub(crate) fn all(index: &Index) -> io::Result<Vec<Self>> {
-        let read = |(key, kept): (Vec<u8>, Kept)| {
+        let read = |(key, stored): (Vec<u8>, Kept)| {
             let noted = u64::from_be_bytes(*key.last_chunk()?);
-            let (is_forgotten, pieces) = kept.value.split_first()?;
+            let (is_forgotten, pieces) = stored.value.split_first()?;
             let pieces = pieces.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
             let degree = if *is_forgotten == 0 { Degree::Redact } else { Degree::Forget };
             Some(Self { noted, pieces, degree })
@@ -144,4 +144,4 @@ pub(crate) enum DestroyError {
 const PENDING: u8 = b'x';
 /// Timeout for a move. A 64 MiB WAL file takes a second or two, but a full disk blocks the move
 /// entirely.
-const MOVING: Duration = Duration::from_secs(15);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -38,9 +38,9 @@ impl Journal {
     /// Locks auditors and backups out of the files until the returned file is dropped. Returns
     /// `None` while one of them is reading.
     pub(crate) fn lock_records(&self) -> io::Result<Option<File>> {
-        let folder = File::open(&self.folder)?;
-        match folder.try_lock() {
-            Ok(()) => Ok(Some(folder)),
+        let dir = File::open(&self.dir)?;
+        match dir.try_lock() {
+            Ok(()) => Ok(Some(dir)),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -50,10 +50,10 @@ impl Journal {
     pub(crate) fn compact(&self, first: u64) -> io::Result<()> {
         let compacted = self.store.compact(first, &self.node).or_else(|error| {
             // [JRN-20] Compaction itself needs free space.
-            let has_room = is_full(&error) && self.reserve.give_room();
-            if has_room { self.store.compact(first, &self.node) } else { Err(error) }
+            let has_space = is_full(&error) && self.reserve.release_space();
+            if has_space { self.store.compact(first, &self.node) } else { Err(error) }
         });
-        self.reserve.look();
+        self.reserve.measure();
         compacted
     }
 }

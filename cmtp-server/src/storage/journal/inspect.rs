@@ -12,7 +12,7 @@ use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, KnownStatements, Message, PublicKey, ReceiptError};
 use cmtp_spec::{EntryFlags, EntryType};
 
-use crate::storage::journal::scan::Walk;
+use crate::storage::journal::scan::JournalWalk;
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
 /// One entry, as reported by [`check_journal`].
@@ -94,33 +94,33 @@ pub struct JournalCheck {
 /// # Errors
 /// [`JournalOpenError`] if a file cannot be read or has lost durable data.
 pub fn check_journal(
-    folder: &Path,
+    dir: &Path,
     node: &PublicKey,
-    mut show: impl FnMut(&JournalEntry),
+    mut visit: impl FnMut(&JournalEntry),
 ) -> Result<JournalCheck, JournalOpenError> {
-    let _held = hold_records(folder);
+    let _held = hold_records(dir);
     let mut check = JournalCheck::default();
-    let (mut seen, mut sealers) = (Seen::default(), Sealers::new(*node));
-    let mut walk = Walk::new(folder, node);
+    let (mut state, mut sealers) = (CheckState::default(), Sealers::new(*node));
+    let mut walk = JournalWalk::new(dir, node);
     let mut log = 0;
     check.report = walk.all(|commit| {
         log = commit.opened_log().unwrap_or(log);
         sealers.take(commit);
         let keys = sealers.at(commit.time);
-        check.commit(commit, &keys, &log_origin(node, log), &mut seen, &mut show);
+        check.commit(commit, &keys, &log_origin(node, log), &mut state, &mut visit);
     })?;
-    check.open = seen.unfinished.len() as u64;
-    let left = check.erasures(seen);
+    check.open = state.unfinished.len() as u64;
+    let left = check.erasures(state);
     if !left.is_empty() {
-        check.pending(left, Walk::new(folder, node))?;
+        check.pending(left, JournalWalk::new(dir, node))?;
     }
     Ok(check)
 }
 
 /// State carried from earlier entries to later ones.
 #[derive(Default)]
-struct Seen {
-    unfinished: BTreeMap<u64, Unfinished>,
+struct CheckState {
+    unfinished: BTreeMap<u64, UnfinishedMessage>,
     /// The last entry and erasure degree of each message whose keys are destroyed, by seal hash F.
     erased: HashMap<Digest, (u64, Degree)>,
     /// The newest erasure note and the highest noted degree of each message, by seal hash F.
@@ -128,7 +128,7 @@ struct Seen {
     expired: Expired,
 }
 
-struct Unfinished {
+struct UnfinishedMessage {
     reader: MessageReader,
     /// The newest of its entries whose keys are destroyed, and the degree of erasure.
     erased: Option<(u64, Degree)>,
@@ -140,8 +140,8 @@ impl JournalCheck {
         commit: &Commit,
         sealers: &[PublicKey],
         log_origin: &str,
-        seen: &mut Seen,
-        show: &mut impl FnMut(&JournalEntry),
+        state: &mut CheckState,
+        visit: &mut impl FnMut(&JournalEntry),
     ) {
         let known = KnownStatements::default();
         for ((index, piece), receipt) in
@@ -149,7 +149,7 @@ impl JournalCheck {
         {
             let (entry, begin) = (piece.entry, piece.begin);
             let mut fault = |what| self.faults.push(JournalFault { index, what });
-            let mut shown = JournalEntry { index, entry, begin, message: None, erased: None };
+            let mut reported = JournalEntry { index, entry, begin, message: None, erased: None };
             let verified = sealers.iter().map(|key| receipt.verify_knowing(key, &entry, &known));
             match verified.reduce(Result::or) {
                 Some(Ok(())) => {}
@@ -157,83 +157,84 @@ impl JournalCheck {
                 None => fault(JournalFaultKind::NoKey),
             }
             if entry.is_of_message() {
-                shown.erased = destroyed(&piece.hidden.keys);
-                let message = match seen.unfinished.remove(&begin) {
+                reported.erased = destroyed(&piece.hidden.keys);
+                let message = match state.unfinished.remove(&begin) {
                     Some(message) => Some(message),
-                    None if begin == index => {
-                        Some(Unfinished { reader: MessageReader::new(Vec::new()), erased: None })
-                    }
+                    None if begin == index => Some(UnfinishedMessage {
+                        reader: MessageReader::new(Vec::new()),
+                        erased: None,
+                    }),
                     None => None,
                 };
                 match message {
                     None => fault(JournalFaultKind::NoBeginning),
                     Some(mut message) => {
-                        let newest = shown.erased.map(|degree| (index, degree));
+                        let newest = reported.erased.map(|degree| (index, degree));
                         message.erased = greater(message.erased, newest);
                         message.reader.sealed_by(sealers.to_vec());
                         match message.reader.push_left(piece, receipt) {
                             Err(error) => fault(error.into()),
                             Ok(()) if entry.ends_message() => {
                                 if piece.hidden == Hidden::EMPTIED {
-                                    seen.expired.emptied(index);
+                                    state.expired.emptied(index);
                                     self.erased += 1;
                                 } else if let Some((_, degree)) = message.erased {
-                                    seen.erased.insert(entry.seal, (index, degree));
+                                    state.erased.insert(entry.seal, (index, degree));
                                 }
-                                shown.message = message.reader.into_message();
-                                self.messages += u64::from(shown.message.is_some());
+                                reported.message = message.reader.into_message();
+                                self.messages += u64::from(reported.message.is_some());
                             }
                             Ok(()) => {
-                                seen.unfinished.insert(begin, message);
+                                state.unfinished.insert(begin, message);
                             }
                         }
                     }
                 }
             } else if let Some(expiry) = Expiry::read(index, piece) {
-                seen.expired.note(expiry);
+                state.expired.note(expiry);
             } else if entry.entry_type == EntryType::CHANGES && !piece.hidden.keys.has_content() {
-                seen.expired.emptied(index);
+                state.expired.emptied(index);
             } else if !is_readable(piece) {
                 fault(JournalFaultKind::Note);
             } else if let Some(degree) = Degree::of(entry.entry_type)
-                && !seen.expired.note_erasure(piece)
+                && !state.expired.note_erasure(piece)
             {
-                let noted = seen.noted.entry(entry.seal).or_insert((index, degree));
+                let noted = state.noted.entry(entry.seal).or_insert((index, degree));
                 *noted = (index, degree.max(noted.1));
             }
-            show(&shown);
+            visit(&reported);
         }
     }
 
     /// [ERA-8] Reports keys that were destroyed without an erasure note. Returns the notes whose
     /// keys still exist.
-    fn erasures(&mut self, mut seen: Seen) -> HashMap<Digest, (u64, Degree)> {
-        let mut destroyed: Vec<u64> = seen.expired.unnoted().collect();
-        for (seal, (index, degree)) in &seen.erased {
-            match seen.noted.get(seal) {
+    fn erasures(&mut self, mut state: CheckState) -> HashMap<Digest, (u64, Degree)> {
+        let mut destroyed: Vec<u64> = state.expired.unnoted().collect();
+        for (seal, (index, degree)) in &state.erased {
+            match state.noted.get(seal) {
                 Some((_, noted)) if noted >= degree => {}
-                _ if seen.expired.is_noted(*index) => {}
+                _ if state.expired.is_noted(*index) => {}
                 _ => destroyed.push(*index),
             }
         }
         // No part of an unfinished message may be erased.
-        let open = seen.unfinished.into_values().filter_map(|message| message.erased);
+        let open = state.unfinished.into_values().filter_map(|message| message.erased);
         destroyed.extend(open.map(|(index, _)| index));
         destroyed.sort_unstable();
         let fault = |index| JournalFault { index, what: JournalFaultKind::Destroyed };
         self.faults.extend(destroyed.into_iter().map(fault));
-        self.erased += seen.erased.len() as u64;
-        seen.noted.retain(|seal, (_, noted)| {
-            seen.erased.get(seal).is_none_or(|(_, done)| *done < *noted)
+        self.erased += state.erased.len() as u64;
+        state.noted.retain(|seal, (_, noted)| {
+            state.erased.get(seal).is_none_or(|(_, done)| *done < *noted)
         });
-        seen.noted
+        state.noted
     }
 
     /// Counts the messages whose erasure is noted but not yet carried out.
     fn pending(
         &mut self,
         mut left: HashMap<Digest, (u64, Degree)>,
-        mut walk: Walk<'_>,
+        mut walk: JournalWalk<'_>,
     ) -> Result<(), JournalOpenError> {
         walk.all(|commit| {
             for piece in &commit.pieces {

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::index::Row;
-use crate::storage::journal::{Acknowledged, JournalError};
+use crate::storage::journal::{JournalError, SubmitResult};
 
 /// A piece to journal, and the channel for its result.
 pub(crate) struct Submission {
@@ -27,27 +27,27 @@ pub(crate) struct Submission {
     pub(crate) needs_index: bool,
     /// Whether it is journalled all-or-nothing with the other atomic submissions of its batch. Each
     /// of them depends on those before it.
-    pub(crate) is_whole: bool,
+    pub(crate) is_atomic: bool,
     /// Index changes to apply once the entry is durable.
     pub(crate) rows: Vec<Row>,
-    pub(crate) reply: oneshot::Sender<Acknowledged>,
+    pub(crate) reply: oneshot::Sender<SubmitResult>,
 }
 
 impl Submission {
     /// Returns an upper bound on its size in the WAL, in bytes.
     pub(crate) fn size(&self) -> usize {
-        COMMIT + Entry::LENGTH + self.hidden.size()
+        COMMIT_OVERHEAD + Entry::LENGTH + self.hidden.size()
     }
 }
 
 /// A group of submissions sent to the writer together.
-pub(crate) struct Batch {
+pub(crate) struct JournalBatch {
     /// A commit that the batcher has already signed. It is written first.
     pub(crate) signed: Option<Commit>,
     pub(crate) submissions: Vec<Submission>,
     /// The channel for the results of `submissions`.
-    pub(crate) settled: Settling,
-    pub(crate) errand: Option<Errand>,
+    pub(crate) completions: CompletionSender,
+    pub(crate) command: Option<WriterCommand>,
     /// [JRN-8] Time at which the batch was sent. Never earlier than that of a previous batch.
     pub(crate) time: u64,
     /// The batcher's counters, including this batch.
@@ -64,16 +64,16 @@ pub(crate) struct Watermark {
 }
 
 /// An action for the writer to take after all earlier submissions.
-pub(crate) enum Errand {
-    Move(Moving),
-    Begin(Begin),
+pub(crate) enum WriterCommand {
+    Move(MoveRequest),
+    ChangeKeys(KeyChange),
 }
 
 /// A switch to other signing keys. The journal records it before the keys sign anything else.
-pub(crate) struct Begin {
+pub(crate) struct KeyChange {
     /// The new keys, or `None` to continue with the current ones.
     pub(crate) keys: Option<Arc<NodeKeys>>,
-    pub(crate) notes: Vec<Note>,
+    pub(crate) notes: Vec<PendingRecord>,
     /// If set, the notes are committed immediately, not with the next commit, and the result is
     /// sent here.
     pub(crate) noted: Option<oneshot::Sender<Result<(), JournalError>>>,
@@ -81,7 +81,7 @@ pub(crate) struct Begin {
 
 /// A record before its commit gives it an index and a time.
 #[derive(Clone)]
-pub(crate) struct Note {
+pub(crate) struct PendingRecord {
     pub(crate) entry: Entry,
     /// Index of the message's first entry, or `None` if this is the first.
     pub(crate) begin: Option<u64>,
@@ -89,26 +89,26 @@ pub(crate) struct Note {
 }
 
 /// A request to move the WAL file that holds `entry` to a segment, and to report completion.
-pub(crate) struct Moving {
+pub(crate) struct MoveRequest {
     pub(crate) entry: u64,
     pub(crate) moved: oneshot::Sender<()>,
 }
 
 /// The result of a submission, and the channel to send it to.
-pub(crate) struct Settled {
-    pub(crate) reply: oneshot::Sender<Acknowledged>,
-    pub(crate) result: Acknowledged,
+pub(crate) struct Completion {
+    pub(crate) reply: oneshot::Sender<SubmitResult>,
+    pub(crate) result: SubmitResult,
 }
 
-impl Settled {
-    pub(crate) fn tell(self) {
+impl Completion {
+    pub(crate) fn send(self) {
         // If the submitter is gone, the entry is still in the journal.
         let _gone = self.reply.send(self.result);
     }
 }
 
 /// The channel for the results of a batch.
-pub(crate) type Settling = UnboundedSender<Vec<Settled>>;
+pub(crate) type CompletionSender = UnboundedSender<Vec<Completion>>;
 
 /// Upper bound on the bytes that a one-entry commit needs besides its entry, keys and content.
-const COMMIT: usize = 256;
+const COMMIT_OVERHEAD: usize = 256;

@@ -12,7 +12,7 @@ use cmtp_codec::journal::Commit;
 
 /// The offsets of a file's commits, and the metadata needed before they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Places {
+pub(crate) struct CommitOffsets {
     /// First entry index and byte offset of each commit, in ascending order.
     pub(crate) commits: Vec<(u64, u64)>,
     /// First entry index of each commit that opened a transparency log, and that log's number.
@@ -25,18 +25,18 @@ pub(crate) struct Places {
 
 /// The segment metadata needed at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outline {
+pub(crate) struct SegmentSummary {
     /// The number of commits.
     pub(crate) commits: u64,
-    /// See [`Places::opened`].
+    /// See [`CommitOffsets::opened`].
     pub(crate) opened: Vec<(u64, u32)>,
-    /// See [`Places::next`].
+    /// See [`CommitOffsets::next`].
     pub(crate) next: u64,
-    /// See [`Places::time`].
+    /// See [`CommitOffsets::time`].
     pub(crate) time: u64,
 }
 
-impl Outline {
+impl SegmentSummary {
     /// Reads the summary from the header of an offsets file.
     ///
     /// Returns `None` if the header does not match the records file's `size` and the segment's
@@ -70,16 +70,16 @@ fn words<const N: usize>(file: &File, at: u64) -> io::Result<[u64; N]> {
     Ok(bytes.map(u64::from_be_bytes))
 }
 
-impl Places {
+impl CommitOffsets {
     /// Returns the byte offset of the commit that holds entry `index`, if any.
     pub(crate) fn find(&self, index: u64) -> Option<u64> {
-        let behind = self.commits.partition_point(|(first, _)| *first <= index);
-        self.commits[..behind].last().map(|(_, at)| *at)
+        let after = self.commits.partition_point(|(first, _)| *first <= index);
+        self.commits[..after].last().map(|(_, at)| *at)
     }
 
-    pub(crate) fn outline(self) -> Outline {
+    pub(crate) fn summary(self) -> SegmentSummary {
         let Self { commits, opened, next, time } = self;
-        Outline { commits: commits.len() as u64, opened, next, time }
+        SegmentSummary { commits: commits.len() as u64, opened, next, time }
     }
 
     /// Adds the next commit, which starts at byte `at`.

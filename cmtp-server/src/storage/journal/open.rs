@@ -9,13 +9,13 @@ use cmtp_codec::log::log_origin;
 use tokio::sync::watch;
 
 use crate::node_keys::NodeKeys;
-use crate::storage::journal::batcher::{self, Clerk};
+use crate::storage::journal::batcher::{self, Batcher};
 use crate::storage::journal::committer::Committer;
 use crate::storage::journal::condition::Condition;
-use crate::storage::journal::mover::{Chore, Mover};
-use crate::storage::journal::recovery::Found;
+use crate::storage::journal::mover::{Mover, MoverTask};
+use crate::storage::journal::recovery::FoundJournal;
 use crate::storage::journal::reserve::Reserve;
-use crate::storage::journal::signer::Signer;
+use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
 use crate::storage::journal::{Journal, JournalConfig};
 
@@ -29,10 +29,10 @@ impl Journal {
     pub(crate) fn open(
         config: &JournalConfig,
         keys: Arc<NodeKeys>,
-        show: impl FnMut(&cmtp_codec::journal::Commit),
+        visit: impl FnMut(&cmtp_codec::journal::Commit),
     ) -> Result<(Self, super::JournalReport), JournalOpenError> {
-        let found = Found::look(&config.folder, config.segment_bytes, &keys.public())?;
-        found.read(0, show)?;
+        let found = FoundJournal::look(&config.folder, config.segment_bytes, &keys.public())?;
+        found.read(0, visit)?;
         let report = found.report.clone();
         Ok((Self::start(config, keys, found)?, report))
     }
@@ -44,37 +44,37 @@ impl Journal {
     pub(crate) fn start(
         config: &JournalConfig,
         keys: Arc<NodeKeys>,
-        found: Found,
+        found: FoundJournal,
     ) -> Result<Self, JournalOpenError> {
-        let Found { lock, store, moved, full, first, wal, report, .. } = found;
+        let FoundJournal { lock, store, moved, full, first, wal, report, .. } = found;
         for path in moved {
             fs::remove_file(&path).map_err(|source| JournalOpenError::Io { path, source })?;
         }
         let (next, last_time) = (report.entries, store.last_time());
-        let (folder, node) = (&config.folder, keys.public());
-        let reserve = Reserve::new(folder.clone(), config.segment_bytes);
-        reserve.keep();
-        reserve.look();
+        let (dir, node) = (&config.folder, keys.public());
+        let reserve = Reserve::new(dir.clone(), config.segment_bytes);
+        reserve.replenish();
+        reserve.measure();
         let spare = Arc::new(Mutex::new(None));
         let mover = Mover {
-            folder: folder.clone(),
+            dir: dir.clone(),
             node,
             store: Arc::clone(&store),
             segment_bytes: config.segment_bytes,
             spare: Arc::clone(&spare),
             reserve: reserve.clone(),
         };
-        let kept = reserve.clone();
+        let journal_reserve = reserve.clone();
         let (mover, moving) = mover.start();
         for first in full {
             // The mover runs as long as its sender exists.
-            let _running = mover.send(Chore::Move(first));
+            let _running = mover.send(MoverTask::Move(first));
         }
         let committer = Committer {
             wal,
             next,
             last_time,
-            signer: Signer {
+            signer: CommitSigner {
                 log_origin: log_origin(&node, store.log_of(u64::MAX)),
                 merge_delay: config.merge_delay,
                 keys: Arc::clone(&keys),
@@ -85,48 +85,48 @@ impl Journal {
         let (durable, is_durable) = watch::channel(next);
         let condition = Arc::new(Condition::default());
         let (sender, batches) = mpsc::channel();
-        let (settled, results) = tokio::sync::mpsc::unbounded_channel();
-        let clerk = Arc::new(Clerk::new(sender, settled, last_time));
-        tokio::spawn(batcher::tell(results));
+        let (completions, results) = tokio::sync::mpsc::unbounded_channel();
+        let batcher = Arc::new(Batcher::new(sender, completions, last_time));
+        tokio::spawn(batcher::deliver(results));
         tokio::spawn({
-            let clerk = Arc::clone(&clerk);
-            async move { clerk.run().await }
+            let batcher = Arc::clone(&batcher);
+            async move { batcher.run().await }
         });
         let writer = Writer {
             committer,
-            folder: folder.clone(),
+            dir: dir.clone(),
             segment_bytes: config.segment_bytes,
-            log_first: first,
+            wal_first: first,
             signing: Arc::clone(&signing),
             notes: Vec::new(),
             store: Arc::clone(&store),
             index: Arc::clone(&config.index),
             learn: config.learn,
             mover,
-            asked_spare: false,
+            spare_requested: false,
             spare,
             reserve,
             failed,
             durable,
-            refused: 0,
+            rejected_bytes: 0,
             condition: Arc::clone(&condition),
             metrics: config.metrics.clone(),
-            clerk: Arc::clone(&clerk),
+            batcher: Arc::clone(&batcher),
             time: last_time,
         };
         let writing = thread::spawn(move || writer.run(&batches));
         Ok(Self {
-            clerk,
+            batcher,
             threads: Mutex::new(vec![writing, moving]),
             store,
             failed: has_failed,
             index_damage: config.index.damage().clone(),
             durable: is_durable,
             condition,
-            reserve: kept,
+            reserve: journal_reserve,
             node,
             signing,
-            folder: config.folder.clone(),
+            dir: config.folder.clone(),
             lock: Mutex::new(Some(lock)),
         })
     }

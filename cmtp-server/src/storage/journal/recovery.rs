@@ -15,18 +15,18 @@ use rustix::fs::FallocateFlags;
 use crate::storage::index::Seals;
 use crate::storage::journal::lock::lock;
 use crate::storage::journal::reserve::{is_full, is_reserve};
-use crate::storage::journal::scan::{Place, expect, files, read_log};
+use crate::storage::journal::scan::{FileKind, check_contiguous, files, read_wal};
 use crate::storage::journal::segment::{ENTRIES, Segment};
-use crate::storage::journal::store::Store;
+use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
 /// A locked journal after crash recovery, before its writer has started.
-pub(crate) struct Found {
-    folder: PathBuf,
+pub(crate) struct FoundJournal {
+    dir: PathBuf,
     pub(super) lock: File,
     pub(super) report: JournalReport,
-    pub(super) store: Arc<Store>,
+    pub(super) store: Arc<JournalStore>,
     /// WAL files that were moved but not yet removed when the node crashed.
     pub(super) moved: Vec<PathBuf>,
     /// First entry index of each WAL file that still has to be moved.
@@ -36,61 +36,61 @@ pub(crate) struct Found {
     pub(super) wal: Wal<File>,
 }
 
-impl Found {
+impl FoundJournal {
     /// Locks and recovers the journal, and locates its commits. Creates a WAL file if there is
     /// none. Does not read the records of segments.
     pub(crate) fn look(
-        folder: &Path,
+        dir: &Path,
         segment_bytes: u64,
         node: &PublicKey,
     ) -> Result<Self, JournalOpenError> {
-        let lock = lock(folder)?;
-        remove_unfinished(folder)?;
-        let (store, mut report) = (Arc::new(Store::default()), JournalReport::default());
-        let (mut logs, mut moved) = (Vec::new(), Vec::new());
-        for (first, place) in files(folder)? {
-            let path = wal::path(folder, first, WAL);
+        let lock = lock(dir)?;
+        remove_unfinished(dir)?;
+        let (store, mut report) = (Arc::new(JournalStore::default()), JournalReport::default());
+        let (mut wal_files, mut moved) = (Vec::new(), Vec::new());
+        for (first, kind) in files(dir)? {
+            let path = wal::path(dir, first, WAL);
             let io = |source| JournalOpenError::Io { path: path.clone(), source };
-            if let Place::Moved { log_is_left } = place {
-                expect(folder, first, ENTRIES, report.entries)?;
-                let entries = wal::path(folder, first, ENTRIES);
+            if let FileKind::Segment { wal_remains } = kind {
+                check_contiguous(dir, first, ENTRIES, report.entries)?;
+                let entries = wal::path(dir, first, ENTRIES);
                 let io = |source| JournalOpenError::Io { path: entries.clone(), source };
-                let segment = Segment::open(folder, node, first).map_err(io)?;
-                let outline = segment.outline().map_err(io)?;
-                report.entries = report.entries.max(outline.next);
-                report.commits += outline.commits;
-                store.add_segment(first, segment, outline);
-                moved.extend(log_is_left.then_some(path));
+                let segment = Segment::open(dir, node, first).map_err(io)?;
+                let summary = segment.summary().map_err(io)?;
+                report.entries = report.entries.max(summary.next);
+                report.commits += summary.commits;
+                store.add_segment(first, segment, summary);
+                moved.extend(wal_remains.then_some(path));
                 continue;
             }
-            expect(folder, first, WAL, report.entries)?;
-            let scanned = read_log(folder, node, first)?;
+            check_contiguous(dir, first, WAL, report.entries)?;
+            let scanned = read_wal(dir, node, first)?;
             let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io)?;
-            let size = cut(&file, &scanned).map_err(io)?;
+            let size = discard_torn_tail(&file, &scanned).map_err(io)?;
             for (commit, _) in &scanned.commits {
                 store.log_opened(commit);
                 report.entries += commit.pieces.len() as u64;
             }
             report.commits += scanned.commits.len() as u64;
             report.torn |= scanned.torn;
-            let places = scanned.commits.iter().map(|(commit, at)| (commit.first, *at)).collect();
-            store.add_log(first, file.try_clone().map_err(io)?, places);
-            logs.push((first, Wal::new(file, scanned.end, size)));
+            let offsets = scanned.commits.iter().map(|(commit, at)| (commit.first, *at)).collect();
+            store.add_wal(first, file.try_clone().map_err(io)?, offsets);
+            wal_files.push((first, Wal::new(file, scanned.end, size)));
         }
-        let (first, wal) = match logs.pop() {
+        let (first, wal) = match wal_files.pop() {
             Some(log) => log,
             None => {
                 let (first, size) = (report.entries, segment_bytes);
-                let path = wal::path(folder, first, WAL);
+                let path = wal::path(dir, first, WAL);
                 let io = |source| JournalOpenError::Io { path: path.clone(), source };
                 let file = wal::create(&path, node, first, size).map_err(io)?;
-                store.add_log(first, file.try_clone().map_err(io)?, Vec::new());
+                store.add_wal(first, file.try_clone().map_err(io)?, Vec::new());
                 (first, Wal::new(file, HEADER as u64, size))
             }
         };
-        let full = logs.into_iter().map(|(first, _)| first).collect();
+        let full = wal_files.into_iter().map(|(first, _)| first).collect();
         store.synced(report.entries);
-        Ok(Self { folder: folder.to_owned(), lock, report, store, moved, full, first, wal })
+        Ok(Self { dir: dir.to_owned(), lock, report, store, moved, full, first, wal })
     }
 
     /// Returns a summary of the journal.
@@ -101,9 +101,9 @@ impl Found {
     /// Returns a lookup of each entry's seal hash F, for opening the index before the journal is
     /// replayed.
     pub(crate) fn seals(&self) -> Box<Seals> {
-        let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
+        let (store, dir) = (Arc::clone(&self.store), self.dir.clone());
         Box::new(move |entry| {
-            store.sync(&folder, entry)?;
+            store.sync(&dir, entry)?;
             store.seal(entry)
         })
     }
@@ -118,21 +118,21 @@ impl Found {
     pub(crate) fn read(
         &self,
         from: u64,
-        mut show: impl FnMut(&Commit),
+        mut visit: impl FnMut(&Commit),
     ) -> Result<(), JournalOpenError> {
         if from >= self.report.entries {
             return Ok(());
         }
-        let mut said = Instant::now();
+        let mut reported = Instant::now();
         for first in self.store.files_from(from) {
             let extension = if self.store.segment(first).is_some() { ENTRIES } else { WAL };
-            let path = wal::path(&self.folder, first, extension);
+            let path = wal::path(&self.dir, first, extension);
             let io = |source| JournalOpenError::Io { path: path.clone(), source };
             for commit in self.store.commits_of(first, from).map_err(io)? {
                 let commit = commit.map_err(io)?;
-                show(&commit);
-                if said.elapsed() >= SAY {
-                    said = Instant::now();
+                visit(&commit);
+                if reported.elapsed() >= PROGRESS_INTERVAL {
+                    reported = Instant::now();
                     let (read, entries) = (commit.first, self.report.entries);
                     tracing::info!(read, entries, "replaying the journal");
                 }
@@ -144,7 +144,7 @@ impl Found {
 
 /// Zeroes everything after the last complete commit, so that it is never mistaken for a commit.
 /// Returns the file's size.
-fn cut(file: &File, scanned: &Scanned) -> io::Result<u64> {
+fn discard_torn_tail(file: &File, scanned: &Scanned) -> io::Result<u64> {
     let size = file.metadata()?.len();
     if !fill_holes(file, scanned.end, size)? {
         // The disk is full. Shrink the file to its contents; the writer grows it later.
@@ -168,8 +168,8 @@ fn cut(file: &File, scanned: &Scanned) -> io::Result<u64> {
 /// Reallocates the space that a sparse copy lost: a copy has holes where the node never wrote.
 /// Returns `false` if the disk is full.
 fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
-    let room = file.metadata()?.blocks().saturating_mul(512);
-    if room >= size || end >= size {
+    let allocated = file.metadata()?.blocks().saturating_mul(512);
+    if allocated >= size || end >= size {
         return Ok(true);
     }
     let filled = rustix::fs::fallocate(file, FallocateFlags::empty(), end, size - end);
@@ -178,9 +178,9 @@ fn fill_holes(file: &File, end: u64, size: u64) -> io::Result<bool> {
     Ok(!filled.is_err_and(|error| is_full(&error.into())))
 }
 
-fn remove_unfinished(folder: &Path) -> Result<(), JournalOpenError> {
-    let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
-    for entry in fs::read_dir(folder).map_err(io)? {
+fn remove_unfinished(dir: &Path) -> Result<(), JournalOpenError> {
+    let io = |source| JournalOpenError::Io { path: dir.to_owned(), source };
+    for entry in fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
         let extension = path.extension().and_then(|extension| extension.to_str());
         let is_reserve = path.file_name().is_some_and(is_reserve);
@@ -192,4 +192,4 @@ fn remove_unfinished(folder: &Path) -> Result<(), JournalOpenError> {
 }
 
 /// Interval between progress messages during replay.
-const SAY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

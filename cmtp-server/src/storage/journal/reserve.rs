@@ -16,7 +16,7 @@ use crate::storage::journal::wal::{self, Spare, UNFINISHED};
 /// moving a WAL file whose keys must be destroyed. Both are recreated as soon as there is space.
 #[derive(Clone, Debug)]
 pub(crate) struct Reserve {
-    folder: PathBuf,
+    dir: PathBuf,
     segment_bytes: u64,
     /// Free bytes outside the reserve, as last measured.
     free: Arc<AtomicU64>,
@@ -30,8 +30,8 @@ pub(crate) struct Disk {
 }
 
 impl Reserve {
-    pub(crate) fn new(folder: PathBuf, segment_bytes: u64) -> Self {
-        Self { folder, segment_bytes, free: Arc::default() }
+    pub(crate) fn new(dir: PathBuf, segment_bytes: u64) -> Self {
+        Self { dir, segment_bytes, free: Arc::default() }
     }
 
     /// Returns the shared count of free bytes outside the reserve, as last measured.
@@ -40,7 +40,7 @@ impl Reserve {
     }
 
     /// Measures the free space.
-    pub(crate) fn look(&self) {
+    pub(crate) fn measure(&self) {
         if let Some(Disk { free, .. }) = self.disk() {
             self.free.store(free, Ordering::Relaxed);
         }
@@ -48,61 +48,61 @@ impl Reserve {
 
     /// Returns the disk's current usage, or `None` if the system does not report it.
     pub(crate) fn disk(&self) -> Option<Disk> {
-        let disk = rustix::fs::statvfs(&self.folder).ok()?;
+        let disk = rustix::fs::statvfs(&self.dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Disk { free: bytes(disk.f_bavail), size: bytes(disk.f_blocks) })
     }
 
     /// Recreates missing reserve files, as far as the disk has space.
-    pub(crate) fn keep(&self) {
+    pub(crate) fn replenish(&self) {
         // An existing file may be about to become the WAL, so leave it alone whatever its size.
-        if !self.has(LOG, 0) {
-            self.set_aside(LOG, (self.segment_bytes / LOG_SHARE).min(LOG_BYTES));
+        if !self.has(WAL_FILE, 0) {
+            self.preallocate(WAL_FILE, (self.segment_bytes / WAL_SHARE).min(WAL_BYTES_MAX));
         }
         // Fall back to smaller sizes: most WAL files that need moving are not full.
         for part in [1, 2, 4] {
-            let size = self.segment_bytes / part + BESIDE;
-            if self.has(ROOM, size) || self.set_aside(ROOM, size) {
+            let size = self.segment_bytes / part + MOVE_OVERHEAD;
+            if self.has(SPACE_FILE, size) || self.preallocate(SPACE_FILE, size) {
                 break;
             }
         }
     }
 
     fn has(&self, name: &str, size: u64) -> bool {
-        fs::metadata(self.folder.join(name)).is_ok_and(|file| file.len() >= size)
+        fs::metadata(self.dir.join(name)).is_ok_and(|file| file.len() >= size)
     }
 
     /// Preallocates a file of `size` bytes. Returns whether that succeeded.
-    fn set_aside(&self, name: &str, size: u64) -> bool {
-        let unfinished = self.folder.join("reserve").with_extension(UNFINISHED);
+    fn preallocate(&self, name: &str, size: u64) -> bool {
+        let unfinished = self.dir.join("reserve").with_extension(UNFINISHED);
         let mut options = OpenOptions::new();
-        let made = wal::private(options.create(true).truncate(true).write(true))
+        let created = wal::private(options.create(true).truncate(true).write(true))
             .open(&unfinished)
             .and_then(|file| wal::allocate(&file, 0..size).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&unfinished, self.folder.join(name)))
-            .and_then(|()| wal::sync_folder(&unfinished));
-        if let Err(error) = &made {
+            .and_then(|()| fs::rename(&unfinished, self.dir.join(name)))
+            .and_then(|()| wal::sync_dir(&unfinished));
+        if let Err(error) = &created {
             tracing::debug!(%error, name, size, "cannot reserve disk space");
             // An incomplete file only wastes scarce space.
             let _gone = fs::remove_file(&unfinished);
         }
-        made.is_ok()
+        created.is_ok()
     }
 
     /// Opens the file that is reserved as the next WAL file.
-    pub(crate) fn log(&self) -> io::Result<Spare> {
-        Spare::open(self.folder.join(LOG))
+    pub(crate) fn open_wal(&self) -> io::Result<Spare> {
+        Spare::open(self.dir.join(WAL_FILE))
     }
 
     /// Frees the space reserved for moving a WAL file. Returns whether any was reserved.
-    pub(crate) fn give_room(&self) -> bool {
-        fs::remove_file(self.folder.join(ROOM)).is_ok()
+    pub(crate) fn release_space(&self) -> bool {
+        fs::remove_file(self.dir.join(SPACE_FILE)).is_ok()
     }
 }
 
 /// Returns whether a file in the journal's directory belongs to the reserve.
 pub(crate) fn is_reserve(name: &OsStr) -> bool {
-    name == LOG || name == ROOM
+    name == WAL_FILE || name == SPACE_FILE
 }
 
 /// Returns whether an error means that the disk or the disk quota is full.
@@ -111,12 +111,12 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Names of the reserve files. Older releases remove files with this extension at startup.
-const LOG: &str = "reserve-log.unfinished";
-const ROOM: &str = "reserve-room.unfinished";
+const WAL_FILE: &str = "reserve-log.unfinished";
+const SPACE_FILE: &str = "reserve-room.unfinished";
 /// Extra bytes needed to move a WAL file: the last blocks of three files, and concurrent writes by
 /// others.
-const BESIDE: u64 = 256 << 10;
+const MOVE_OVERHEAD: u64 = 256 << 10;
 /// The reserved WAL file is 1/`WAL_SHARE` of the normal size, up to `WAL_BYTES_MAX`: enough for a
 /// thousand revocations and their responses.
-const LOG_SHARE: u64 = 4;
-const LOG_BYTES: u64 = 4 << 20;
+const WAL_SHARE: u64 = 4;
+const WAL_BYTES_MAX: u64 = 4 << 20;

@@ -26,33 +26,33 @@ pub struct JournalReport {
 }
 
 /// A read-only pass over a journal's commits, in order.
-pub(crate) struct Walk<'a> {
-    folder: &'a Path,
+pub(crate) struct JournalWalk<'a> {
+    dir: &'a Path,
     node: &'a PublicKey,
     next: u64,
     report: JournalReport,
 }
 
-impl<'a> Walk<'a> {
-    pub(crate) const fn new(folder: &'a Path, node: &'a PublicKey) -> Self {
+impl<'a> JournalWalk<'a> {
+    pub(crate) const fn new(dir: &'a Path, node: &'a PublicKey) -> Self {
         let report = JournalReport { entries: 0, commits: 0, torn: false };
-        Self { folder, node, next: 0, report }
+        Self { dir, node, next: 0, report }
     }
 
     /// Calls `visit` for every commit.
     pub(crate) fn all(
         &mut self,
-        mut show: impl FnMut(&Commit),
+        mut visit: impl FnMut(&Commit),
     ) -> Result<JournalReport, JournalOpenError> {
-        for (first, place) in files(self.folder)? {
-            match place {
-                Place::Moved { .. } => self.segment(first, &mut show)?,
-                Place::Log => match self.log(first, &mut show) {
+        for (first, kind) in files(self.dir)? {
+            match kind {
+                FileKind::Segment { .. } => self.segment(first, &mut visit)?,
+                FileKind::Wal => match self.log(first, &mut visit) {
                     // A running node has moved the file since it was listed.
                     Err(JournalOpenError::Io { source, .. })
                         if source.kind() == io::ErrorKind::NotFound =>
                     {
-                        self.segment(first, &mut show)?;
+                        self.segment(first, &mut visit)?;
                     }
                     read => read?,
                 },
@@ -64,58 +64,59 @@ impl<'a> Walk<'a> {
     fn segment(
         &mut self,
         first: u64,
-        show: &mut impl FnMut(&Commit),
+        visit: &mut impl FnMut(&Commit),
     ) -> Result<(), JournalOpenError> {
-        expect(self.folder, first, ENTRIES, self.next)?;
-        let path = wal::path(self.folder, first, ENTRIES);
-        open_segment(self.folder, self.node, first, |commit| self.take(commit, show))
+        check_contiguous(self.dir, first, ENTRIES, self.next)?;
+        let path = wal::path(self.dir, first, ENTRIES);
+        open_segment(self.dir, self.node, first, |commit| self.take(commit, visit))
             .map(drop)
             .map_err(|source| JournalOpenError::Io { path, source })
     }
 
-    fn log(&mut self, first: u64, show: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
-        expect(self.folder, first, WAL, self.next)?;
-        let scanned = read_log(self.folder, self.node, first)?;
-        scanned.commits.iter().for_each(|(commit, _)| self.take(commit, show));
+    fn log(&mut self, first: u64, visit: &mut impl FnMut(&Commit)) -> Result<(), JournalOpenError> {
+        check_contiguous(self.dir, first, WAL, self.next)?;
+        let scanned = read_wal(self.dir, self.node, first)?;
+        scanned.commits.iter().for_each(|(commit, _)| self.take(commit, visit));
         self.report.torn |= scanned.torn;
         Ok(())
     }
 
-    fn take(&mut self, commit: &Commit, show: &mut impl FnMut(&Commit)) {
+    fn take(&mut self, commit: &Commit, visit: &mut impl FnMut(&Commit)) {
         self.next = commit.first + commit.pieces.len() as u64;
         self.report.entries = self.next;
         self.report.commits += 1;
-        show(commit);
+        visit(commit);
     }
 }
 
 /// The form in which a range of entries is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
-    Log,
-    Moved { log_is_left: bool },
+pub(super) enum FileKind {
+    Wal,
+    Segment { wal_remains: bool },
 }
 
 /// Lists the journal's files by the index of their first entry.
-pub(super) fn files(folder: &Path) -> Result<BTreeMap<u64, Place>, JournalOpenError> {
-    let io = |source| JournalOpenError::Io { path: folder.to_owned(), source };
-    let (mut logs, mut moved) = (Vec::new(), Vec::new());
-    for entry in fs::read_dir(folder).map_err(io)? {
+pub(super) fn files(dir: &Path) -> Result<BTreeMap<u64, FileKind>, JournalOpenError> {
+    let io = |source| JournalOpenError::Io { path: dir.to_owned(), source };
+    let (mut wal_files, mut moved) = (Vec::new(), Vec::new());
+    for entry in fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
-        logs.extend(wal::first_of(&path, WAL));
+        wal_files.extend(wal::first_of(&path, WAL));
         moved.extend(wal::first_of(&path, ENTRIES));
     }
-    let mut files: BTreeMap<_, _> = logs.into_iter().map(|first| (first, Place::Log)).collect();
+    let mut files: BTreeMap<_, _> =
+        wal_files.into_iter().map(|first| (first, FileKind::Wal)).collect();
     for first in moved {
-        let log_is_left = files.contains_key(&first);
-        files.insert(first, Place::Moved { log_is_left });
+        let wal_remains = files.contains_key(&first);
+        files.insert(first, FileKind::Segment { wal_remains });
     }
     Ok(files)
 }
 
 /// Checks that a file starts at entry `next`. Otherwise, entries are missing before it.
-pub(super) fn expect(
-    folder: &Path,
+pub(super) fn check_contiguous(
+    dir: &Path,
     first: u64,
     extension: &str,
     next: u64,
@@ -123,15 +124,15 @@ pub(super) fn expect(
     if first == next {
         return Ok(());
     }
-    Err(JournalOpenError::Missing { path: wal::path(folder, first, extension), next })
+    Err(JournalOpenError::Missing { path: wal::path(dir, first, extension), next })
 }
 
-pub(super) fn read_log(
-    folder: &Path,
+pub(super) fn read_wal(
+    dir: &Path,
     node: &PublicKey,
     first: u64,
 ) -> Result<Scanned, JournalOpenError> {
-    let path = wal::path(folder, first, WAL);
+    let path = wal::path(dir, first, WAL);
     let io = |source| JournalOpenError::Io { path: path.clone(), source };
     let read = || {
         let bytes = fs::read(&path).map_err(io)?.into();

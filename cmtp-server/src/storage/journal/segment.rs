@@ -11,7 +11,7 @@ use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::EntryType;
 
 use crate::storage::journal::body::read_body;
-use crate::storage::journal::offsets::{self, Outline, Places};
+use crate::storage::journal::offsets::{self, CommitOffsets, SegmentSummary};
 use crate::storage::journal::store::EntryBytes;
 use crate::storage::journal::wal;
 
@@ -21,14 +21,14 @@ use crate::storage::journal::wal;
 /// The entries file gets its final name last, so if it exists, all three files are complete.
 /// Repeating the call is harmless.
 pub(crate) fn write(
-    folder: &Path,
+    dir: &Path,
     node: &PublicKey,
     first: u64,
     commits: impl Iterator<Item = io::Result<Commit>>,
-) -> io::Result<Places> {
-    let mut records = Records::create(folder, node, first)?;
-    let mut keys = Part::create(folder, first, KEYS)?;
-    let mut entries = Part::create(folder, first, ENTRIES)?;
+) -> io::Result<CommitOffsets> {
+    let mut records = RecordsWriter::create(dir, node, first)?;
+    let mut keys = TempFile::create(dir, first, KEYS)?;
+    let mut entries = TempFile::create(dir, first, ENTRIES)?;
     for commit in commits {
         let commit = commit?;
         records.push(&commit)?;
@@ -37,17 +37,17 @@ pub(crate) fn write(
             entries.out.write_all(&piece.entry.to_bytes())?;
         }
     }
-    let places = records.finish()?;
+    let offsets = records.finish()?;
     keys.finish()?;
     entries.finish()?;
-    Ok(places)
+    Ok(offsets)
 }
 
 /// A records file that is being written.
-pub(crate) struct Records {
+pub(crate) struct RecordsWriter {
     segment: Segment,
-    part: Part,
-    places: Places,
+    part: TempFile,
+    offsets: CommitOffsets,
     /// Bytes written so far. The first `synced` of them are durable.
     size: u64,
     synced: u64,
@@ -56,15 +56,15 @@ pub(crate) struct Records {
     record: Vec<u8>,
 }
 
-impl Records {
-    fn create(folder: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
-        let mut part = Part::create(folder, first, RECORDS)?;
+impl RecordsWriter {
+    fn create(dir: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
+        let mut part = TempFile::create(dir, first, RECORDS)?;
         part.out.write_all(&header(node, first))?;
-        let (segment, places) = (Segment { folder: folder.to_owned(), first }, Places::default());
+        let (segment, offsets) = (Segment { dir: dir.to_owned(), first }, CommitOffsets::default());
         Ok(Self {
             segment,
             part,
-            places,
+            offsets,
             size: HEADER as u64,
             synced: 0,
             has_write: false,
@@ -74,11 +74,11 @@ impl Records {
 
     fn push(&mut self, commit: &Commit) -> io::Result<()> {
         commit.encode_record(&mut self.record);
-        self.places.push(commit, self.size);
+        self.offsets.push(commit, self.size);
         self.size += self.record.len() as u64;
         self.part.out.write_all(&self.record)?;
         self.has_write |= commit.pieces.iter().any(|it| it.entry.entry_type == EntryType::OUTCOME);
-        if self.size - self.synced >= wal::TRICKLE {
+        if self.size - self.synced >= wal::BACKGROUND_SYNC_BYTES {
             // Sync in small steps, because the WAL's own syncs wait for all of the disk's queued
             // work.
             self.part.out.flush()?;
@@ -94,30 +94,30 @@ impl Records {
     }
 
     /// Gives the file its final name, and returns the offsets of its commits.
-    pub(crate) fn finish(self) -> io::Result<Places> {
+    pub(crate) fn finish(self) -> io::Result<CommitOffsets> {
         self.part.finish()?;
-        write_places(&self.segment.folder, self.segment.first, &self.places, self.size)?;
-        Ok(self.places)
+        write_offsets(&self.segment.dir, self.segment.first, &self.offsets, self.size)?;
+        Ok(self.offsets)
     }
 }
 
-fn write_places(folder: &Path, first: u64, places: &Places, size: u64) -> io::Result<()> {
-    let mut part = Part::create(folder, first, PLACES)?;
-    part.out.write_all(&places.encode(size))?;
+fn write_offsets(dir: &Path, first: u64, offsets: &CommitOffsets, size: u64) -> io::Result<()> {
+    let mut part = TempFile::create(dir, first, OFFSETS)?;
+    part.out.write_all(&offsets.encode(size))?;
     part.finish()
 }
 
 /// A segment file under a temporary name. It is removed if dropped before it is finished.
-struct Part {
+struct TempFile {
     path: PathBuf,
     unfinished: PathBuf,
     out: io::BufWriter<File>,
     is_finished: bool,
 }
 
-impl Part {
-    fn create(folder: &Path, first: u64, extension: &str) -> io::Result<Self> {
-        let path = wal::path(folder, first, extension);
+impl TempFile {
+    fn create(dir: &Path, first: u64, extension: &str) -> io::Result<Self> {
+        let path = wal::path(dir, first, extension);
         // Not plain `.unfinished`: the WAL's temporary file has that extension and may exist at the
         // same time.
         let unfinished = path.with_extension(format!("{extension}-{}", wal::UNFINISHED));
@@ -133,11 +133,11 @@ impl Part {
         self.out.get_ref().sync_all()?;
         fs::rename(&self.unfinished, &self.path)?;
         self.is_finished = true;
-        wal::sync_folder(&self.path)
+        wal::sync_dir(&self.path)
     }
 }
 
-impl Drop for Part {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if !self.is_finished {
             // An incomplete file only wastes space, which may be scarce.
@@ -150,14 +150,14 @@ impl Drop for Part {
 /// more files than a process may hold open.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
-    folder: PathBuf,
+    dir: PathBuf,
     first: u64,
 }
 
 impl Segment {
     /// Opens the segment that starts at entry `first`.
-    pub(crate) fn open(folder: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
-        let segment = Self { folder: folder.to_owned(), first };
+    pub(crate) fn open(dir: &Path, node: &PublicKey, first: u64) -> io::Result<Self> {
+        let segment = Self { dir: dir.to_owned(), first };
         let mut head = [0; HEADER];
         segment.file(RECORDS)?.read_exact_at(&mut head, 0)?;
         if head == header(node, first) { Ok(segment) } else { Err(damaged("header")) }
@@ -183,28 +183,29 @@ impl Segment {
 
     /// Reads the commit that holds entry `index`, or else the last commit before it.
     pub(crate) fn commit_of(&self, index: u64) -> io::Result<Commit> {
-        let holds = |commit: &Commit| {
+        let contains = |commit: &Commit| {
             (commit.first..commit.first + commit.pieces.len() as u64).contains(&index)
         };
-        let place = self.file(PLACES).and_then(|stored| offsets::find(&stored, index));
-        if let Ok((commit, _)) = place.and_then(|at| self.read(at))
-            && holds(&commit)
+        let position = self.file(OFFSETS).and_then(|stored| offsets::find(&stored, index));
+        if let Ok((commit, _)) = position.and_then(|at| self.read(at))
+            && contains(&commit)
         {
             return Ok(commit);
         }
         // The offsets file may be missing or damaged. This rebuilds it if so.
-        let at = self.places()?.find(index).ok_or_else(|| damaged("order"))?;
+        let at = self.offsets()?.find(index).ok_or_else(|| damaged("order"))?;
         self.read(at).map(|(commit, _)| commit)
     }
 
     /// Returns the metadata needed at startup. The cost does not grow with the number of commits.
-    pub(crate) fn outline(&self) -> io::Result<Outline> {
+    pub(crate) fn summary(&self) -> io::Result<SegmentSummary> {
         let size = self.size()?;
         let (next, time) = self.last()?;
-        let stored = self.file(PLACES).and_then(|stored| Outline::read(&stored, size, next, time));
+        let stored =
+            self.file(OFFSETS).and_then(|stored| SegmentSummary::read(&stored, size, next, time));
         match stored {
-            Ok(Some(outline)) => Ok(outline),
-            _ => self.places().map(Places::outline),
+            Ok(Some(summary)) => Ok(summary),
+            _ => self.offsets().map(CommitOffsets::summary),
         }
     }
 
@@ -220,58 +221,58 @@ impl Segment {
 
     /// Returns the commit offsets. Rebuilds the offsets file if it is missing, as in older
     /// journals, or belongs to other records.
-    pub(crate) fn places(&self) -> io::Result<Places> {
+    pub(crate) fn offsets(&self) -> io::Result<CommitOffsets> {
         let size = self.size()?;
-        let stored = fs::read(wal::path(&self.folder, self.first, PLACES)).ok();
-        if let Some(places) = stored.and_then(|bytes| Places::decode(&bytes, size)) {
-            return Ok(places);
+        let stored = fs::read(wal::path(&self.dir, self.first, OFFSETS)).ok();
+        if let Some(offsets) = stored.and_then(|bytes| CommitOffsets::decode(&bytes, size)) {
+            return Ok(offsets);
         }
-        let places = self.find_places(size)?;
-        if let Err(error) = write_places(&self.folder, self.first, &places, size) {
+        let offsets = self.scan_offsets(size)?;
+        if let Err(error) = write_offsets(&self.dir, self.first, &offsets, size) {
             tracing::debug!(%error, "cannot store a segment's commit offsets; the next start will scan for them again");
         }
-        Ok(places)
+        Ok(offsets)
     }
 
-    fn find_places(&self, size: u64) -> io::Result<Places> {
+    fn scan_offsets(&self, size: u64) -> io::Result<CommitOffsets> {
         let records = self.file(RECORDS)?;
-        let (mut places, mut at) = (Places::default(), HEADER as u64);
+        let (mut offsets, mut at) = (CommitOffsets::default(), HEADER as u64);
         while at < size {
             let (body, next) = read_body(&records, at)?;
             let (bare, count) = Commit::decode_bare(body).ok_or_else(|| damaged("head"))?;
             // The entries are in another file, which is scanned below.
-            places.push(&bare, at);
-            places.next = bare.first + count as u64;
+            offsets.push(&bare, at);
+            offsets.next = bare.first + count as u64;
             at = next;
         }
         for (index, entry) in (self.first..).zip(&self.entries()?) {
             let opened = Entry::from_bytes(entry).filter(|it| it.entry_type == EntryType::OPENED);
             let Some(Entry { layers: number, .. }) = opened else { continue };
-            let behind = places.commits.partition_point(|(first, _)| *first <= index);
-            if let Some(&(first, _)) = places.commits[..behind].last() {
-                places.opened.push((first, number));
+            let after = offsets.commits.partition_point(|(first, _)| *first <= index);
+            if let Some(&(first, _)) = offsets.commits[..after].last() {
+                offsets.opened.push((first, number));
             }
         }
-        Ok(places)
+        Ok(offsets)
     }
 
     /// Reads all entries, without their records.
     pub(crate) fn entries(&self) -> io::Result<Vec<EntryBytes>> {
-        let bytes = fs::read(wal::path(&self.folder, self.first, ENTRIES))?;
+        let bytes = fs::read(wal::path(&self.dir, self.first, ENTRIES))?;
         Ok(bytes.as_chunks().0.to_vec())
     }
 
     /// Overwrites the keys of these entries with zeros, and returns once that is durable.
     pub(crate) fn destroy(&self, entries: &[u64], degree: Degree) -> io::Result<()> {
-        let path = wal::path(&self.folder, self.first, KEYS);
+        let path = wal::path(&self.dir, self.first, KEYS);
         let file = OpenOptions::new().write(true).open(path)?;
         let zeros = match degree {
             Degree::Redact => &[0; EncryptionKeys::LENGTH][EncryptionKeys::LENGTH / 2..],
             Degree::Forget => &[0; EncryptionKeys::LENGTH][..],
         };
         for index in entries {
-            let place = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
-            file.write_all_at(zeros, place.saturating_mul(EncryptionKeys::LENGTH as u64))?;
+            let position = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
+            file.write_all_at(zeros, position.saturating_mul(EncryptionKeys::LENGTH as u64))?;
         }
         file.sync_data()
     }
@@ -281,8 +282,8 @@ impl Segment {
         &self,
         node: &PublicKey,
         commits: impl Iterator<Item = io::Result<Commit>>,
-    ) -> io::Result<Records> {
-        let mut records = Records::create(&self.folder, node, self.first)?;
+    ) -> io::Result<RecordsWriter> {
+        let mut records = RecordsWriter::create(&self.dir, node, self.first)?;
         for commit in commits {
             let mut commit = commit?;
             let keyless =
@@ -308,15 +309,15 @@ impl Segment {
     pub(crate) fn entries_from(&self, index: u64, max: usize) -> io::Result<Vec<EntryBytes>> {
         let file = self.file(ENTRIES)?;
         let skip = index.checked_sub(self.first).ok_or_else(|| damaged("order"))?;
-        let there = file.metadata()?.len() / Entry::LENGTH as u64;
-        let left = usize::try_from(there.saturating_sub(skip)).unwrap_or(usize::MAX);
+        let stored = file.metadata()?.len() / Entry::LENGTH as u64;
+        let left = usize::try_from(stored.saturating_sub(skip)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(max).saturating_mul(Entry::LENGTH)];
         file.read_exact_at(&mut bytes, skip.saturating_mul(Entry::LENGTH as u64))?;
         Ok(bytes.as_chunks().0.to_vec())
     }
 
     fn file(&self, extension: &str) -> io::Result<File> {
-        File::open(wal::path(&self.folder, self.first, extension))
+        File::open(wal::path(&self.dir, self.first, extension))
     }
 }
 
@@ -328,6 +329,6 @@ fn damaged(what: &str) -> io::Error {
 pub(crate) const ENTRIES: &str = "entries";
 const RECORDS: &str = "records";
 const KEYS: &str = "keys";
-const PLACES: &str = "places";
+const OFFSETS: &str = "places";
 /// Write buffer size. A busy node's commits are larger, so they bypass the buffer.
 const BUFFER: usize = 32 << 10;

@@ -9,26 +9,26 @@ use cmtp_codec::{Entry, Receipt, Signature};
 use cmtp_spec::{EntryFlags, JournalMode};
 
 use crate::node_keys::NodeKeys;
-use crate::storage::journal::messages::Note;
+use crate::storage::journal::messages::PendingRecord;
 
 /// The signing keys, and the values that a commit's signature covers besides its entries.
 #[derive(Clone)]
-pub(crate) struct Signer {
+pub(crate) struct CommitSigner {
     pub(crate) keys: Arc<NodeKeys>,
     pub(crate) log_origin: String,
     pub(crate) merge_delay: u16,
 }
 
-impl Signer {
+impl CommitSigner {
     /// Builds and signs a commit at `time` whose first entry has index `first`.
     pub(crate) fn sign(
         &self,
         mode: JournalMode,
         first: u64,
         time: u64,
-        drafts: Vec<Note>,
+        records: Vec<PendingRecord>,
     ) -> (Commit, Vec<Receipt>) {
-        let record = |(index, Note { entry, begin, hidden }): (u64, Note)| {
+        let record = |(index, PendingRecord { entry, begin, hidden }): (u64, PendingRecord)| {
             let mut entry = Entry { time, ..entry };
             // [RCP-14] The entry flag `async` MUST be set in mode `async`, and in no other.
             if mode == JournalMode::ASYNC {
@@ -44,7 +44,7 @@ impl Signer {
             merge_delay: self.merge_delay,
             time,
             signature: Signature([0; 64]),
-            pieces: (first..).zip(drafts).map(record).collect(),
+            pieces: (first..).zip(records).map(record).collect(),
         };
         let opened = self.opened_origin(&commit);
         let origin = opened.as_ref().unwrap_or(&self.log_origin);

@@ -11,15 +11,15 @@ use cmtp_codec::journal::{Commit, Record, scan};
 use cmtp_codec::{Digest, Entry, PublicKey};
 
 use crate::storage::journal::body::read_body;
-use crate::storage::journal::offsets::Outline;
+use crate::storage::journal::offsets::SegmentSummary;
 use crate::storage::journal::segment::{ENTRIES, Segment};
 use crate::storage::journal::wal;
 
 /// The table of journal files. The writer appends to it, and any thread can read it.
 #[derive(Debug, Default)]
-pub(crate) struct Store {
-    files: RwLock<BTreeMap<u64, Held>>,
-    recent: Mutex<Recent>,
+pub(crate) struct JournalStore {
+    files: RwLock<BTreeMap<u64, JournalFile>>,
+    recent: Mutex<RecentEntries>,
     /// Transparency log numbers, by the first entry index of the commit that opened each log.
     logs: RwLock<BTreeMap<u64, u32>>,
     /// Time of the newest commit, in microseconds since 1970.
@@ -29,13 +29,13 @@ pub(crate) struct Store {
     /// Number of key destructions since the store was opened.
     erasures: AtomicU64,
     /// Write-locked while a segment's records and offsets files are replaced.
-    exchanging: RwLock<()>,
+    replacing: RwLock<()>,
 }
 
 /// A cache of the newest entries for followers. Reading them from the WAL would mean reading their
 /// records too.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecentEntries {
     /// Index of the first cached entry.
     first: u64,
     entries: VecDeque<EntryBytes>,
@@ -46,54 +46,54 @@ pub(crate) type EntryBytes = [u8; Entry::LENGTH];
 
 /// A file of the journal.
 #[derive(Clone, Debug)]
-enum Held {
+enum JournalFile {
     /// A WAL file, with the first entry index and byte offset of each commit, in ascending order.
-    Log(Arc<File>, Vec<(u64, u64)>),
+    Wal(Arc<File>, Vec<(u64, u64)>),
     /// A segment. Its offsets stay on disk, because the number of segments is unbounded.
-    Moved(Segment),
+    Segment(Segment),
 }
 
-impl Held {
+impl JournalFile {
     /// Reads the commit at byte `at`.
     fn read(&self, at: u64) -> io::Result<Commit> {
         match self {
-            Self::Log(log, _) => read_log(log, at),
-            Self::Moved(segment) => segment.read(at).map(|(commit, _)| commit),
+            Self::Wal(log, _) => read_wal(log, at),
+            Self::Segment(segment) => segment.read(at).map(|(commit, _)| commit),
         }
     }
 }
 
 /// The location of a commit.
-enum Place {
-    Log(Arc<File>, u64),
-    Moved(Segment),
+enum CommitLocation {
+    Wal(Arc<File>, u64),
+    Segment(Segment),
 }
 
 /// Reads the commit at byte `at` of a WAL file.
-fn read_log(log: &File, at: u64) -> io::Result<Commit> {
+fn read_wal(log: &File, at: u64) -> io::Result<Commit> {
     let (body, _) = read_body(log, at)?;
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the journal's log is damaged");
     Commit::decode(body).ok_or_else(damaged)
 }
 
-impl Store {
+impl JournalStore {
     /// Adds a WAL file that starts at entry `first`.
-    pub(crate) fn add_log(&self, first: u64, file: File, commits: Vec<(u64, u64)>) {
-        self.write().insert(first, Held::Log(Arc::new(file), commits));
+    pub(crate) fn add_wal(&self, first: u64, file: File, commits: Vec<(u64, u64)>) {
+        self.write().insert(first, JournalFile::Wal(Arc::new(file), commits));
     }
 
     /// Adds a segment, replacing the WAL file that it was made from.
-    pub(crate) fn add_segment(&self, first: u64, segment: Segment, outline: Outline) {
-        let Outline { opened, time, .. } = outline;
+    pub(crate) fn add_segment(&self, first: u64, segment: Segment, summary: SegmentSummary) {
+        let SegmentSummary { opened, time, .. } = summary;
         self.last_time.fetch_max(time, Ordering::Relaxed);
         self.logs.write().unwrap_or_else(PoisonError::into_inner).extend(opened);
-        self.write().insert(first, Held::Moved(segment));
+        self.write().insert(first, JournalFile::Segment(segment));
     }
 
     /// Records a commit that was written at byte `at` of the current WAL file.
     pub(crate) fn committed(&self, commit: &Commit, at: u64) {
         self.log_opened(commit);
-        if let Some(Held::Log(_, commits)) = self.write().values_mut().next_back() {
+        if let Some(JournalFile::Wal(_, commits)) = self.write().values_mut().next_back() {
             commits.push((commit.first, at));
         }
         self.recent().push(commit);
@@ -122,7 +122,7 @@ impl Store {
 
     /// Makes entry `index` and all earlier entries durable, without waiting up to a second for the
     /// writer.
-    pub(crate) fn sync(&self, folder: &Path, index: u64) -> io::Result<()> {
+    pub(crate) fn sync(&self, dir: &Path, index: u64) -> io::Result<()> {
         if index < self.durable.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -132,7 +132,7 @@ impl Store {
         };
         // Open a separate descriptor. The kernel reports a sync error once per open file, and the
         // writer must see it too.
-        match first.map(|first| File::open(wal::path(folder, first, wal::WAL))) {
+        match first.map(|first| File::open(wal::path(dir, first, wal::WAL))) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Some(Ok(log)) => log.sync_data(),
             // Segments are already durable.
@@ -169,7 +169,7 @@ impl Store {
         let mut entries = Vec::new();
         while entries.len() < max {
             let next = from + entries.len() as u64;
-            if let Some(Place::Moved(segment)) = self.find(next) {
+            if let Some(CommitLocation::Segment(segment)) = self.find(next) {
                 let moved = segment.entries_from(next, max - entries.len())?;
                 if !moved.is_empty() {
                     entries.extend(moved);
@@ -195,21 +195,21 @@ impl Store {
         first: u64,
         from: u64,
     ) -> io::Result<impl Iterator<Item = io::Result<Commit>> + use<>> {
-        let held = self.files().get(&first).cloned();
-        let held = held.ok_or_else(|| missing(first))?;
-        let commits = match &held {
-            Held::Log(_, commits) => commits.clone(),
-            Held::Moved(segment) => segment.places()?.commits,
+        let file = self.files().get(&first).cloned();
+        let file = file.ok_or_else(|| missing(first))?;
+        let commits = match &file {
+            JournalFile::Wal(_, commits) => commits.clone(),
+            JournalFile::Segment(segment) => segment.offsets()?.commits,
         };
-        let passed = commits.partition_point(|(first, _)| *first <= from).saturating_sub(1);
-        Ok(commits.into_iter().skip(passed).map(move |(_, at)| held.read(at)))
+        let skipped = commits.partition_point(|(first, _)| *first <= from).saturating_sub(1);
+        Ok(commits.into_iter().skip(skipped).map(move |(_, at)| file.read(at)))
     }
 
     /// Returns the first entry index of each file, starting with the file that holds entry `from`.
     pub(crate) fn files_from(&self, from: u64) -> Vec<u64> {
         let files = self.files();
-        let holds = files.range(..=from).next_back().map_or(from, |(first, _)| *first);
-        files.range(holds..).map(|(first, _)| *first).collect()
+        let start = files.range(..=from).next_back().map_or(from, |(first, _)| *first);
+        files.range(start..).map(|(first, _)| *first).collect()
     }
 
     /// Returns an entry's seal hash F, or `None` if the entry does not exist.
@@ -222,20 +222,20 @@ impl Store {
     }
 
     /// Calls `visit` for every entry and its index. Does not read the records of segments.
-    pub(crate) fn each_entry(&self, mut show: impl FnMut(u64, &EntryBytes)) -> io::Result<()> {
+    pub(crate) fn each_entry(&self, mut visit: impl FnMut(u64, &EntryBytes)) -> io::Result<()> {
         for first in self.files_from(0) {
-            let held = self.files().get(&first).cloned();
-            match held.ok_or_else(|| missing(first))? {
-                Held::Moved(segment) => {
+            let file = self.files().get(&first).cloned();
+            match file.ok_or_else(|| missing(first))? {
+                JournalFile::Segment(segment) => {
                     let entries = segment.entries()?;
-                    (first..).zip(&entries).for_each(|(index, entry)| show(index, entry));
+                    (first..).zip(&entries).for_each(|(index, entry)| visit(index, entry));
                 }
-                Held::Log(_, commits) => {
+                JournalFile::Wal(_, commits) => {
                     for (at, _) in commits {
                         // The file may have been moved by now.
                         let commit = self.read(at)?;
                         for (index, piece) in (commit.first..).zip(&commit.pieces) {
-                            show(index, &piece.entry.to_bytes());
+                            visit(index, &piece.entry.to_bytes());
                         }
                     }
                 }
@@ -248,21 +248,23 @@ impl Store {
     /// entry is in the WAL.
     pub(crate) fn segment(&self, index: u64) -> Option<(Segment, u64)> {
         match self.find(index)? {
-            Place::Moved(segment) => Some((segment.clone(), segment.first())),
-            Place::Log(..) => None,
+            CommitLocation::Segment(segment) => Some((segment.clone(), segment.first())),
+            CommitLocation::Wal(..) => None,
         }
     }
 
     /// Reads the commit that holds entry `index`.
     pub(crate) fn read(&self, index: u64) -> io::Result<Commit> {
-        let _same = self.exchanging.read().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.replacing.read().unwrap_or_else(PoisonError::into_inner);
         let commit = match self.find(index).ok_or_else(|| missing(index))? {
-            Place::Moved(segment) => segment.commit_of(index)?,
-            Place::Log(log, at) => read_log(&log, at).or_else(|error| match self.find(index) {
-                // The WAL file was moved and overwritten for reuse between the lookup and the read.
-                Some(Place::Moved(segment)) => segment.commit_of(index),
-                _ => Err(error),
-            })?,
+            CommitLocation::Segment(segment) => segment.commit_of(index)?,
+            CommitLocation::Wal(log, at) => {
+                read_wal(&log, at).or_else(|error| match self.find(index) {
+                    // The WAL file was moved and overwritten for reuse between the lookup and the read.
+                    Some(CommitLocation::Segment(segment)) => segment.commit_of(index),
+                    _ => Err(error),
+                })?
+            }
         };
         let is_there = index < commit.first + commit.pieces.len() as u64;
         if is_there { Ok(commit) } else { Err(missing(index)) }
@@ -272,7 +274,7 @@ impl Store {
     pub(crate) fn compact(&self, first: u64, node: &PublicKey) -> io::Result<()> {
         let (segment, _) = self.segment(first).ok_or_else(|| missing(first))?;
         let records = segment.emptied(node, self.commits_of(first, first)?)?;
-        let _alone = self.exchanging.write().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
         records.finish().map(drop)
     }
 
@@ -304,31 +306,31 @@ impl Store {
 
     /// Locates the commit that holds entry `index`. Does no I/O under the lock, because the writer
     /// waits for it.
-    fn find(&self, index: u64) -> Option<Place> {
+    fn find(&self, index: u64) -> Option<CommitLocation> {
         match self.files().range(..=index).next_back()?.1 {
-            Held::Moved(segment) => Some(Place::Moved(segment.clone())),
-            Held::Log(log, commits) => {
-                let behind = commits.partition_point(|(first, _)| *first <= index);
-                let (_, at) = commits[..behind].last()?;
-                Some(Place::Log(Arc::clone(log), *at))
+            JournalFile::Segment(segment) => Some(CommitLocation::Segment(segment.clone())),
+            JournalFile::Wal(log, commits) => {
+                let after = commits.partition_point(|(first, _)| *first <= index);
+                let (_, at) = commits[..after].last()?;
+                Some(CommitLocation::Wal(Arc::clone(log), *at))
             }
         }
     }
 
-    fn files(&self) -> RwLockReadGuard<'_, BTreeMap<u64, Held>> {
+    fn files(&self) -> RwLockReadGuard<'_, BTreeMap<u64, JournalFile>> {
         self.files.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, Held>> {
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, JournalFile>> {
         self.files.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentEntries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Recent {
+impl RecentEntries {
     fn push(&mut self, commit: &Commit) {
         if self.first + self.entries.len() as u64 != commit.first {
             (self.first, self.entries) = (commit.first, VecDeque::new());
@@ -353,8 +355,8 @@ fn missing(index: u64) -> io::Error {
 
 /// Returns the time of the newest entry of the journal in `dir`, in microseconds since 1970, or 0
 /// if there is none. Does not open the journal, so a node may be running.
-pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
-    let files = match fs::read_dir(folder) {
+pub(crate) fn last_time(dir: &Path, node: &PublicKey) -> io::Result<u64> {
+    let files = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         files => files?,
     };
@@ -365,7 +367,7 @@ pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
         firsts.extend(wal::first_of(&path, ENTRIES));
     }
     for &first in firsts.iter().rev() {
-        let log = match fs::read(wal::path(folder, first, wal::WAL)) {
+        let log = match fs::read(wal::path(dir, first, wal::WAL)) {
             // The file was moved, possibly just now.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             log => scan(&log?.into(), node, first).ok(),
@@ -373,7 +375,7 @@ pub(crate) fn last_time(folder: &Path, node: &PublicKey) -> io::Result<u64> {
         let time = match log {
             Some(scanned) => scanned.commits.last().map(|(commit, _)| commit.time),
             None => {
-                let entries = Segment::open(folder, node, first)?.entries()?;
+                let entries = Segment::open(dir, node, first)?.entries()?;
                 entries.last().and_then(Entry::from_bytes).map(|entry| entry.time)
             }
         };

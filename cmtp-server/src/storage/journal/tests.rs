@@ -13,10 +13,10 @@ use cmtp_codec::{Digest, Entry};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 
 use super::committer::{CommitError, Committer};
-use super::messages::Note;
-use super::recovery::Found;
+use super::messages::PendingRecord;
+use super::recovery::FoundJournal;
 use super::segment::Segment;
-use super::signer::Signer;
+use super::signer::CommitSigner;
 use super::wal::{self, LogFile, Wal};
 use super::{
     Draft, EntryBytes, Journal, JournalConfig, JournalMetrics, JournalOpenError, JournalReport,
@@ -27,9 +27,9 @@ use crate::node_keys::NodeKeys;
 /// A disk that buffers writes until they are synced. A power cut loses any amount of the buffered
 /// data.
 #[derive(Clone)]
-struct Disk(Arc<Mutex<Contents>>);
+struct SimulatedDisk(Arc<Mutex<DiskContents>>);
 
-struct Contents {
+struct DiskContents {
     durable: Vec<u8>,
     pending: Vec<(u64, Vec<u8>)>,
     /// If `false`, a sync reports success without making anything durable.
@@ -37,29 +37,29 @@ struct Contents {
     fails: bool,
 }
 
-impl Disk {
+impl SimulatedDisk {
     fn new(node: &NodeKeys) -> Self {
         let mut durable = vec![0; 1 << 20];
         durable[..HEADER].copy_from_slice(&header(&node.public(), 0));
-        let contents = Contents { durable, pending: Vec::new(), syncs: true, fails: false };
+        let contents = DiskContents { durable, pending: Vec::new(), syncs: true, fails: false };
         Self(Arc::new(Mutex::new(contents)))
     }
 
     /// Returns the contents after a power cut, if the disk had written `flushed` of the pending
     /// bytes on its own.
-    fn after_power_cut(&self, mut kept: usize) -> Bytes {
+    fn after_power_cut(&self, mut flushed: usize) -> Bytes {
         let contents = self.0.lock().unwrap();
         let mut left = contents.durable.clone();
         for (offset, bytes) in &contents.pending {
-            let (at, part) = (*offset as usize, kept.min(bytes.len()));
+            let (at, part) = (*offset as usize, flushed.min(bytes.len()));
             left[at..at + part].copy_from_slice(&bytes[..part]);
-            kept -= part;
+            flushed -= part;
         }
         left.into()
     }
 }
 
-impl LogFile for Disk {
+impl LogFile for SimulatedDisk {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.lock().unwrap().pending.push((offset, bytes.to_vec()));
         Ok(())
@@ -84,12 +84,12 @@ fn key() -> Arc<NodeKeys> {
     Arc::new(NodeKeys::from_seed(&[7; 32]).unwrap())
 }
 
-fn committer(disk: &Disk, key: &Arc<NodeKeys>) -> Committer<Disk> {
+fn committer(disk: &SimulatedDisk, key: &Arc<NodeKeys>) -> Committer<SimulatedDisk> {
     Committer {
         wal: Wal::new(disk.clone(), HEADER as u64, 1 << 20),
         next: 0,
         last_time: 0,
-        signer: Signer {
+        signer: CommitSigner {
             keys: Arc::clone(key),
             log_origin: log_origin(&key.public(), 0),
             merge_delay: 60,
@@ -97,7 +97,7 @@ fn committer(disk: &Disk, key: &Arc<NodeKeys>) -> Committer<Disk> {
     }
 }
 
-fn draft(number: u64) -> Note {
+fn draft(number: u64) -> PendingRecord {
     let seal = Digest::of(&number.to_be_bytes());
     let entry = Entry {
         entry_type: EntryType::EXCHANGE,
@@ -109,16 +109,20 @@ fn draft(number: u64) -> Note {
         message_id: [0; 16],
         seal,
     };
-    Note { entry, begin: None, hidden: hide(b"cores", &[number as u8; 100], &seal).unwrap() }
+    PendingRecord {
+        entry,
+        begin: None,
+        hidden: hide(b"cores", &[number as u8; 100], &seal).unwrap(),
+    }
 }
 
 /// Writes 20 commits of one to four entries, and returns the acknowledged seals.
-fn acknowledge(committer: &mut Committer<Disk>, mode: JournalMode) -> Vec<Digest> {
+fn acknowledge(committer: &mut Committer<SimulatedDisk>, mode: JournalMode) -> Vec<Digest> {
     let mut acknowledged = Vec::new();
     for round in 0..20_u64 {
-        let drafts: Vec<_> = (0..=round % 4).map(|it| draft(round * 10 + it)).collect();
-        let seals: Vec<_> = drafts.iter().map(|record| record.entry.seal).collect();
-        let (mut commit, receipts) = committer.prepare(mode, drafts, 1_000 - round);
+        let records: Vec<_> = (0..=round % 4).map(|it| draft(round * 10 + it)).collect();
+        let seals: Vec<_> = records.iter().map(|record| record.entry.seal).collect();
+        let (mut commit, receipts) = committer.prepare(mode, records, 1_000 - round);
         committer.commit(&mut commit).unwrap();
         for (receipt, seal) in receipts.iter().zip(&seals) {
             // [RCP-3] [RCP-14]
@@ -136,19 +140,19 @@ fn seals(commits: &[(Commit, u64)]) -> Vec<Digest> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut() {
+fn acknowledged_entries_survive_a_power_cut() {
     // [JRN-1] [JRN-7] [JRN-8]
     let key = key();
-    let disk = Disk::new(&key);
+    let disk = SimulatedDisk::new(&key);
     let mut committer = committer(&disk, &key);
     let acknowledged = acknowledge(&mut committer, JournalMode::WAL);
     // One more commit is written but not synced. All, part or none of it may survive.
     let (mut commit, _) = committer.prepare(JournalMode::ASYNC, vec![draft(255)], 2_000);
     committer.commit(&mut commit).unwrap();
-    for kept in [0, 1, PREFIX, 100, commit.size() - 20] {
-        let scanned = scan(&disk.after_power_cut(kept), &key.public(), 0).unwrap();
-        assert_eq!(seals(&scanned.commits), acknowledged, "kept {kept}");
-        assert_eq!(scanned.torn, kept > 0);
+    for flushed in [0, 1, PREFIX, 100, commit.size() - 20] {
+        let scanned = scan(&disk.after_power_cut(flushed), &key.public(), 0).unwrap();
+        assert_eq!(seals(&scanned.commits), acknowledged, "kept {flushed}");
+        assert_eq!(scanned.torn, flushed > 0);
     }
     let scanned = scan(&disk.after_power_cut(usize::MAX), &key.public(), 0).unwrap();
     assert_eq!(scanned.commits.len(), 21);
@@ -157,9 +161,9 @@ fn what_was_acknowledged_survives_a_power_cut() {
 }
 
 #[test]
-fn without_the_sync_the_test_above_would_fail() {
+fn a_power_cut_loses_unsynced_entries() {
     let key = key();
-    let disk = Disk::new(&key);
+    let disk = SimulatedDisk::new(&key);
     disk.0.lock().unwrap().syncs = false;
     let acknowledged = acknowledge(&mut committer(&disk, &key), JournalMode::WAL);
     let scanned = scan(&disk.after_power_cut(0), &key.public(), 0).unwrap();
@@ -169,7 +173,7 @@ fn without_the_sync_the_test_above_would_fail() {
 #[test]
 fn a_failed_sync_acknowledges_nothing() {
     let key = key();
-    let disk = Disk::new(&key);
+    let disk = SimulatedDisk::new(&key);
     disk.0.lock().unwrap().fails = true;
     let mut committer = committer(&disk, &key);
     let (mut commit, _) = committer.prepare(JournalMode::WAL, vec![draft(1)], 1);
@@ -177,9 +181,9 @@ fn a_failed_sync_acknowledges_nothing() {
 }
 
 #[test]
-fn damage_to_what_was_durable_is_no_torn_tail() {
+fn damage_to_durable_commits_is_not_treated_as_a_torn_tail() {
     let key = key();
-    let disk = Disk::new(&key);
+    let disk = SimulatedDisk::new(&key);
     acknowledge(&mut committer(&disk, &key), JournalMode::WAL);
     let good = disk.after_power_cut(0);
     let scanned = scan(&good, &key.public(), 0).unwrap();
@@ -199,9 +203,9 @@ fn damage_to_what_was_durable_is_no_torn_tail() {
 }
 
 #[test]
-fn every_cut_of_a_log_is_read_up_to_its_last_whole_commit() {
+fn a_truncated_wal_is_read_up_to_its_last_complete_commit() {
     let key = key();
-    let disk = Disk::new(&key);
+    let disk = SimulatedDisk::new(&key);
     acknowledge(&mut committer(&disk, &key), JournalMode::WAL);
     let good = disk.after_power_cut(0);
     let scanned = scan(&good, &key.public(), 0).unwrap();
@@ -213,9 +217,9 @@ fn every_cut_of_a_log_is_read_up_to_its_last_whole_commit() {
     }
 }
 
-fn config(folder: &Path) -> JournalConfig {
+fn config(dir: &Path) -> JournalConfig {
     JournalConfig {
-        folder: folder.to_owned(),
+        folder: dir.to_owned(),
         segment_bytes: 64 << 10,
         merge_delay: 60,
         metrics: JournalMetrics::default(),
@@ -224,9 +228,9 @@ fn config(folder: &Path) -> JournalConfig {
     }
 }
 
-fn open(folder: &Path) -> (Journal, JournalReport, Vec<Digest>) {
+fn open(dir: &Path) -> (Journal, JournalReport, Vec<Digest>) {
     let mut seals = Vec::new();
-    let (journal, report) = Journal::open(&config(folder), key(), |commit| {
+    let (journal, report) = Journal::open(&config(dir), key(), |commit| {
         seals.extend(commit.pieces.iter().map(|piece| piece.entry.seal));
     })
     .unwrap();
@@ -246,20 +250,23 @@ async fn fill(journal: &Journal, count: u64) -> Vec<Digest> {
 }
 
 #[tokio::test]
-async fn logs_are_moved_and_found_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, report, before) = open(folder.path());
+async fn moved_entries_are_readable_after_reopening() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, report, before) = open(dir.path());
     assert_eq!((report, before.len()), (JournalReport::default(), 0));
     // 100 notes of 3 KB in WAL files of 64 KiB. Most are moved while more arrive.
     let recorded = fill(&journal, 100).await;
     drop(journal);
-    let ending = |ending: &str| {
-        let files = std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path());
-        files.filter(|path| path.extension().is_some_and(|it| it == ending)).count()
+    let extension = |extension: &str| {
+        let files = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
+        files.filter(|path| path.extension().is_some_and(|it| it == extension)).count()
     };
-    assert!(ending("entries") >= 4 && ending("wal") == 1, "{} moved", ending("entries"));
-    assert_eq!((ending("records"), ending("keys")), (ending("entries"), ending("entries")));
-    let (again, report, seals) = open(folder.path());
+    assert!(extension("entries") >= 4 && extension("wal") == 1, "{} moved", extension("entries"));
+    assert_eq!(
+        (extension("records"), extension("keys")),
+        (extension("entries"), extension("entries"))
+    );
+    let (again, report, seals) = open(dir.path());
     assert_eq!((seals, report.entries, report.torn), (recorded, 100, false));
     for index in [0, 50, 99] {
         let commit = again.store.read(index).unwrap();
@@ -271,9 +278,9 @@ async fn logs_are_moved_and_found_again() {
 }
 
 #[tokio::test]
-async fn a_log_that_was_made_in_haste_gives_way_once_to_one_with_zeros() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = JournalConfig { segment_bytes: 4 << 20, ..config(folder.path()) };
+async fn a_preallocated_wal_is_replaced_once_by_a_zeroed_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = JournalConfig { segment_bytes: 4 << 20, ..config(dir.path()) };
     let (journal, _) = Journal::open(&config, key(), |_| {}).unwrap();
     let note = || journal.record(Draft::note(EntryType::CONFIG, b"short").unwrap());
     while journal.store.files_from(0).len() == 1 {
@@ -286,15 +293,15 @@ async fn a_log_that_was_made_in_haste_gives_way_once_to_one_with_zeros() {
     let (files, written) = (journal.store.files_from(0), journal.store.written());
     assert!(matches!(files[..], [0, (512..)]), "{files:?}");
     drop(journal);
-    assert_eq!(open(folder.path()).2.len() as u64, written);
+    assert_eq!(open(dir.path()).2.len() as u64, written);
 }
 
 #[tokio::test]
-async fn an_auditor_misses_nothing_where_the_log_that_it_reads_is_ended() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn an_auditor_misses_nothing_when_the_wal_rotates() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     fill(&journal, 1).await;
-    let mut auditor = audit::Journal::open(folder.path(), RecordKeys::Beside).unwrap();
+    let mut auditor = audit::Journal::open(dir.path(), RecordKeys::Beside).unwrap();
     assert!(matches!(auditor.read(), Ok(Next::Commit(_))));
     fill(&journal, 40).await;
     assert!(matches!(auditor.read(), Ok(Next::FileEnd)));
@@ -302,9 +309,9 @@ async fn an_auditor_misses_nothing_where_the_log_that_it_reads_is_ended() {
 }
 
 #[tokio::test]
-async fn what_stands_before_an_entry_is_not_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn replay_skips_earlier_commits() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let mut recorded = fill(&journal, 7).await;
     let opened = Draft::opened(3, b"third").unwrap();
     recorded.push(opened.seal);
@@ -312,66 +319,66 @@ async fn what_stands_before_an_entry_is_not_read() {
     recorded.extend(fill(&journal, 60).await);
     drop(journal);
     // Journals of older releases have no offsets file. A scan finds the same offsets.
-    let (node, stored) = (key().public(), wal::path(folder.path(), 0, "places"));
-    let segment = Segment::open(folder.path(), &node, 0).unwrap();
-    let places = segment.places().unwrap();
-    assert_eq!(places.opened, [(7, 3)]);
+    let (node, stored) = (key().public(), wal::path(dir.path(), 0, "places"));
+    let segment = Segment::open(dir.path(), &node, 0).unwrap();
+    let offsets = segment.offsets().unwrap();
+    assert_eq!(offsets.opened, [(7, 3)]);
     for other in [&b""[..], &std::fs::read(&stored).unwrap()[8..]] {
         std::fs::write(&stored, other).unwrap();
-        assert_eq!(segment.places().unwrap(), places);
+        assert_eq!(segment.offsets().unwrap(), offsets);
     }
     std::fs::remove_file(&stored).unwrap();
-    assert_eq!(segment.places().unwrap(), places);
-    let records = wal::path(folder.path(), 0, "records");
+    assert_eq!(segment.offsets().unwrap(), offsets);
+    let records = wal::path(dir.path(), 0, "records");
     let mut damaged = std::fs::read(&records).unwrap();
     damaged[HEADER..].fill(0);
     std::fs::write(records, damaged).unwrap();
-    let found = Found::look(folder.path(), 64 << 10, &node).unwrap();
+    let found = FoundJournal::look(dir.path(), 64 << 10, &node).unwrap();
     let seals = found.seals();
     let last = recorded.len() as u64 - 1;
     for index in [0, 30, last] {
         assert_eq!(seals(index).unwrap(), Some(recorded[index as usize]));
     }
     assert_eq!(seals(last + 1).unwrap(), None);
-    let mut shown = Vec::new();
-    let mut show = |commit: &Commit| shown.extend(commit.pieces.iter().map(|it| it.entry.seal));
-    found.read(40, &mut show).unwrap();
-    assert_eq!(shown, recorded[40..]);
+    let mut visited = Vec::new();
+    let mut visit = |commit: &Commit| visited.extend(commit.pieces.iter().map(|it| it.entry.seal));
+    found.read(40, &mut visit).unwrap();
+    assert_eq!(visited, recorded[40..]);
     assert!(found.read(0, |_| {}).is_err());
 }
 
 #[tokio::test]
-async fn a_start_does_not_look_at_the_place_of_each_commit() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn startup_does_not_read_every_commit_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let recorded = fill(&journal, 60).await;
     let moved = journal.store.files_from(0);
     drop(journal);
     // Use the second segment: startup has to read the offsets of one that opens a transparency log.
-    let stored = wal::path(folder.path(), moved[1], "places");
-    let places = std::fs::read(&stored).unwrap();
-    let mut damaged = places.clone();
+    let stored = wal::path(dir.path(), moved[1], "places");
+    let offsets = std::fs::read(&stored).unwrap();
+    let mut damaged = offsets.clone();
     damaged[40..48].fill(1);
     std::fs::write(&stored, &damaged).unwrap();
-    let found = Found::look(folder.path(), 64 << 10, &key().public()).unwrap();
+    let found = FoundJournal::look(dir.path(), 64 << 10, &key().public()).unwrap();
     assert_eq!((found.report().entries, std::fs::read(&stored).unwrap()), (60, damaged));
     // Reads still find every commit, and repair the file.
     for (index, seal) in (0..).zip(recorded) {
         assert_eq!(found.piece(index).unwrap().entry.seal, seal);
     }
-    assert_eq!(std::fs::read(&stored).unwrap(), places);
+    assert_eq!(std::fs::read(&stored).unwrap(), offsets);
 }
 
 #[tokio::test]
-async fn a_move_that_was_interrupted_is_done_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn an_interrupted_move_is_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let recorded = fill(&journal, 60).await;
     drop(journal);
     // Remove the first segment's entries file, as if the node had crashed before renaming it.
-    let (first, at) = (0, wal::path(folder.path(), 0, "entries"));
+    let (first, at) = (0, wal::path(dir.path(), 0, "entries"));
     let (segment, commits) =
-        super::mover::open_segment(folder.path(), &key().public(), first, |_| {}).unwrap();
+        super::mover::open_segment(dir.path(), &key().public(), first, |_| {}).unwrap();
     let size = commits.len();
     let (mut log, mut commit) = (header(&key().public(), first).to_vec(), Vec::new());
     for (_, at) in commits {
@@ -379,35 +386,35 @@ async fn a_move_that_was_interrupted_is_done_again() {
         log.extend_from_slice(&commit);
     }
     std::fs::remove_file(at).unwrap();
-    std::fs::write(wal::path(folder.path(), first, "wal"), log).unwrap();
-    std::fs::write(folder.path().join("00000000000000000000.records-unfinished"), "x").unwrap();
-    let (again, report, seals) = open(folder.path());
+    std::fs::write(wal::path(dir.path(), first, "wal"), log).unwrap();
+    std::fs::write(dir.path().join("00000000000000000000.records-unfinished"), "x").unwrap();
+    let (again, report, seals) = open(dir.path());
     assert_eq!((seals, report.torn), (recorded, false), "{size} commits were moved back");
     again.close();
-    assert!(wal::path(folder.path(), 0, "entries").exists());
+    assert!(wal::path(dir.path(), 0, "entries").exists());
 }
 
 #[tokio::test]
-async fn one_node_at_a_time_and_no_gap() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
-    let second = Journal::open(&config(folder.path()), key(), |_| {});
+async fn open_rejects_a_locked_foreign_or_incomplete_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
+    let second = Journal::open(&config(dir.path()), key(), |_| {});
     assert!(matches!(second, Err(JournalOpenError::InUse { .. })));
     fill(&journal, 60).await;
     journal.close();
     drop(journal);
     let other = Arc::new(NodeKeys::from_seed(&[8; 32]).unwrap());
-    let foreign = Journal::open(&config(folder.path()), other, |_| {}).err().unwrap();
+    let foreign = Journal::open(&config(dir.path()), other, |_| {}).err().unwrap();
     assert!(matches!(foreign, JournalOpenError::Io { .. } | JournalOpenError::Damaged { .. }));
-    std::fs::remove_file(wal::path(folder.path(), 0, "entries")).unwrap();
-    let missing = Journal::open(&config(folder.path()), key(), |_| {}).err().unwrap();
+    std::fs::remove_file(wal::path(dir.path(), 0, "entries")).unwrap();
+    let missing = Journal::open(&config(dir.path()), key(), |_| {}).err().unwrap();
     assert!(matches!(missing, JournalOpenError::Missing { next: 0, .. }), "{missing}");
 }
 
 #[tokio::test]
-async fn many_at_once_share_commits() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn concurrent_entries_share_commits() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let journal = Arc::new(journal);
     let commits = AtomicUsize::new(0);
     let record = |number: u64| {
@@ -428,17 +435,17 @@ async fn many_at_once_share_commits() {
 }
 
 #[tokio::test]
-async fn what_was_signed_ahead_is_in_the_journal_when_it_is_closed() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
-    let mut told = Vec::new();
+async fn close_writes_all_entries_that_were_signed_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
+    let mut acknowledged = Vec::new();
     for round in 0..40_u64 {
         // With WAL files of 64 KiB, rotations and entries signed by the writer are interleaved.
         let exchanges = (0..8_u64).map(|number| {
             let text = [round, number].map(u64::to_be_bytes).concat().repeat(30);
             let note = Draft::note(EntryType::CONFIG, &text).unwrap();
             let mode = if number == round % 8 { JournalMode::WAL } else { JournalMode::ASYNC };
-            told.push(note.seal);
+            acknowledged.push(note.seal);
             journal.receipt(Draft { mode, is_urgent: false, ..note })
         });
         for receipt in futures::future::join_all(exchanges).await {
@@ -446,19 +453,19 @@ async fn what_was_signed_ahead_is_in_the_journal_when_it_is_closed() {
         }
     }
     drop(journal);
-    let (again, _, mut seals) = open(folder.path());
-    told.sort_unstable();
+    let (again, _, mut seals) = open(dir.path());
+    acknowledged.sort_unstable();
     seals.sort_unstable();
-    assert_eq!(seals, told);
+    assert_eq!(seals, acknowledged);
     again.close();
-    let check = check_journal(folder.path(), &key().public(), |_| {}).unwrap();
+    let check = check_journal(dir.path(), &key().public(), |_| {}).unwrap();
     assert!(check.faults.is_empty(), "{:?}", check.faults.first());
 }
 
 #[tokio::test]
-async fn who_follows_sees_every_durable_entry_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+async fn a_follower_sees_every_durable_entry_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let mut follower = journal.follow();
     let recorded = fill(&journal, 60).await;
     let count = recorded.len() as u64;
@@ -471,7 +478,7 @@ async fn who_follows_sees_every_durable_entry_once() {
     assert_eq!(follower.beyond(count).await, None);
     drop(journal);
     // Read again from the files, some of which are now segments.
-    let (journal, ..) = open(folder.path());
+    let (journal, ..) = open(dir.path());
     let follower = journal.follow();
     assert_eq!(follower.durable(), count);
     assert_eq!(follower.entries(0, usize::MAX).unwrap(), live);
@@ -479,10 +486,10 @@ async fn who_follows_sees_every_durable_entry_once() {
 }
 
 #[tokio::test]
-async fn each_commit_is_of_the_log_that_was_opened_last() {
+async fn each_commit_belongs_to_the_last_opened_log() {
     // [LOG-19]
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, ..) = open(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let (journal, ..) = open(dir.path());
     let record = async |journal: &Journal, draft: Draft| {
         let recorded = journal.record(draft).await.unwrap();
         recorded.receipt.statement.log_origin
@@ -496,11 +503,11 @@ async fn each_commit_is_of_the_log_that_was_opened_last() {
     assert_eq!(journal.log_number(), 3);
     journal.close();
     drop(journal);
-    let (journal, ..) = open(folder.path());
+    let (journal, ..) = open(dir.path());
     assert_eq!(journal.log_number(), 3);
     assert_eq!(record(&journal, note()).await, origin(3));
     journal.close();
-    let check = check_journal(folder.path(), &key().public(), |_| {}).unwrap();
+    let check = check_journal(dir.path(), &key().public(), |_| {}).unwrap();
     assert!(check.faults.is_empty(), "{:?}", check.faults);
     assert_eq!(check.report.entries, 5);
 }

@@ -52,7 +52,7 @@ pub(crate) struct Wal<F> {
     /// the file was filled with zeros.
     slow_commits: Option<u64>,
     /// Whether the file counts as full, regardless of its free space.
-    is_ended: bool,
+    is_closed: bool,
     /// The encoding buffer. It is reused, because allocating costs more than encoding.
     buffer: Vec<u8>,
 }
@@ -67,7 +67,7 @@ impl<F: LogFile> Wal<F> {
             size,
             hinted: end,
             slow_commits: Some(0),
-            is_ended: false,
+            is_closed: false,
             buffer: Vec::new(),
         }
     }
@@ -83,8 +83,8 @@ impl<F: LogFile> Wal<F> {
     }
 
     /// Marks the file as full.
-    pub(crate) const fn end_early(&mut self) {
-        self.is_ended = true;
+    pub(crate) const fn close_early(&mut self) {
+        self.is_closed = true;
     }
 
     /// Returns the file's capacity in bytes.
@@ -93,14 +93,14 @@ impl<F: LogFile> Wal<F> {
     }
 
     /// Returns the remaining capacity in bytes.
-    pub(crate) const fn room(&self) -> u64 {
+    pub(crate) const fn remaining(&self) -> u64 {
         self.size.saturating_sub(self.end)
     }
 
     /// Returns whether a commit of `size` bytes needs a new file. A commit that fits in no file
     /// gets one of its own.
     pub(crate) const fn is_full_for(&self, size: usize) -> bool {
-        (self.is_ended || self.end + size as u64 > self.size) && self.end > HEADER as u64
+        (self.is_closed || self.end + size as u64 > self.size) && self.end > HEADER as u64
     }
 
     /// Appends a commit without syncing, and returns its start and end offsets.
@@ -151,15 +151,15 @@ impl<F: LogFile> Wal<F> {
 
 impl Wal<File> {
     /// Grows the preallocated size to `size` bytes.
-    pub(crate) fn widen(&mut self, size: u64) -> io::Result<()> {
+    pub(crate) fn grow(&mut self, size: u64) -> io::Result<()> {
         // The new size must be durable before a commit relies on it.
-        let widened = allocate(&self.file, self.size..size).and_then(|()| self.file.sync_all());
-        match &widened {
+        let grown = allocate(&self.file, self.size..size).and_then(|()| self.file.sync_all());
+        match &grown {
             Ok(()) => self.size = size,
             // A partial allocation only wastes scarce space.
             Err(_) => self.file.set_len(self.size)?,
         }
-        widened
+        grown
     }
 }
 
@@ -172,16 +172,16 @@ pub(crate) fn create(path: &Path, node: &PublicKey, first: u64, size: u64) -> io
     let mut options = OpenOptions::new();
     options.create(true).truncate(true).read(true).write(true);
     let file = private(&mut options).open(&unfinished)?;
-    let made = allocate(&file, 0..size)
+    let created = allocate(&file, 0..size)
         .and_then(|()| file.write_all_at(&header(node, first), 0))
         .and_then(|()| file.sync_all())
         .and_then(|()| fs::rename(&unfinished, path))
-        .and_then(|()| sync_folder(path));
-    if made.is_err() {
+        .and_then(|()| sync_dir(path));
+    if created.is_err() {
         // A partial allocation only wastes scarce space.
         let _gone = fs::remove_file(&unfinished);
     }
-    made.map(|()| file)
+    created.map(|()| file)
 }
 
 /// The next WAL file, prepared in advance because creating one takes longer than a caller should
@@ -206,33 +206,33 @@ impl Spare {
     /// Creates a spare of `size` bytes, or returns `None` unless the disk has much more than that
     /// free. Reuses `old`, an obsolete WAL file, if given.
     pub(crate) fn create(
-        folder: &Path,
+        dir: &Path,
         size: u64,
         old: Option<&Path>,
         mode: JournalMode,
     ) -> io::Result<Option<Self>> {
-        let disk = rustix::fs::statvfs(folder)?;
+        let disk = rustix::fs::statvfs(dir)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < size.saturating_mul(SPARE_SHARE) {
             return Ok(None);
         }
         // Use a unique name: the previous spare may be about to become the current WAL file.
-        let number = MADE.fetch_add(1, Ordering::Relaxed);
-        let path = folder.join(format!("spare-{number}")).with_extension(UNFINISHED);
+        let number = SPARES_CREATED.fetch_add(1, Ordering::Relaxed);
+        let path = dir.join(format!("spare-{number}")).with_extension(UNFINISHED);
         if let Some(old) = old {
             // Overwriting the old blocks is faster than freeing them and allocating new ones.
             fs::rename(old, &path)?;
-            sync_folder(&path)?;
+            sync_dir(&path)?;
         }
         let mut options = OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true);
         let file = private(&mut options).open(&path)?;
         let is_blank = mode == JournalMode::ASYNC && blank(&file, size);
-        let made = if is_blank { Ok(()) } else { write_zeros(&file, 0..size) };
-        let made = made.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
-        if made.is_err() {
+        let created = if is_blank { Ok(()) } else { write_zeros(&file, 0..size) };
+        let created = created.and_then(|()| file.set_len(size)).and_then(|()| file.sync_all());
+        if created.is_err() {
             let _gone = fs::remove_file(&path);
         }
-        made.map(|()| Some(Self { file, path, size, is_zeroed: !is_blank }))
+        created.map(|()| Some(Self { file, path, size, is_zeroed: !is_blank }))
     }
 
     /// Opens an existing file as a spare.
@@ -247,7 +247,7 @@ impl Spare {
         self.file.write_all_at(&header(node, first), 0)?;
         self.file.sync_data()?;
         fs::rename(&self.path, path)?;
-        sync_folder(path)?;
+        sync_dir(path)?;
         Ok(self.file)
     }
 }
@@ -259,14 +259,14 @@ pub(crate) fn first_of(path: &Path, extension: &str) -> Option<u64> {
 }
 
 /// Returns the path of the file whose first entry is `first`.
-pub(crate) fn path(folder: &Path, first: u64, extension: &str) -> PathBuf {
-    folder.join(format!("{first:020}.{extension}"))
+pub(crate) fn path(dir: &Path, first: u64, extension: &str) -> PathBuf {
+    dir.join(format!("{first:020}.{extension}"))
 }
 
 /// Syncs the parent directory of `path`, which makes the file's name durable.
-pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
+    let dir = path.parent().unwrap_or(Path::new("."));
+    File::open(dir)?.sync_all()
 }
 
 /// Restricts a new file to its owner. The journal holds the keys to its own content.
@@ -314,7 +314,7 @@ fn write_zeros(file: &File, bytes: Range<u64>) -> io::Result<()> {
 }
 
 /// Number of spares that this process has created.
-static MADE: AtomicU64 = AtomicU64::new(0);
+static SPARES_CREATED: AtomicU64 = AtomicU64::new(0);
 /// Extension of a WAL file.
 pub(crate) const WAL: &str = "wal";
 /// Extension of an incomplete file.
@@ -329,5 +329,5 @@ const SLOW_COMMITS: u64 = 512;
 const SPARE_SHARE: u64 = 16;
 /// Bytes that background work syncs at a time. The WAL's own syncs wait for all of the disk's
 /// queued work.
-pub(crate) const TRICKLE: u64 = 1 << 20;
+pub(crate) const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
 const ZEROS: usize = 1 << 20;

@@ -17,15 +17,16 @@ use tokio::sync::watch;
 use crate::descriptors;
 use crate::node_keys::NodeKeys;
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::batcher::{Ahead, Clerk};
+use crate::storage::journal::batcher::{Batcher, SigningLease};
 use crate::storage::journal::committer::{CommitError, Committer};
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::messages::{
-    Batch, Begin, Errand, Moving, Note, Settled, Settling, Submission, Watermark,
+    Completion, CompletionSender, JournalBatch, KeyChange, MoveRequest, PendingRecord, Submission,
+    Watermark, WriterCommand,
 };
-use crate::storage::journal::mover::Chore;
+use crate::storage::journal::mover::MoverTask;
 use crate::storage::journal::reserve::{Reserve, is_full};
-use crate::storage::journal::store::Store;
+use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, Spare, Wal};
 use crate::storage::journal::{JournalError, JournalMetrics, Learn};
 use crate::storage::lock;
@@ -33,60 +34,60 @@ use crate::storage::lock;
 /// State of the writer thread.
 pub(crate) struct Writer {
     pub(crate) committer: Committer<File>,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     pub(crate) segment_bytes: u64,
-    pub(crate) log_first: u64,
+    pub(crate) wal_first: u64,
     /// The current signing keys, shared with the tasks that seal messages.
     pub(crate) signing: Arc<RwLock<Arc<NodeKeys>>>,
     /// Notes that must be journalled before anything else.
-    pub(crate) notes: Vec<Note>,
-    pub(crate) store: Arc<Store>,
+    pub(crate) notes: Vec<PendingRecord>,
+    pub(crate) store: Arc<JournalStore>,
     pub(crate) index: Arc<Index>,
     pub(crate) learn: Learn,
-    pub(crate) mover: Sender<Chore>,
+    pub(crate) mover: Sender<MoverTask>,
     /// Whether a spare file was requested since the current WAL file was started.
-    pub(crate) asked_spare: bool,
+    pub(crate) spare_requested: bool,
     pub(crate) spare: Arc<Mutex<Option<Spare>>>,
     pub(crate) reserve: Reserve,
     pub(crate) failed: watch::Sender<Option<String>>,
     /// The number of entries that are durable.
     pub(crate) durable: watch::Sender<u64>,
     /// Size of the last commit that did not fit, in bytes.
-    pub(crate) refused: usize,
+    pub(crate) rejected_bytes: usize,
     pub(crate) condition: Arc<Condition>,
     pub(crate) metrics: JournalMetrics,
-    pub(crate) clerk: Arc<Clerk>,
+    pub(crate) batcher: Arc<Batcher>,
     /// Time of the last batch received.
     pub(crate) time: u64,
 }
 
 impl Writer {
     /// Runs until all senders are dropped. Everything sent before is then journalled and durable.
-    pub(crate) fn run(mut self, incoming: &Receiver<Batch>) {
+    pub(crate) fn run(mut self, incoming: &Receiver<JournalBatch>) {
         let mut written = Instant::now();
         loop {
-            self.condition.rests();
+            self.condition.set_idle();
             let first = if self.committer.wal.is_dirty() {
                 incoming.recv_timeout(ASYNC_SYNC.saturating_sub(written.elapsed()))
             } else if self.condition.shortage().is_some() {
-                incoming.recv_timeout(LOOK)
+                incoming.recv_timeout(RETRY_INTERVAL)
             } else {
-                incoming.recv().map_err(|_nobody_left| RecvTimeoutError::Disconnected)
+                incoming.recv().map_err(|_disconnected| RecvTimeoutError::Disconnected)
             };
-            self.condition.works();
+            self.condition.set_busy();
             match first {
                 Ok(first) => {
                     if !self.committer.wal.is_dirty() {
                         written = Instant::now();
                     }
-                    self.take(first, incoming);
+                    self.commit_batches(first, incoming);
                     if written.elapsed() >= ASYNC_SYNC {
                         self.sync();
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     self.sync();
-                    self.look_for_room();
+                    self.retry_allocation();
                 }
                 Err(RecvTimeoutError::Disconnected) => {
                     self.sync();
@@ -97,8 +98,8 @@ impl Writer {
     }
 
     /// Commits `first` and the batches queued after it, up to a size limit.
-    fn take(&mut self, first: Batch, incoming: &Receiver<Batch>) {
-        let (mut quick, mut durable, mut errands) = (Vec::new(), Vec::new(), Vec::new());
+    fn commit_batches(&mut self, first: JournalBatch, incoming: &Receiver<JournalBatch>) {
+        let (mut unsynced, mut durable, mut commands) = (Vec::new(), Vec::new(), Vec::new());
         let mut urgent = Vec::new();
         let (mut signed, mut bytes, mut watermark) = (0, 0, Watermark::default());
         let mut next = Some(first);
@@ -108,45 +109,47 @@ impl Writer {
                 (signed, bytes) = (signed + commit.pieces.len(), bytes + commit.size());
                 self.write_signed(commit);
             }
-            let (at_once, after_sync): (Vec<_>, Vec<_>) =
+            let (without_sync, after_sync): (Vec<_>, Vec<_>) =
                 batch.submissions.into_iter().partition(|it| it.mode != JournalMode::WAL);
-            let (pressing, after_sync): (Vec<_>, Vec<_>) =
+            let (urgent_part, after_sync): (Vec<_>, Vec<_>) =
                 after_sync.into_iter().partition(|it| it.is_urgent);
-            let pieces = at_once.iter().chain(&after_sync).chain(&pressing);
+            let pieces = without_sync.iter().chain(&after_sync).chain(&urgent_part);
             bytes +=
                 pieces.map(|it| it.hidden.content.len() + it.hidden.cores.len()).sum::<usize>();
-            quick.push((batch.settled.clone(), at_once));
-            durable.push((batch.settled.clone(), after_sync));
-            urgent.push((batch.settled, pressing));
+            unsynced.push((batch.completions.clone(), without_sync));
+            durable.push((batch.completions.clone(), after_sync));
+            urgent.push((batch.completions, urgent_part));
             // Later submissions are sealed with the new key.
-            let is_last = matches!(batch.errand, Some(Errand::Begin(_)));
-            errands.extend(batch.errand);
-            let entries = quick.iter().chain(&durable).map(|(_, part)| part.len()).sum::<usize>();
+            let is_last = matches!(batch.command, Some(WriterCommand::ChangeKeys(_)));
+            commands.extend(batch.command);
+            let entries =
+                unsynced.iter().chain(&durable).map(|(_, part)| part.len()).sum::<usize>();
             // Count the entries signed ahead too, so that they cannot keep delaying a sync.
-            let room = signed + entries < COMMIT_ENTRIES && bytes < COMMIT_BYTES && !is_last;
-            next = if room { incoming.try_recv().ok() } else { None };
+            let has_capacity =
+                signed + entries < COMMIT_ENTRIES && bytes < COMMIT_BYTES && !is_last;
+            next = if has_capacity { incoming.try_recv().ok() } else { None };
         }
-        let is_asked = quick.iter().any(|(_, part)| !part.is_empty());
+        let has_async = unsynced.iter().any(|(_, part)| !part.is_empty());
         // Commit the entries that need no sync first.
-        self.commit(JournalMode::ASYNC, quick, false);
+        self.commit(JournalMode::ASYNC, unsynced, false);
         self.commit(JournalMode::WAL, durable, false);
         // A separate commit, so that a full disk does not reject urgent entries with the others.
         self.commit(JournalMode::WAL, urgent, true);
-        for errand in errands {
-            match errand {
-                Errand::Move(moving) => self.have_moved(moving),
-                Errand::Begin(begin) => self.begin(begin),
+        for command in commands {
+            match command {
+                WriterCommand::Move(request) => self.request_move(request),
+                WriterCommand::ChangeKeys(change) => self.change_keys(change),
             }
         }
-        if is_asked {
-            self.let_sign_ahead(watermark);
+        if has_async {
+            self.grant_lease(watermark);
         }
     }
 
     /// Writes a commit that was signed ahead. Its receipts were already issued, so it may use the
     /// reserved disk space.
     fn write_signed(&mut self, mut commit: Commit) {
-        self.committer.place(&mut commit);
+        self.committer.assign_indexes(&mut commit);
         if let Err(error) = self.write(&mut commit, Vec::new(), true) {
             let lost = commit.pieces.len();
             tracing::error!(%error, lost, "responses were sent in mode async but could not be journalled");
@@ -155,13 +158,13 @@ impl Writer {
 
     /// Lets the batcher sign entries of mode `async`, up to the free space in the current WAL file.
     /// `watermark` is that of the last batch committed.
-    fn let_sign_ahead(&self, watermark: Watermark) {
+    fn grant_lease(&self, watermark: Watermark) {
         let Committer { wal, signer, .. } = &self.committer;
         // [JRN-20] The reserved WAL file is for urgent entries only.
-        let has_room = self.condition.shortage().is_none() && wal.size() >= self.segment_bytes;
-        let may = has_room && self.notes.is_empty() && self.failed.borrow().is_none();
-        let until = watermark.bytes + wal.room().saturating_sub(NOTES_ROOM);
-        self.clerk.sign_ahead(may.then(|| Ahead {
+        let has_space = self.condition.shortage().is_none() && wal.size() >= self.segment_bytes;
+        let is_allowed = has_space && self.notes.is_empty() && self.failed.borrow().is_none();
+        let until = watermark.bytes + wal.remaining().saturating_sub(NOTES_BYTES);
+        self.batcher.set_lease(is_allowed.then(|| SigningLease {
             signer: signer.clone(),
             until,
             epoch: watermark.epoch,
@@ -170,7 +173,7 @@ impl Writer {
 
     /// [NKY-5] Switches the signing keys. The change is journalled before the new keys sign
     /// anything else.
-    fn begin(&mut self, Begin { keys, notes, noted }: Begin) {
+    fn change_keys(&mut self, KeyChange { keys, notes, noted }: KeyChange) {
         if let Some(keys) = keys {
             self.committer.signer.keys = Arc::clone(&keys);
             *self.signing.write().unwrap_or_else(PoisonError::into_inner) = keys;
@@ -178,12 +181,12 @@ impl Writer {
         self.notes.extend(notes);
         if let Some(noted) = noted {
             // The receiver is gone if the runtime has shut down.
-            let _gone = noted.send(self.note());
+            let _gone = noted.send(self.commit_notes());
         }
     }
 
     /// Commits the pending notes, if any.
-    fn note(&mut self) -> Result<(), JournalError> {
+    fn commit_notes(&mut self) -> Result<(), JournalError> {
         if self.notes.is_empty() {
             return Ok(());
         }
@@ -194,71 +197,71 @@ impl Writer {
 
     /// Rotates the WAL if its current file holds `entry`, and asks the mover to report when the
     /// file has been moved.
-    fn have_moved(&mut self, Moving { entry, moved }: Moving) {
+    fn request_move(&mut self, MoveRequest { entry, moved }: MoveRequest) {
         if self.failed.borrow().is_some() {
             return;
         }
-        if entry >= self.log_first
+        if entry >= self.wal_first
             && entry < self.committer.next
             && let Err(error) = self.rotate(0, true)
         {
-            self.refuse(error);
+            self.handle_error(error);
             return;
         }
         // The mover outlives the writer.
-        let _running = self.mover.send(Chore::Tell(moved));
+        let _running = self.mover.send(MoverTask::Notify(moved));
     }
 
     /// Commits the submissions of one mode from several batches, and sends each batch its results.
     fn commit(
         &mut self,
         mode: JournalMode,
-        parts: Vec<(Settling, Vec<Submission>)>,
+        parts: Vec<(CompletionSender, Vec<Submission>)>,
         is_urgent: bool,
     ) {
-        let (mut drafts, mut waiting, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut records, mut waiting, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         // [NKY-5] A commit's R0 and the seals under it use the same key.
         let key = self.committer.signer.keys.layer_key().public();
         let is_outdated = |it: &Submission| it.sealed_by.is_some_and(|sealed_by| sealed_by != key);
-        for (settled, submissions) in parts {
+        for (completions, submissions) in parts {
             let mut replies = Vec::with_capacity(submissions.len());
             let mut outdated = Vec::new();
-            let is_torn = submissions.iter().any(|it| it.is_whole && is_outdated(it));
+            let is_torn = submissions.iter().any(|it| it.is_atomic && is_outdated(it));
             for submission in submissions {
-                if is_outdated(&submission) || is_torn && submission.is_whole {
+                if is_outdated(&submission) || is_torn && submission.is_atomic {
                     let reply = submission.reply;
-                    outdated.push(Settled { reply, result: Err(JournalError::OtherKey) });
+                    outdated.push(Completion { reply, result: Err(JournalError::OtherKey) });
                     continue;
                 }
                 let Submission { entry, begin, hidden, reply, rows, .. } = submission;
-                changes.extend(rows.into_iter().map(|row| (drafts.len() as u64, row)));
-                drafts.push(Note { entry, begin, hidden });
+                changes.extend(rows.into_iter().map(|row| (records.len() as u64, row)));
+                records.push(PendingRecord { entry, begin, hidden });
                 replies.push(reply);
             }
             if !outdated.is_empty() {
                 // The receiver is gone if the runtime has shut down.
-                let _gone = settled.send(outdated);
+                let _gone = completions.send(outdated);
             }
-            waiting.push((settled, replies));
+            waiting.push((completions, replies));
         }
-        if drafts.is_empty() {
+        if records.is_empty() {
             return;
         }
         let committed =
-            self.note().and_then(|()| self.try_commit(mode, drafts, changes, is_urgent));
+            self.commit_notes().and_then(|()| self.try_commit(mode, records, changes, is_urgent));
         let mut results = committed.map(|(first, receipts)| {
             (first..).zip(receipts).map(|(index, receipt)| (receipt, Some(index)))
         });
-        for (settled, replies) in waiting {
-            let told = replies.into_iter().map(|reply| {
+        for (completions, replies) in waiting {
+            let batch_results = replies.into_iter().map(|reply| {
                 let result = match &mut results {
                     Ok(recorded) => recorded.next().ok_or(JournalError::Failed),
                     Err(error) => Err(*error),
                 };
-                Settled { reply, result }
+                Completion { reply, result }
             });
             // The receiver is gone if the runtime has shut down.
-            let _gone = settled.send(told.collect());
+            let _gone = completions.send(batch_results.collect());
         }
     }
 
@@ -267,11 +270,11 @@ impl Writer {
     fn try_commit(
         &mut self,
         mode: JournalMode,
-        drafts: Vec<Note>,
+        records: Vec<PendingRecord>,
         changes: Vec<(u64, Row)>,
         is_urgent: bool,
     ) -> Result<(u64, Vec<Receipt>), JournalError> {
-        let (mut commit, receipts) = self.committer.prepare(mode, drafts, self.time);
+        let (mut commit, receipts) = self.committer.prepare(mode, records, self.time);
         self.write(&mut commit, changes, is_urgent)?;
         Ok((commit.first, receipts))
     }
@@ -286,51 +289,51 @@ impl Writer {
         if self.failed.borrow().is_some() {
             return Err(JournalError::Failed);
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let size = commit.size();
-        if let Err(error) = self.make_room(size, is_urgent) {
-            self.refused = size;
-            return Err(self.refuse(error));
+        if let Err(error) = self.ensure_space(size, is_urgent) {
+            self.rejected_bytes = size;
+            return Err(self.handle_error(error));
         }
         match self.committer.commit(commit) {
             Ok(at) => {
-                self.has_room(is_urgent);
-                self.metrics.committed(commit.pieces.len(), size, begun.elapsed());
+                self.clear_shortages(is_urgent);
+                self.metrics.committed(commit.pieces.len(), size, started.elapsed());
                 self.store.committed(commit, at);
                 // Update the index first, so that the tasks notified next find the rows.
-                self.learn(commit, changes);
+                self.update_index(commit, changes);
                 if !self.committer.wal.is_dirty() {
                     self.synced();
                 }
-                self.prepare_next_log(commit.mode);
+                self.prepare_next_wal(commit.mode);
                 Ok(())
             }
-            Err(CommitError::Write(error)) => Err(self.refuse(error)),
+            Err(CommitError::Write(error)) => Err(self.handle_error(error)),
             Err(CommitError::Sync(error)) => Err(self.fail(&error)),
         }
     }
 
     /// Requests a spare file ahead of time. Closes a WAL file with slow syncs early once a zeroed
     /// spare is ready.
-    fn prepare_next_log(&mut self, mode: JournalMode) {
+    fn prepare_next_wal(&mut self, mode: JournalMode) {
         let wal = &mut self.committer.wal;
-        if !self.asked_spare && (wal.is_half_full() || wal.is_slow()) {
-            self.asked_spare = true;
+        if !self.spare_requested && (wal.is_half_full() || wal.is_slow()) {
+            self.spare_requested = true;
             // The mover outlives the writer.
-            let _running = self.mover.send(Chore::MakeSpare(mode));
+            let _running = self.mover.send(MoverTask::MakeSpare(mode));
         }
         if wal.is_slow() && lock(&self.spare).as_ref().is_some_and(|spare| spare.is_zeroed) {
-            wal.end_early();
+            wal.close_early();
         }
     }
 
     /// Applies a commit's index changes: the submitted rows, and those derived from its entries.
-    fn learn(&self, commit: &Commit, changes: Vec<(u64, Row)>) {
+    fn update_index(&self, commit: &Commit, changes: Vec<(u64, Row)>) {
         let mut rows: Vec<_> =
             changes.into_iter().map(|(offset, row)| (commit.first + offset, row)).collect();
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             match (self.learn)(&self.index, index, piece) {
-                Ok(said) => rows.extend(said.into_iter().map(|row| (index, row))),
+                Ok(derived) => rows.extend(derived.into_iter().map(|row| (index, row))),
                 Err(error) => self.index.distrust(&error),
             }
         }
@@ -344,11 +347,11 @@ impl Writer {
     }
 
     /// Ensures that the current WAL file has space for a commit of `size` bytes.
-    fn make_room(&mut self, size: usize, is_urgent: bool) -> io::Result<()> {
+    fn ensure_space(&mut self, size: usize, is_urgent: bool) -> io::Result<()> {
         // [JRN-20] The reserved WAL file accepts only urgent entries until it can grow to the
         // normal size.
         if !is_urgent && self.committer.wal.size() < self.segment_bytes {
-            self.committer.wal.widen(self.segment_bytes)?;
+            self.committer.wal.grow(self.segment_bytes)?;
         }
         if self.committer.wal.is_full_for(size) {
             self.rotate(size, is_urgent)?;
@@ -358,21 +361,21 @@ impl Writer {
 
     /// Retries the allocation that last failed. A node that reports a shortage may get no requests,
     /// and would then never notice that the shortage is over.
-    fn look_for_room(&mut self) {
+    fn retry_allocation(&mut self) {
         if self.condition.shortage().is_none() || self.failed.borrow().is_some() {
             return;
         }
-        match self.make_room(self.refused, false) {
-            Ok(()) => self.has_room(false),
-            Err(error) => drop(self.refuse(error)),
+        match self.ensure_space(self.rejected_bytes, false) {
+            Ok(()) => self.clear_shortages(false),
+            Err(error) => drop(self.handle_error(error)),
         }
     }
 
-    fn has_room(&self, is_urgent: bool) {
-        if !is_urgent && self.condition.has(JournalError::Full) {
+    fn clear_shortages(&self, is_urgent: bool) {
+        if !is_urgent && self.condition.clear_shortage(JournalError::Full) {
             tracing::info!("the journal's disk has free space again");
         }
-        if self.condition.has(JournalError::NoDescriptor) {
+        if self.condition.clear_shortage(JournalError::NoDescriptor) {
             tracing::info!("the journal can open files again");
         }
     }
@@ -380,10 +383,10 @@ impl Writer {
     /// Starts a new WAL file. The mover moves the old one in the background.
     fn rotate(&mut self, size: usize, is_urgent: bool) -> Result<(), io::Error> {
         let needed = (HEADER + PREFIX + ALIGN + size) as u64;
-        let (first, room) = (self.committer.next, self.segment_bytes.max(needed));
+        let (first, capacity) = (self.committer.next, self.segment_bytes.max(needed));
         // The size of the next file is not known yet.
-        self.clerk.sign_ahead(None);
-        let path = wal::path(&self.folder, first, wal::WAL);
+        self.batcher.set_lease(None);
+        let path = wal::path(&self.dir, first, wal::WAL);
         // The old file must be fully durable before anything is written to the new one.
         if let Err(error) = self.committer.wal.sync() {
             self.fail(&error);
@@ -391,29 +394,30 @@ impl Writer {
         }
         self.synced();
         let node = self.committer.signer.keys.public();
-        let spare = lock(&self.spare).take().filter(|spare| spare.size >= room);
+        let spare = lock(&self.spare).take().filter(|spare| spare.size >= capacity);
         let is_zeroed = spare.as_ref().is_some_and(|spare| spare.is_zeroed);
-        let (file, room) = match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {
-            Some((size, Ok(file))) => (file, size),
-            // No usable spare. Create a file now, which also yields the real error if that fails.
-            _ => match wal::create(&path, &node, first, room) {
-                Err(error) if is_urgent && is_full(&error) => {
-                    let reserved = self.reserve.log().map_err(|_none_left| error)?;
-                    let room = reserved.size;
-                    (reserved.begin(&path, &node, first)?, room)
-                }
-                created => (created?, room),
-            },
-        };
-        self.store.add_log(first, file.try_clone()?, Vec::new());
-        self.committer.wal = Wal::new(file, HEADER as u64, room);
+        let (file, capacity) =
+            match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {
+                Some((size, Ok(file))) => (file, size),
+                // No usable spare. Create a file now, which also yields the real error if that fails.
+                _ => match wal::create(&path, &node, first, capacity) {
+                    Err(error) if is_urgent && is_full(&error) => {
+                        let reserved = self.reserve.open_wal().map_err(|_none_left| error)?;
+                        let capacity = reserved.size;
+                        (reserved.begin(&path, &node, first)?, capacity)
+                    }
+                    created => (created?, capacity),
+                },
+            };
+        self.store.add_wal(first, file.try_clone()?, Vec::new());
+        self.committer.wal = Wal::new(file, HEADER as u64, capacity);
         if is_zeroed {
             self.committer.wal.set_zeroed();
         }
         // The mover outlives the writer.
-        let _running = self.mover.send(Chore::Move(self.log_first));
-        self.asked_spare = false;
-        self.log_first = first;
+        let _running = self.mover.send(MoverTask::Move(self.wal_first));
+        self.spare_requested = false;
+        self.wal_first = first;
         Ok(())
     }
 
@@ -426,29 +430,29 @@ impl Writer {
 
     /// Classifies a write error. A full disk or a lack of file descriptors is temporary. Any other
     /// error fails the journal.
-    fn refuse(&self, error: io::Error) -> JournalError {
-        let short = match Errno::from_io_error(&error) {
+    fn handle_error(&self, error: io::Error) -> JournalError {
+        let shortage = match Errno::from_io_error(&error) {
             Some(Errno::NOSPC | Errno::DQUOT) => JournalError::Full,
             _ if descriptors::are_missing(&error) => JournalError::NoDescriptor,
             _ => return self.fail(&error),
         };
-        if self.condition.lacks(short) {
-            let folder = self.folder.display();
-            tracing::warn!(%error, %folder, "temporarily rejecting requests: {short}");
+        if self.condition.set_shortage(shortage) {
+            let dir = self.dir.display();
+            tracing::warn!(%error, folder = %dir, "temporarily rejecting requests: {shortage}");
         }
-        short
+        shortage
     }
 
     /// [JRN-5] Fails the journal, so that it acknowledges nothing more. After a failed sync, the
     /// disk's contents are unknown.
     fn fail(&self, error: &io::Error) -> JournalError {
-        let folder = self.folder.display();
+        let dir = self.dir.display();
         self.failed.send_if_modified(|failed| {
             let first = failed.is_none();
             if first {
-                self.clerk.sign_ahead(None);
-                tracing::error!(%error, %folder, "the journal failed and acknowledges no more entries");
-                *failed = Some(format!("{folder}: {error}"));
+                self.batcher.set_lease(None);
+                tracing::error!(%error, folder = %dir, "the journal failed and acknowledges no more entries");
+                *failed = Some(format!("{dir}: {error}"));
             }
             first
         });
@@ -462,8 +466,8 @@ const COMMIT_ENTRIES: usize = 1024;
 /// Size in bytes at which a commit accepts no further batch. Bounds the write buffer.
 const COMMIT_BYTES: usize = 32 << 20;
 /// Bytes of a WAL file held back for the writer's own notes.
-const NOTES_ROOM: u64 = 64 * 1024;
+const NOTES_BYTES: u64 = 64 * 1024;
 /// Maximum time until an entry of mode `async` is synced.
 const ASYNC_SYNC: Duration = Duration::from_secs(1);
 /// Interval between checks for the end of a shortage, while no batches arrive.
-const LOOK: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);

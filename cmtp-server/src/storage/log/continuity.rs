@@ -13,18 +13,18 @@ use tlog_tiles::tlog::{Hash, tree_hash};
 use crate::clock::now;
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::Follower;
-use crate::storage::log::cosigners::{Cosigners, Seen};
-use crate::storage::log::directory::{CHECKPOINT, Folder};
+use crate::storage::log::cosigners::{Cosigners, WitnessView};
+use crate::storage::log::directory::{CHECKPOINT, LogDir};
 use crate::storage::log::edge::Edge;
-use crate::storage::log::sequencer::READ;
+use crate::storage::log::sequencer::READ_BATCH;
 use crate::storage::log::{Checkpointed, LogError};
 
 /// The checkpoints that the node is known to have signed, from its disk and from witnesses.
 #[derive(Debug, Default)]
-pub(crate) struct Past(Vec<Known>);
+pub(crate) struct Past(Vec<KnownCheckpoint>);
 
 #[derive(Debug)]
-struct Known {
+struct KnownCheckpoint {
     number: u32,
     /// Size of the tree.
     size: u64,
@@ -47,15 +47,17 @@ impl Past {
         // [LOG-23] A witness may know of logs that were started after the backup was made.
         for later in 0..LOGS_MAX {
             let number = number.saturating_add(later);
-            let seen = cosigners.seen(&keys.log_signer(number)?);
-            if seen.is_empty() && later > 0 {
+            let views = cosigners.views(&keys.log_signer(number)?);
+            if views.is_empty() && later > 0 {
                 break;
             }
-            known.extend(seen.into_iter().map(|Seen { witness, size, checkpoint }| Known {
-                number,
-                size,
-                checkpoint: checkpoint.map(|checkpoint| checkpoint.untrusted().clone()),
-                witness: Some(witness),
+            known.extend(views.into_iter().map(|WitnessView { witness, size, checkpoint }| {
+                KnownCheckpoint {
+                    number,
+                    size,
+                    checkpoint: checkpoint.map(|checkpoint| checkpoint.untrusted().clone()),
+                    witness: Some(witness),
+                }
             }));
         }
         Ok(Self(known))
@@ -86,8 +88,8 @@ impl Past {
             Some((_, checkpoint)) => checkpoint.text(),
             None => {
                 let (size, nothing) = (journal.durable(), Checkpointed::nothing());
-                let folder = Folder::new(PathBuf::new());
-                let root = root_at(size, journal, &folder, &nothing, &Edge::default())?;
+                let dir = LogDir::new(PathBuf::new());
+                let root = root_at(size, journal, &dir, &nothing, &Edge::default())?;
                 let origin = keys.log_key(current)?.name().to_owned();
                 Checkpoint { origin, size, root: Digest(root.0) }.text()
             }
@@ -101,20 +103,22 @@ impl Past {
         &self,
         number: u32,
         journal: &Follower,
-        folder: &Folder,
+        dir: &LogDir,
         last: &Checkpointed,
         edge: &Edge,
     ) -> Result<(), LogError> {
         let entries = journal.durable();
         let newest = self.0.iter().max_by_key(|known| known.number);
-        if let Some(Known { number: newer, witness, .. }) = newest.filter(|it| it.number > number) {
+        if let Some(KnownCheckpoint { number: newer, witness, .. }) =
+            newest.filter(|it| it.number > number)
+        {
             let who = match witness {
                 Some(witness) => format!("witness {witness}"),
                 None => "this data directory".to_owned(),
             };
             return Err(LogError::Newer { who, number: *newer, current: number });
         }
-        for Known { number: of, size, checkpoint, witness } in &self.0 {
+        for KnownCheckpoint { number: of, size, checkpoint, witness } in &self.0 {
             let size = *size;
             // The checkpoint on disk was already compared when the tree was restored.
             let (true, Some(witness)) = (*of == number, witness) else { continue };
@@ -123,7 +127,7 @@ impl Past {
             }
             // A witness that reported only a size is checked later, by asking it to cosign.
             let Some(checkpoint) = checkpoint else { continue };
-            if root_at(size, journal, folder, last, edge)?.0 != checkpoint.root.0 {
+            if root_at(size, journal, dir, last, edge)?.0 != checkpoint.root.0 {
                 return Err(LogError::WitnessOther { witness: witness.clone(), size });
             }
         }
@@ -135,20 +139,20 @@ impl Past {
 fn root_at(
     size: u64,
     journal: &Follower,
-    folder: &Folder,
+    dir: &LogDir,
     last: &Checkpointed,
     edge: &Edge,
 ) -> Result<Hash, LogError> {
     if size <= last.size {
-        let reader = TileHashReader::new(last.size, last.root, folder);
+        let reader = TileHashReader::new(last.size, last.root, dir);
         if let Ok(root) = tree_hash(size, &reader) {
             return Ok(root);
         }
     }
     let mut edge = if size < edge.size() { Edge::default() } else { edge.clone() };
     while edge.size() < size {
-        let left = usize::try_from(size - edge.size()).unwrap_or(READ);
-        let entries = journal.entries(edge.size(), left.min(READ))?;
+        let left = usize::try_from(size - edge.size()).unwrap_or(READ_BATCH);
+        let entries = journal.entries(edge.size(), left.min(READ_BATCH))?;
         if entries.is_empty() {
             break;
         }
@@ -166,24 +170,24 @@ pub(crate) fn newest(root: &Path, keys: &NodeKeys) -> Result<Option<(u32, Checkp
 }
 
 /// Reads the last checkpoint of each log in the data directory.
-fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<Known>, LogError> {
+fn own(root: &Path, keys: &NodeKeys) -> Result<Vec<KnownCheckpoint>, LogError> {
     let mut known = Vec::new();
-    let folders = match fs::read_dir(root) {
+    let dirs = match fs::read_dir(root) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(known),
-        folders => folders?,
+        dirs => dirs?,
     };
-    for folder in folders {
-        let folder = folder?;
-        let name = folder.file_name();
+    for dir in dirs {
+        let dir = dir?;
+        let name = dir.file_name();
         let Some(number) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
-        let note = match fs::read_to_string(folder.path().join(CHECKPOINT)) {
+        let note = match fs::read_to_string(dir.path().join(CHECKPOINT)) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             note => note?,
         };
         let checkpoint = SignedCheckpoint::parse(&note)?.verify(&keys.log_key(number)?)?;
         let checkpoint = checkpoint.into_inner();
         let size = checkpoint.size;
-        known.push(Known { number, size, checkpoint: Some(checkpoint), witness: None });
+        known.push(KnownCheckpoint { number, size, checkpoint: Some(checkpoint), witness: None });
     }
     Ok(known)
 }

@@ -31,12 +31,12 @@ struct Cosigner {
     signed: u64,
     /// Whether the witness reported only the size `known`, and not which tree that is.
     is_unproved: bool,
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 /// A witness's latest view of a log.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct WitnessView {
     pub(crate) witness: String,
     /// Size of the tree.
     pub(crate) size: u64,
@@ -49,8 +49,8 @@ pub(crate) type Prove<'a> = &'a (dyn Fn(u64) -> Result<Vec<Digest>, LogError> + 
 
 impl Cosigners {
     pub(crate) fn new(witnesses: &[WitnessSettings]) -> Self {
-        let is_secret = witnesses.iter().any(|it| it.url.starts_with("https:"));
-        let agent = agent(is_secret);
+        let uses_tls = witnesses.iter().any(|it| it.url.starts_with("https:"));
+        let agent = agent(uses_tls);
         let cosigner = |it: &WitnessSettings| Cosigner {
             key: it.key.clone(),
             url: it.url.clone(),
@@ -58,13 +58,13 @@ impl Cosigners {
             known: 0,
             signed: 0,
             is_unproved: false,
-            trouble: None,
+            last_error: None,
         };
         Self { all: witnesses.iter().map(cosigner).collect() }
     }
 
     /// Returns whether any witness has not cosigned the tree of this size.
-    pub(crate) fn lacks(&self, size: u64) -> bool {
+    pub(crate) fn any_missing(&self, size: u64) -> bool {
         self.all.iter().any(|it| it.signed != size)
     }
 
@@ -72,24 +72,28 @@ impl Cosigners {
     /// signature lines that arrive in time.
     ///
     /// `tree` must already be on the node's disk, so that it is never retracted.
-    pub(crate) fn ask(&mut self, tree: &SignedCheckpoint, prove: Prove<'_>) -> String {
-        let (size, until) = (tree.untrusted().size, Instant::now() + PATIENCE);
-        let asked = self.all.iter_mut().filter(|it| it.signed != size);
+    pub(crate) fn request_cosignatures(
+        &mut self,
+        tree: &SignedCheckpoint,
+        prove: Prove<'_>,
+    ) -> String {
+        let (size, deadline) = (tree.untrusted().size, Instant::now() + TIMEOUT);
+        let missing = self.all.iter_mut().filter(|it| it.signed != size);
         thread::scope(|scope| {
-            let asking = |it| scope.spawn(move || Cosigner::ask(it, tree, prove, until));
-            let asking: Vec<_> = asked.map(asking).collect();
+            let requests = |it| scope.spawn(move || Cosigner::request(it, tree, prove, deadline));
+            let requests: Vec<_> = missing.map(requests).collect();
             // The panic hook has already reported a panic.
-            asking.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
+            requests.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
         })
     }
 
     /// Returns each witness's view of the log that `log` signs for. Omits witnesses that have none.
-    pub(crate) fn seen(&mut self, log: &NoteSigner) -> Vec<Seen> {
-        let until = Instant::now() + PATIENCE;
+    pub(crate) fn views(&mut self, log: &NoteSigner) -> Vec<WitnessView> {
+        let deadline = Instant::now() + TIMEOUT;
         thread::scope(|scope| {
-            let asking = |it| scope.spawn(move || Cosigner::seen(it, log, until));
-            let asking: Vec<_> = self.all.iter_mut().map(asking).collect();
-            asking.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
+            let requests = |it| scope.spawn(move || Cosigner::view(it, log, deadline));
+            let requests: Vec<_> = self.all.iter_mut().map(requests).collect();
+            requests.into_iter().filter_map(|it| it.join().ok().flatten()).collect()
         })
     }
 
@@ -103,9 +107,9 @@ impl Cosigners {
         tree: &SignedCheckpoint,
         prove: Prove<'_>,
     ) -> Result<(), LogError> {
-        let (size, until) = (tree.untrusted().size, Instant::now() + PATIENCE);
+        let (size, deadline) = (tree.untrusted().size, Instant::now() + TIMEOUT);
         for it in self.all.iter_mut().filter(|it| it.is_unproved && it.known <= size) {
-            if let Err(CosignError::OtherTree { size }) = it.cosign(tree, prove, until) {
+            if let Err(CosignError::OtherTree { size }) = it.cosign(tree, prove, deadline) {
                 return Err(LogError::WitnessOther { witness: it.key.name().to_owned(), size });
             }
             // Its signature line is requested with the next checkpoint, like those of the others.
@@ -116,8 +120,13 @@ impl Cosigners {
 }
 
 impl Cosigner {
-    fn ask(&mut self, tree: &SignedCheckpoint, prove: Prove<'_>, until: Instant) -> Option<String> {
-        let cosigned = self.cosign(tree, prove, until);
+    fn request(
+        &mut self,
+        tree: &SignedCheckpoint,
+        prove: Prove<'_>,
+        deadline: Instant,
+    ) -> Option<String> {
+        let cosigned = self.cosign(tree, prove, deadline);
         self.report(cosigned.as_ref().err());
         cosigned.ok()
     }
@@ -126,7 +135,7 @@ impl Cosigner {
         &mut self,
         tree: &SignedCheckpoint,
         prove: Prove<'_>,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<String, CosignError> {
         let size = tree.untrusted().size;
         // [LOG-25] If the witness knows another size, retry once from that size.
@@ -140,18 +149,18 @@ impl Cosigner {
             }
             let path = prove(old).map_err(CosignError::Proof)?;
             let body = Growth { old, path, checkpoint: tree.clone() }.to_string();
-            let (status, answer) = self.post(body, until)?;
+            let (status, response) = self.post(body, deadline)?;
             match status {
                 StatusCode::OK => {
                     // [LOG-25] Use only the response: the checkpoint may carry an older line from
                     // this witness.
-                    let line = tree.untrusted().line_of(&self.key, &answer);
-                    let line = line.ok().flatten().ok_or(CosignError::NotItsOwn)?;
+                    let line = tree.untrusted().line_of(&self.key, &response);
+                    let line = line.ok().flatten().ok_or(CosignError::BadSignature)?;
                     (self.known, self.signed) = (size, size);
                     return Ok(format!("{}\n", line.text));
                 }
                 StatusCode::CONFLICT => {
-                    let known = answer.trim_end().parse().map_err(|_size| CosignError::NoSize)?;
+                    let known = response.trim_end().parse().map_err(|_size| CosignError::NoSize)?;
                     if known == old {
                         return Err(CosignError::OtherTree { size: known });
                     }
@@ -166,27 +175,27 @@ impl Cosigner {
         Err(CosignError::NoSize)
     }
 
-    fn seen(&mut self, log: &NoteSigner, until: Instant) -> Option<Seen> {
-        let seen = match self.look(log.public(), until) {
+    fn view(&mut self, log: &NoteSigner, deadline: Instant) -> Option<WitnessView> {
+        let view = match self.fetch_checkpoint(log.public(), deadline) {
             Ok(Some(checkpoint)) => Ok((checkpoint.untrusted().size, Some(checkpoint))),
             // A witness may serve its checkpoints at a different URL than the one it cosigns at.
-            Ok(None) => self.ask_size(log, until).map(|size| (size, None)),
+            Ok(None) => self.query_size(log, deadline).map(|size| (size, None)),
             Err(error) => Err(error),
         };
-        self.report(seen.as_ref().err());
+        self.report(view.as_ref().err());
         // Every tree extends the empty tree.
-        let (size, checkpoint) = seen.ok().filter(|(size, _)| *size > 0)?;
+        let (size, checkpoint) = view.ok().filter(|(size, _)| *size > 0)?;
         (self.known, self.is_unproved) = (size, checkpoint.is_none());
-        Some(Seen { witness: self.key.name().to_owned(), size, checkpoint })
+        Some(WitnessView { witness: self.key.name().to_owned(), size, checkpoint })
     }
 
     /// Queries the tree size that the witness knows. In C2SP tlog-witness, it reports that size in
     /// response to a proof from size 0.
-    fn ask_size(&self, log: &NoteSigner, until: Instant) -> Result<u64, CosignError> {
+    fn query_size(&self, log: &NoteSigner, deadline: Instant) -> Result<u64, CosignError> {
         let origin = log.public().name().to_owned();
-        let nothing = Checkpoint { origin, size: 0, root: Digest::of(&[]) }.sign(log);
-        let body = Growth { old: 0, path: Vec::new(), checkpoint: nothing }.to_string();
-        match self.post(body, until)? {
+        let empty = Checkpoint { origin, size: 0, root: Digest::of(&[]) }.sign(log);
+        let body = Growth { old: 0, path: Vec::new(), checkpoint: empty }.to_string();
+        match self.post(body, deadline)? {
             (StatusCode::CONFLICT, known) => {
                 known.trim_end().parse().map_err(|_size| CosignError::NoSize)
             }
@@ -196,19 +205,21 @@ impl Cosigner {
         }
     }
 
-    fn post(&self, body: String, until: Instant) -> Result<(StatusCode, String), CosignError> {
+    fn post(&self, body: String, deadline: Instant) -> Result<(StatusCode, String), CosignError> {
         let url = format!("{}/add-checkpoint", self.url);
-        let request = self.agent.post(&url).config().timeout_global(Some(left(until))).build();
+        let request =
+            self.agent.post(&url).config().timeout_global(Some(time_left(deadline))).build();
         Ok(read(request.send(body)?)?)
     }
 
-    fn look(
+    fn fetch_checkpoint(
         &self,
         log: &VerifierKey,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<Option<SignedCheckpoint>, CosignError> {
         let url = format!("{}/{}/checkpoint", self.url, log_name(log.name()));
-        let request = self.agent.get(&url).config().timeout_global(Some(left(until))).build();
+        let request =
+            self.agent.get(&url).config().timeout_global(Some(time_left(deadline))).build();
         match read(request.call()?)? {
             (StatusCode::OK, note) => {
                 let note =
@@ -230,31 +241,31 @@ impl Cosigner {
     /// Logs each change in the witness's status once.
     fn report(&mut self, error: Option<&CosignError>) {
         let witness = self.key.name();
-        let trouble = error.map(ToString::to_string);
-        match (&trouble, error) {
-            (Some(text), _) if self.trouble.as_ref() == Some(text) => {}
+        let last_error = error.map(ToString::to_string);
+        match (&last_error, error) {
+            (Some(text), _) if self.last_error.as_ref() == Some(text) => {}
             (_, Some(error @ (CosignError::KnowsMore { .. } | CosignError::OtherTree { .. }))) => {
                 tracing::error!(witness, %error, "a witness did not cosign");
             }
             (_, Some(error)) => tracing::warn!(witness, %error, "a witness did not cosign"),
-            (None, _) if self.trouble.is_some() => {
+            (None, _) if self.last_error.is_some() => {
                 tracing::info!(witness, "the witness is responding again");
             }
             _ => {}
         }
-        self.trouble = trouble;
+        self.last_error = last_error;
     }
 }
 
 /// Builds the HTTP client for all witnesses. It ignores proxy variables and does not follow
 /// redirects.
-fn agent(is_secret: bool) -> Agent {
+fn agent(uses_tls: bool) -> Agent {
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)
         .user_agent(concat!("cmtpd/", env!("CARGO_PKG_VERSION")));
-    if !is_secret {
+    if !uses_tls {
         return config.build().into();
     }
     config.tls_config(system_tls()).build().into()
@@ -269,8 +280,8 @@ fn read(
     Ok((status, body.read_to_string()?))
 }
 
-fn left(until: Instant) -> Duration {
-    until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+fn time_left(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
 /// An error requesting a cosignature or a checkpoint from a witness.
@@ -283,7 +294,7 @@ enum CosignError {
     #[error("{0}")]
     Proof(LogError),
     #[error("its response has no valid signature by the configured key")]
-    NotItsOwn,
+    BadSignature,
     #[error("it reported a size conflict, but no usable size")]
     NoSize,
     #[error("its checkpoint was not signed by this node")]
@@ -315,7 +326,7 @@ const fn hint(status: u16) -> &'static str {
 }
 
 /// Maximum time that a checkpoint waits for all witnesses together.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -333,36 +344,36 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_that_signed_before_gets_no_other_line_into_the_checkpoint() {
+    fn an_earlier_cosignature_does_not_validate_a_bad_response() {
         // [LOG-25]
         let (log, witness) = (signer("log", NoteKind::Ed25519), signer("w", NoteKind::Cosignature));
         let tree = Checkpoint { origin: "log".to_owned(), size: 1, root: Digest::of(&[]) };
         let other = Checkpoint { size: 7, ..tree.clone() };
         let cosigned = tree.clone().sign(&log).with_signatures(&witness.sign(&tree, 1)).unwrap();
         let good = witness.sign(&tree, 2);
-        let answers = [
+        let responses = [
             (signer("another", NoteKind::Cosignature).sign(&other, 2), ""),
             (witness.sign(&other, 2), ""),
             (good.clone(), good.as_str()),
         ];
-        for (answer, taken) in answers {
+        for (response, accepted) in responses {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let url = format!("http://{}", listener.local_addr().unwrap());
             let (key, end) = (witness.public().clone(), cosigned.note().to_owned());
-            let answering = thread::spawn(move || {
+            let server = thread::spawn(move || {
                 let (mut stream, _) = listener.accept().unwrap();
                 let (mut request, mut part) = (String::new(), [0; 4096]);
                 while !request.ends_with(&end) {
                     let read = stream.read(&mut part).unwrap();
                     request.push_str(std::str::from_utf8(&part[..read]).unwrap());
                 }
-                let length = answer.len();
-                write!(stream, "HTTP/1.1 200 x\r\ncontent-length: {length}\r\n\r\n{answer}")
+                let length = response.len();
+                write!(stream, "HTTP/1.1 200 x\r\ncontent-length: {length}\r\n\r\n{response}")
                     .unwrap();
             });
             let mut cosigners = Cosigners::new(&[WitnessSettings { key, url }]);
-            assert_eq!(cosigners.ask(&cosigned, &|_| Ok(Vec::new())), taken);
-            answering.join().unwrap();
+            assert_eq!(cosigners.request_cosignatures(&cosigned, &|_| Ok(Vec::new())), accepted);
+            server.join().unwrap();
         }
     }
 }

@@ -17,27 +17,27 @@ use crate::storage::log::edge::TileFile;
 
 /// The directory of one log, `DATA/log/NUMBER`. Its contents can be served as static files.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct LogDir(PathBuf);
 
-impl Folder {
+impl LogDir {
     pub(crate) fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
 
     /// Writes tiles and entry bundles. A full one replaces its partial versions.
     pub(crate) fn write(&self, files: &[TileFile]) -> io::Result<()> {
-        let mut folders = BTreeSet::new();
+        let mut dirs = BTreeSet::new();
         for file in files {
             let path = self.0.join(file.name.path());
-            let folder = path.parent().unwrap_or(&self.0);
-            if folders.insert(folder.to_owned()) {
-                make(folder)?;
+            let dir = path.parent().unwrap_or(&self.0);
+            if dirs.insert(dir.to_owned()) {
+                create_dirs(dir)?;
             }
             write_public(&path, &file.data)?;
         }
-        folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
-        let mut narrower = files.iter().filter_map(|file| file.name.partial_folder());
-        narrower.try_for_each(|folder| match fs::remove_dir_all(self.0.join(folder)) {
+        dirs.iter().try_for_each(|dir| File::open(dir)?.sync_all())?;
+        let mut partials = files.iter().filter_map(|file| file.name.partial_dir());
+        partials.try_for_each(|dir| match fs::remove_dir_all(self.0.join(dir)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         })
@@ -52,7 +52,7 @@ impl Folder {
     }
 
     pub(crate) fn write_checkpoint(&self, note: &str) -> io::Result<()> {
-        make(&self.0)?;
+        create_dirs(&self.0)?;
         write_public(&self.0.join(CHECKPOINT), note.as_bytes())?;
         File::open(&self.0)?.sync_all()
     }
@@ -72,7 +72,7 @@ impl Folder {
     }
 }
 
-impl TileReader for Folder {
+impl TileReader for LogDir {
     fn height(&self) -> u8 {
         HEIGHT
     }
@@ -101,24 +101,24 @@ pub(crate) fn log_name(origin: &str) -> String {
 /// The file is world-readable as far as the umask allows, because a web server runs as another
 /// user.
 fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
+    let dir = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new()
         .prefix(".cmtp-")
         .permissions(Permissions::from_mode(0o644))
-        .tempfile_in(folder)?;
+        .tempfile_in(dir)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     file.persist(path).map(drop).map_err(|failed| failed.error)
 }
 
 /// Durably creates a directory and its parents.
-fn make(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
+fn create_dirs(dir: &Path) -> io::Result<()> {
+    if dir.is_dir() {
         return Ok(());
     }
-    let Some(parent) = folder.parent() else { return Ok(()) };
-    make(parent)?;
-    match fs::create_dir(folder) {
+    let Some(parent) = dir.parent() else { return Ok(()) };
+    create_dirs(parent)?;
+    match fs::create_dir(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => File::open(parent)?.sync_all(),
     }

@@ -91,7 +91,7 @@ impl TileName {
     }
 
     /// For a full tile or bundle, returns the directory of its partial versions.
-    pub(crate) fn partial_folder(&self) -> Option<String> {
+    pub(crate) fn partial_dir(&self) -> Option<String> {
         let (Self::Hashes(tile) | Self::Entries(tile)) = self;
         (tile.width == Tile::FULL).then(|| self.path() + ".p")
     }
@@ -140,8 +140,8 @@ mod tests {
         let full = Tile { level: 0, number: 1_234_067, width: Tile::FULL };
         let name = TileName::Entries(full);
         assert_eq!(name.path(), "tile/entries/x001/x234/067");
-        assert_eq!(name.partial_folder().as_deref(), Some("tile/entries/x001/x234/067.p"));
+        assert_eq!(name.partial_dir().as_deref(), Some("tile/entries/x001/x234/067.p"));
         let name = TileName::Hashes(Tile { level: 3, number: 1_234, width: 5 });
-        assert_eq!((name.path().as_str(), name.partial_folder()), ("tile/3/x001/234.p/5", None));
+        assert_eq!((name.path().as_str(), name.partial_dir()), ("tile/3/x001/234.p/5", None));
     }
 }

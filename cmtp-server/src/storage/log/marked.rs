@@ -8,7 +8,7 @@ use tlog_tiles::tlog::Hash;
 
 use crate::node_keys::NodeKeys;
 use crate::storage::log::continuity::newest;
-use crate::storage::log::directory::Folder;
+use crate::storage::log::directory::LogDir;
 use crate::storage::log::{Checkpointed, LogError, prove};
 
 /// Returns the smallest marked tree that covers entry `index`, with a checkpoint of log `number`.
@@ -43,5 +43,5 @@ pub fn marked_proof(
 ) -> Result<Option<LogProof>, LogError> {
     let Some((number, _)) = newest(root, keys)? else { return Ok(None) };
     let Some(tree) = marked_tree(keys, number, index, None)? else { return Ok(None) };
-    prove(&Folder::new(root.join(number.to_string())), &tree, index).map(Some)
+    prove(&LogDir::new(root.join(number.to_string())), &tree, index).map(Some)
 }

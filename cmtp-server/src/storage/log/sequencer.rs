@@ -18,34 +18,34 @@ use crate::descriptors;
 use crate::storage::journal::{EntryBytes, Follower};
 use crate::storage::lock;
 use crate::storage::log::cosigners::Cosigners;
-use crate::storage::log::directory::Folder;
+use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::{Checkpointed, LogError, consistency};
 
 /// State of the sequencer thread.
-pub(crate) struct Keeper {
-    pub(crate) folder: Folder,
+pub(crate) struct Sequencer {
+    pub(crate) dir: LogDir,
     pub(crate) journal: Follower,
     pub(crate) signer: NoteSigner,
     pub(crate) cosigners: Cosigners,
     /// Time of the last request to the witnesses.
-    pub(crate) asked: Instant,
+    pub(crate) last_request: Instant,
     pub(crate) interval: Duration,
     pub(crate) edge: Edge,
     pub(crate) last: Checkpointed,
     pub(crate) published: watch::Sender<Checkpointed>,
-    pub(crate) recent: Arc<Mutex<Recent>>,
+    pub(crate) recent: Arc<Mutex<RecentSeals>>,
 }
 
 /// The seal hashes of the newest leaves.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentSeals {
     seals: VecDeque<Digest>,
     /// Index after the newest entry.
     next: u64,
 }
 
-impl Recent {
+impl RecentSeals {
     /// Returns the index of the entry with this seal hash F.
     ///
     /// The search is linear. Lookups are rare and mostly for the newest entries, so a hash table
@@ -72,26 +72,26 @@ impl Recent {
     }
 }
 
-impl Keeper {
+impl Sequencer {
     /// Runs until the sender of `stop` is dropped. A last checkpoint then covers all durable
     /// entries.
     pub(crate) fn run(mut self, stop: &Receiver<()>) {
-        let mut trouble = None;
+        let mut last_error = None;
         loop {
-            let begun = Instant::now();
+            let started = Instant::now();
             match self.step() {
-                Ok(()) => trouble = None,
+                Ok(()) => last_error = None,
                 Err(error) => {
                     // Log each kind of error once. Every step retries, with a different file name
                     // in the message.
                     let kind = Some(discriminant(&error));
-                    if trouble != kind {
+                    if last_error != kind {
                         tracing::warn!(%error, "cannot extend the transparency log");
-                        trouble = kind;
+                        last_error = kind;
                     }
                 }
             }
-            let left = self.interval.saturating_sub(begun.elapsed());
+            let left = self.interval.saturating_sub(started.elapsed());
             match stop.recv_timeout(left) {
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => break,
@@ -108,29 +108,29 @@ impl Keeper {
         let durable = self.journal.durable();
         // If a step failed between the tiles and the checkpoint, redo it from the last signed tree.
         if self.edge.size() != self.last.size {
-            self.edge = restore(&self.folder, &self.journal, &self.last)?;
+            self.edge = restore(&self.dir, &self.journal, &self.last)?;
         }
         if durable == self.edge.size() {
-            return self.ask_again();
+            return self.retry_witnesses();
         }
         let mut full = Vec::new();
         while self.edge.size() < durable {
-            let entries = self.journal.entries(self.edge.size(), READ)?;
+            let entries = self.journal.entries(self.edge.size(), READ_BATCH)?;
             if entries.is_empty() {
                 break;
             }
             self.take(&entries, &mut full);
-            self.folder.write(&full)?;
+            self.dir.write(&full)?;
             full.clear();
         }
-        self.folder.write(&self.edge.partial())?;
+        self.dir.write(&self.edge.partial())?;
         let (size, root) = (self.edge.size(), self.edge.root());
         self.check_consistent(size, root)?;
         let origin = self.signer.public().name().to_owned();
         let checkpoint = Checkpoint { origin, size, root: Digest(root.0) }.sign(&self.signer);
         // [LOG-25] Store it before anyone else sees it, so that no other tree of this size is
         // signed after a crash.
-        self.folder.write_checkpoint(checkpoint.note())?;
+        self.dir.write_checkpoint(checkpoint.note())?;
         self.last = Checkpointed { size, root, note: checkpoint.note().into() };
         let cosigned = self.cosign(&checkpoint);
         self.published.send_replace(self.last.clone());
@@ -140,22 +140,24 @@ impl Keeper {
     /// Adds the witnesses' cosignatures to the last checkpoint. Skips witnesses that do not respond
     /// in time.
     fn cosign(&mut self, checkpoint: &SignedCheckpoint) -> Result<(), LogError> {
-        let (folder, last) = (&self.folder, &self.last);
-        let lines = self.cosigners.ask(checkpoint, &|before| consistency(folder, last, before));
-        self.asked = Instant::now();
+        let (dir, last) = (&self.dir, &self.last);
+        let lines = self
+            .cosigners
+            .request_cosignatures(checkpoint, &|before| consistency(dir, last, before));
+        self.last_request = Instant::now();
         if lines.is_empty() {
             return Ok(());
         }
         let cosigned = checkpoint.with_signatures(&lines)?;
-        self.folder.write_checkpoint(cosigned.note())?;
+        self.dir.write_checkpoint(cosigned.note())?;
         self.last.note = cosigned.note().into();
         Ok(())
     }
 
     /// Retries the witnesses that have not cosigned the last checkpoint.
-    fn ask_again(&mut self) -> Result<(), LogError> {
-        let is_due = self.last.size > 0 && self.asked.elapsed() >= ASK_AGAIN;
-        if !is_due || !self.cosigners.lacks(self.last.size) {
+    fn retry_witnesses(&mut self) -> Result<(), LogError> {
+        let is_due = self.last.size > 0 && self.last_request.elapsed() >= WITNESS_RETRY;
+        if !is_due || !self.cosigners.any_missing(self.last.size) {
             return Ok(());
         }
         let checkpoint = SignedCheckpoint::parse(&self.last.note)?;
@@ -184,7 +186,7 @@ impl Keeper {
         if before.size == 0 || same && before.root == root {
             return Ok(());
         }
-        let reader = TileHashReader::new(size, root, &self.folder);
+        let reader = TileHashReader::new(size, root, &self.dir);
         prove_tree(size, before.size, &reader)
             .and_then(|proof| check_tree(&proof, size, root, before.size, before.root))
             .map_err(|error| LogError::Different {
@@ -201,14 +203,14 @@ impl Keeper {
 /// # Errors
 /// [`LogError::Smaller`] or [`LogError::Other`] if the journal does not match the signed tree.
 pub(crate) fn restore(
-    folder: &Folder,
+    dir: &LogDir,
     journal: &Follower,
     last: &Checkpointed,
 ) -> Result<Edge, LogError> {
     if journal.durable() < last.size {
         return Err(LogError::Smaller { size: last.size, entries: journal.durable() });
     }
-    match from_files(folder, journal, last.size) {
+    match from_files(dir, journal, last.size) {
         Ok(edge) if edge.root() == last.root => return Ok(edge),
         Err(error) if descriptors::are_missing(&error) => return Err(error.into()),
         Ok(_) => tracing::warn!(
@@ -218,17 +220,17 @@ pub(crate) fn restore(
     }
     let (mut edge, mut full) = (Edge::default(), Vec::new());
     while edge.size() < last.size {
-        let left = usize::try_from(last.size - edge.size()).unwrap_or(READ);
-        for entry in journal.entries(edge.size(), left.min(READ))? {
+        let left = usize::try_from(last.size - edge.size()).unwrap_or(READ_BATCH);
+        for entry in journal.entries(edge.size(), left.min(READ_BATCH))? {
             edge.push(&entry, &mut full);
         }
-        folder.write(&full)?;
+        dir.write(&full)?;
         full.clear();
     }
     if edge.root() == last.root { Ok(edge) } else { Err(LogError::Other { size: last.size }) }
 }
 
-fn from_files(folder: &Folder, journal: &Follower, size: u64) -> io::Result<Edge> {
+fn from_files(dir: &LogDir, journal: &Follower, size: u64) -> io::Result<Edge> {
     let full = Tile::FULL as u64;
     let (mut levels, mut hashes) = (Vec::new(), size);
     for level in 0..u8::MAX {
@@ -238,7 +240,7 @@ fn from_files(folder: &Folder, journal: &Follower, size: u64) -> io::Result<Edge
         let (number, width) = (hashes / full, usize::try_from(hashes % full).unwrap_or(0));
         let data = match width {
             0 => Vec::new(),
-            width => folder.read(Tile { level, number, width })?,
+            width => dir.read(Tile { level, number, width })?,
         };
         let (tile, _) = data.as_chunks::<{ tlog::HASH_SIZE }>();
         levels.push(tile.iter().copied().map(Digest).collect());
@@ -252,9 +254,9 @@ fn from_files(folder: &Folder, journal: &Follower, size: u64) -> io::Result<Edge
 }
 
 /// Number of entries read at a time.
-pub(crate) const READ: usize = 1 << 14;
+pub(crate) const READ_BATCH: usize = 1 << 14;
 /// Retry interval for witnesses. One that was down cosigns an idle log's checkpoint within this
 /// time.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const WITNESS_RETRY: Duration = Duration::from_secs(5);
 /// Number of seals that can be found without their index: more than one second at full load.
 const RECENT: usize = 1 << 16;

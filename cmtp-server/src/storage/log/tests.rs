@@ -16,9 +16,9 @@ fn key() -> Arc<NodeKeys> {
     Arc::new(NodeKeys::from_seed(&[7; 32]).unwrap())
 }
 
-fn journal(folder: &Path) -> Journal {
+fn journal(dir: &Path) -> Journal {
     let config = JournalConfig {
-        folder: folder.join("journal"),
+        folder: dir.join("journal"),
         segment_bytes: 64 << 10,
         merge_delay: 60,
         metrics: JournalMetrics::default(),
@@ -28,10 +28,10 @@ fn journal(folder: &Path) -> Journal {
     Journal::open(&config, key(), |_| {}).unwrap().0
 }
 
-fn open(folder: &Path, journal: &Journal) -> Result<Log, LogError> {
+fn open(dir: &Path, journal: &Journal) -> Result<Log, LogError> {
     let interval = Duration::from_millis(10);
     let past = Past::default();
-    let config = LogConfig { number: 0, folder: &folder.join("log"), interval, past: &past };
+    let config = LogConfig { number: 0, folder: &dir.join("log"), interval, past: &past };
     Log::open(&config, key().log_signer(0).unwrap(), journal.follow(), Cosigners::default())
 }
 
@@ -48,14 +48,14 @@ fn growth(log: &Log, before: u64) -> Growth {
 }
 
 #[tokio::test]
-async fn every_checkpoint_continues_the_one_before_over_restarts() {
+async fn checkpoints_are_consistent_across_restarts() {
     // [LOG-5] [LOG-7]
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let public = key().log_signer(0).unwrap().public().clone();
     let mut known: Vec<Checkpoint> = Vec::new();
     for round in 0..4 {
-        let journal = journal(folder.path());
-        let log = open(folder.path(), &journal).unwrap();
+        let journal = journal(dir.path());
+        let log = open(dir.path(), &journal).unwrap();
         for count in [1, 7, 250, 300] {
             let before = log.checkpoint().size;
             record(&journal, count, JournalMode::WAL).await;
@@ -68,17 +68,17 @@ async fn every_checkpoint_continues_the_one_before_over_restarts() {
         }
         if round == 1 {
             // Lost tiles are rebuilt from the journal.
-            std::fs::remove_dir_all(folder.path().join("log/tile")).unwrap();
+            std::fs::remove_dir_all(dir.path().join("log/tile")).unwrap();
         }
     }
 }
 
 #[tokio::test]
-async fn every_entry_is_proved() {
+async fn every_entry_has_an_inclusion_proof() {
     // [LOG-9]
-    let folder = tempfile::tempdir().unwrap();
-    let journal = journal(folder.path());
-    let log = open(folder.path(), &journal).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = journal(dir.path());
+    let log = open(dir.path(), &journal).unwrap();
     let signer = key().log_signer(0).unwrap();
     record(&journal, 600, JournalMode::WAL).await;
     let tree = log.beyond(599).await.unwrap();
@@ -94,11 +94,11 @@ async fn every_entry_is_proved() {
 }
 
 #[tokio::test]
-async fn what_is_not_durable_is_under_no_checkpoint() {
+async fn checkpoints_cover_only_durable_entries() {
     // [LOG-2]
-    let folder = tempfile::tempdir().unwrap();
-    let journal = journal(folder.path());
-    let log = open(folder.path(), &journal).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = journal(dir.path());
+    let log = open(dir.path(), &journal).unwrap();
     record(&journal, 1, JournalMode::ASYNC).await;
     // Read the checkpoint first, so that the durable count can only have grown since.
     for _ in 0..100 {
@@ -110,12 +110,12 @@ async fn what_is_not_durable_is_under_no_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_log_that_knows_more_than_the_journal_is_not_opened() {
+async fn open_rejects_a_journal_that_does_not_match_the_checkpoint() {
     // [LOG-5]
-    let folder = tempfile::tempdir().unwrap();
-    let journal_of_before = journal(folder.path());
-    record(&journal_of_before, 3, JournalMode::WAL).await;
-    drop(journal_of_before);
+    let dir = tempfile::tempdir().unwrap();
+    let old_journal = journal(dir.path());
+    record(&old_journal, 3, JournalMode::WAL).await;
+    drop(old_journal);
     let backup = tempfile::tempdir().unwrap();
     let copy = |from: &Path, to: &Path| {
         std::fs::create_dir_all(to).unwrap();
@@ -124,19 +124,19 @@ async fn a_log_that_knows_more_than_the_journal_is_not_opened() {
             std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
     };
-    copy(&folder.path().join("journal"), &backup.path().join("journal"));
+    copy(&dir.path().join("journal"), &backup.path().join("journal"));
     {
-        let journal = journal(folder.path());
-        let log = open(folder.path(), &journal).unwrap();
+        let journal = journal(dir.path());
+        let log = open(dir.path(), &journal).unwrap();
         record(&journal, 5, JournalMode::WAL).await;
         log.beyond(7).await.unwrap();
     }
-    std::fs::remove_dir_all(folder.path().join("journal")).unwrap();
-    copy(&backup.path().join("journal"), &folder.path().join("journal"));
-    let restored = journal(folder.path());
-    let refused = open(folder.path(), &restored).err().unwrap();
-    assert!(matches!(refused, LogError::Smaller { size: 8, entries: 3 }), "{refused}");
+    std::fs::remove_dir_all(dir.path().join("journal")).unwrap();
+    copy(&backup.path().join("journal"), &dir.path().join("journal"));
+    let restored = journal(dir.path());
+    let error = open(dir.path(), &restored).err().unwrap();
+    assert!(matches!(error, LogError::Smaller { size: 8, entries: 3 }), "{error}");
     record(&restored, 9, JournalMode::WAL).await;
-    let refused = open(folder.path(), &restored).err().unwrap();
-    assert!(matches!(refused, LogError::Other { size: 8 }), "{refused}");
+    let error = open(dir.path(), &restored).err().unwrap();
+    assert!(matches!(error, LogError::Other { size: 8 }), "{error}");
 }

@@ -12,13 +12,13 @@ use cmtp_spec::{EntryFlags, EntryType, limits};
 use crate::storage::index::{Index, Row};
 use crate::storage::journal::Journal;
 use crate::storage::lock;
-use crate::storage::writes::{KEPT, PAGE, Writes, forgotten_row, id_of, id_time, rows};
+use crate::storage::writes::{PAGE, RECORD_LIFETIME, Writes, forgotten_row, id_of, id_time, rows};
 
 /// The state that an attempt left. Another one makes sense only after that has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Attempt {
+pub(super) struct RecallAttempt {
     forgotten: u64,
-    /// The clock, in units of [`KEPT`].
+    /// The clock, in units of [`RECORD_LIFETIME`].
     period: u64,
 }
 
@@ -31,10 +31,10 @@ impl Writes {
     }
 
     /// The attempt to make now, if an id that may still be sent was dropped.
-    fn needed_attempt(&self, now: u64) -> Option<Attempt> {
+    fn needed_attempt(&self, now: u64) -> Option<RecallAttempt> {
         let forgotten = self.forgotten();
         (forgotten >= now.saturating_sub(WINDOW))
-            .then_some(Attempt { forgotten, period: now / KEPT })
+            .then_some(RecallAttempt { forgotten, period: now / RECORD_LIFETIME })
     }
 
     /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal again. Blocks on the disk.
@@ -44,7 +44,7 @@ impl Writes {
         if last.replace(attempt) == Some(attempt) {
             return Ok(());
         }
-        let from = now.saturating_sub(KEPT);
+        let from = now.saturating_sub(RECORD_LIFETIME);
         let Some(entries) = entries_of_writes(journal, from)? else { return Ok(()) };
         let (records, forgotten) = replay(journal, &entries, from)?;
         if forgotten >= attempt.forgotten {
@@ -53,13 +53,13 @@ impl Writes {
         let was_dropped = |id| (from..=attempt.forgotten).contains(&id_time(id));
         let records = records.range(&[0][..]..&[u8::MAX], usize::MAX)?;
         let records = records.iter().filter(|(key, _)| id_of(key).is_some_and(was_dropped));
-        let rows =
-            records.map(|(key, kept)| Row { key: key.clone(), value: Some(kept.value.clone()) });
+        let rows = records
+            .map(|(key, stored)| Row { key: key.clone(), value: Some(stored.value.clone()) });
         // The records must be there before their ids are accepted.
         self.index.change(rows.chain([forgotten_row(forgotten)]));
         self.forgotten.store(forgotten, Ordering::Release);
         dropped.clear();
-        *last = Some(Attempt { forgotten, ..attempt });
+        *last = Some(RecallAttempt { forgotten, ..attempt });
         tracing::info!(
             "the clock was set back; read the ids of recent writes from the journal again"
         );

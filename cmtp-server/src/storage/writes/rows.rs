@@ -16,7 +16,7 @@ use crate::storage::journal::caller_and_origin;
 
 /// The index record of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct WriteRecord {
     /// The origin hash L_0.
     pub(super) origin: Digest,
     /// The write's journal entries.
@@ -32,22 +32,25 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
     Ok(match entry.entry_type {
         EntryType::INTENT => match caller_and_origin(piece) {
             Some((caller, origin)) => {
-                let known = Known { origin, pieces: vec![at], has_outcome: false };
-                let begun = [&caller.0[..], &origin.0].concat();
-                let begun = Row { key: numbered(BEGUN, at), value: Some(begun) };
-                vec![known.row(id, &caller), begun]
+                let known = WriteRecord { origin, pieces: vec![at], has_outcome: false };
+                let value = [&caller.0[..], &origin.0].concat();
+                let intent_row = Row { key: numbered(INTENTS, at), value: Some(value) };
+                vec![known.row(id, &caller), intent_row]
             }
             None => Vec::new(),
         },
         EntryType::OUTCOME if piece.begin != at => {
-            let key = numbered(BEGUN, piece.begin);
+            let key = numbered(INTENTS, piece.begin);
             let Some(Kept { value, .. }) = index.get(&key)? else { return Ok(Vec::new()) };
             let (caller, origin) = value.split_at_checked(32).unwrap_or_default();
             let (Ok(caller), Ok(origin)) = (caller.try_into(), origin.try_into()) else {
                 return Ok(Vec::new());
             };
-            let known =
-                Known { origin: Digest(origin), pieces: vec![piece.begin, at], has_outcome: true };
+            let known = WriteRecord {
+                origin: Digest(origin),
+                pieces: vec![piece.begin, at],
+                has_outcome: true,
+            };
             let known = known.row(id, &PublicKey(caller));
             // [IDM-5] If the write had no effect, the same request is evaluated again.
             let known = if no_effect { Row { value: None, ..known } } else { known };
@@ -56,7 +59,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
         // [IDM-7] A renewal has no record.
         EntryType::OUTCOME if !no_effect && !is_renewal(piece) => {
             let known = caller_and_origin(piece).map(|(caller, origin)| {
-                Known { origin, pieces: vec![at], has_outcome: true }.row(id, &caller)
+                WriteRecord { origin, pieces: vec![at], has_outcome: true }.row(id, &caller)
             });
             known.into_iter().collect()
         }
@@ -64,9 +67,9 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
             Some(erasure) => {
                 let hashes = erasure.write.map(|(write, bytes)| erased_row(id, &write, &bytes));
                 let all = index
-                    .range(&beginning(id)..&[&beginning(id)[..], &[ERASED]].concat(), usize::MAX)?;
-                let is_erased = |(_, kept): &(Vec<u8>, Kept)| {
-                    let known = Known::read(&kept.value);
+                    .range(&id_prefix(id)..&[&id_prefix(id)[..], &[ERASED]].concat(), usize::MAX)?;
+                let is_erased = |(_, stored): &(Vec<u8>, Kept)| {
+                    let known = WriteRecord::read(&stored.value);
                     known.is_some_and(|it| it.pieces.iter().all(|at| erasure.pieces.contains(at)))
                 };
                 let gone = all.into_iter().filter(is_erased);
@@ -89,18 +92,18 @@ fn is_renewal(piece: &Record) -> bool {
 /// Returns the intents of writes that have no outcome yet.
 pub(crate) fn unfinished(index: &Index) -> io::Result<Vec<Vec<u64>>> {
     let intent = |key: Vec<u8>| Some(vec![u64::from_be_bytes(*key.last_chunk()?)]);
-    index.all(BEGUN).filter_map(|row| row.map(|(key, _)| intent(key)).transpose()).collect()
+    index.all(INTENTS).filter_map(|row| row.map(|(key, _)| intent(key)).transpose()).collect()
 }
 
-impl Known {
+impl WriteRecord {
     /// Looks up a caller's write by its message id.
     pub(super) fn find(
         index: &Index,
         caller: &PublicKey,
         message_id: &[u8; 16],
     ) -> io::Result<Option<Self>> {
-        let kept = index.get(&key(message_id, caller))?;
-        Ok(kept.and_then(|kept| Self::read(&kept.value)))
+        let stored = index.get(&key(message_id, caller))?;
+        Ok(stored.and_then(|stored| Self::read(&stored.value)))
     }
 
     pub(super) fn row(&self, message_id: &[u8; 16], caller: &PublicKey) -> Row {
@@ -121,17 +124,17 @@ impl Known {
 /// Returns the row for an erased write. `write` is the hash of its caller and id, and `bytes` is
 /// the hash of those and L_0.
 pub(super) fn erased_row(message_id: &[u8; 16], write: &Digest, bytes: &Digest) -> Row {
-    let key = [&beginning(message_id)[..], &[ERASED], &write.0].concat();
+    let key = [&id_prefix(message_id)[..], &[ERASED], &write.0].concat();
     Row { key, value: Some(bytes.0.to_vec()) }
 }
 
 /// Returns the two hashes of each erased write with this id, as passed to [`erased_row`].
 pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Digest, Digest)>> {
-    let beginning = beginning(message_id);
+    let id_prefix = id_prefix(message_id);
     let (from, to) =
-        ([&beginning[..], &[ERASED]].concat(), [&beginning[..], &[ERASED + 1]].concat());
-    let read = |(key, kept): (Vec<u8>, Kept)| {
-        Some((Digest(*key.last_chunk()?), Digest(kept.value.try_into().ok()?)))
+        ([&id_prefix[..], &[ERASED]].concat(), [&id_prefix[..], &[ERASED + 1]].concat());
+    let read = |(key, stored): (Vec<u8>, Kept)| {
+        Some((Digest(*key.last_chunk()?), Digest(stored.value.try_into().ok()?)))
     };
     Ok(index.range(&from..&to, usize::MAX)?.into_iter().filter_map(read).collect())
 }
@@ -157,8 +160,8 @@ pub(crate) fn id_of(key: &[u8]) -> Option<&[u8; 16]> {
 
 /// Returns the id time up to which rows were dropped, in microseconds since 1970.
 pub(crate) fn forgotten(index: &Index) -> io::Result<u64> {
-    let kept = index.get(&[FORGOTTEN])?;
-    Ok(kept.and_then(|kept| kept.value.try_into().ok()).map_or(0, u64::from_be_bytes))
+    let stored = index.get(&[FORGOTTEN])?;
+    Ok(stored.and_then(|stored| stored.value.try_into().ok()).map_or(0, u64::from_be_bytes))
 }
 
 pub(crate) fn forgotten_row(time: u64) -> Row {
@@ -166,13 +169,13 @@ pub(crate) fn forgotten_row(time: u64) -> Row {
 }
 
 fn key(message_id: &[u8; 16], caller: &PublicKey) -> Vec<u8> {
-    [&beginning(message_id)[..], &[KNOWN], &caller.0].concat()
+    [&id_prefix(message_id)[..], &[RECORD], &caller.0].concat()
 }
 
-fn beginning(message_id: &[u8; 16]) -> [u8; 17] {
-    let mut beginning = [IDS; 17];
-    beginning[1..].copy_from_slice(message_id);
-    beginning
+fn id_prefix(message_id: &[u8; 16]) -> [u8; 17] {
+    let mut id_prefix = [IDS; 17];
+    id_prefix[1..].copy_from_slice(message_id);
+    id_prefix
 }
 
 fn numbered(kind: u8, at: u64) -> Vec<u8> {
@@ -181,8 +184,8 @@ fn numbered(kind: u8, at: u64) -> Vec<u8> {
 
 /// Key prefixes in the index.
 const IDS: u8 = b'i';
-const BEGUN: u8 = b'b';
+const INTENTS: u8 = b'b';
 const FORGOTTEN: u8 = b'f';
 /// Tags that follow the message id in a key.
-const KNOWN: u8 = 0;
+const RECORD: u8 = 0;
 const ERASED: u8 = 1;

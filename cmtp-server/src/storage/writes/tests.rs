@@ -19,12 +19,12 @@ fn writes(max: u64) -> Arc<Writes> {
 
 /// Indexes a write as if the journal had these entries. The last one is its outcome or its intent.
 fn journal(writes: &Writes, id: [u8; 16], origin: Digest, pieces: &[u64], has_outcome: bool) {
-    let known = Known { origin, pieces: pieces.to_vec(), has_outcome };
+    let known = WriteRecord { origin, pieces: pieces.to_vec(), has_outcome };
     writes.index.change([known.row(&id, &CALLER)]);
 }
 
 #[test]
-fn an_id_is_claimed_once_and_free_again_after_a_refusal() {
+fn an_id_is_claimed_once_and_freed_by_a_rejection() {
     // [IDM-1] [IDM-5]
     let writes = writes(9);
     let claim = |origin| writes.claim((CALLER, HOME), id(10, 1), origin).unwrap();
@@ -42,15 +42,15 @@ fn an_id_is_claimed_once_and_free_again_after_a_refusal() {
 }
 
 #[test]
-fn what_a_clock_forgot_that_ran_ahead_is_not_taken_for_new() {
+fn the_time_of_the_last_dropped_id_is_stored() {
     // [IDM-2] [IDM-3]
     let writes = writes(9);
     for seconds in [10_000, 10_001, 50_000] {
         journal(&writes, id(seconds, 1), L0, &[seconds], true);
     }
-    writes.drop_over(10_001_000_000 + KEPT).unwrap();
+    writes.drop_expired(10_001_000_000 + RECORD_LIFETIME).unwrap();
     assert_eq!(writes.forgotten(), 10_000_000_000, "one microsecond before the other may go");
-    writes.drop_over(50_000_000_000).unwrap();
+    writes.drop_expired(50_000_000_000).unwrap();
     assert_eq!(writes.forgotten(), 10_001_000_000);
     let claim = |seconds| writes.claim((CALLER, HOME), id(seconds, 1), L0).unwrap();
     assert!(matches!(claim(10_001), Claim::Fresh(_)));
@@ -61,7 +61,7 @@ fn what_a_clock_forgot_that_ran_ahead_is_not_taken_for_new() {
 }
 
 #[test]
-fn what_may_have_been_lost_is_waited_for() {
+fn writes_wait_while_their_records_may_be_lost() {
     // [LOG-19]
     let wait = |id_time, now| wait(10_000_000, id_time, now);
     assert_eq!(wait(4_000_000, 5_000_000), Some(6), "a clock that is behind by a second");
@@ -72,7 +72,7 @@ fn what_may_have_been_lost_is_waited_for() {
 }
 
 #[test]
-fn what_was_dispatched_is_never_executed_again() {
+fn a_dispatched_write_is_never_executed_again() {
     // [IDM-2]
     let writes = writes(9);
     let claim = |number| writes.claim((CALLER, HOME), id(10, number), L0).unwrap();
@@ -100,7 +100,7 @@ fn what_was_dispatched_is_never_executed_again() {
 }
 
 #[test]
-fn what_was_erased_is_executed_never() {
+fn an_erased_write_is_never_executed_again() {
     // [ERA-5]
     let writes = writes(9);
     let (write, bytes) = writes.hashes(&CALLER, &id(10, 1), &L0);
@@ -111,15 +111,15 @@ fn what_was_erased_is_executed_never() {
     assert!(matches!(claim(CALLER, 1, Digest::ZERO), Claim::Other));
     assert!(matches!(claim(CALLER, 2, L0), Claim::Fresh(_)));
     assert!(matches!(claim(PublicKey([9; 32]), 1, L0), Claim::Fresh(_)));
-    writes.drop_over(expiry(&id(10, 1))).unwrap();
+    writes.drop_expired(expiry(&id(10, 1))).unwrap();
     assert!(matches!(claim(CALLER, 1, L0), Claim::Erased));
-    writes.drop_over(expiry(&id(10, 1)) + 1_000).unwrap();
+    writes.drop_expired(expiry(&id(10, 1)) + 1_000).unwrap();
     let after = claim(CALLER, 1, L0);
     assert!(matches!(after, Claim::Fresh(_)), "admission rejects that id by now");
 }
 
 #[test]
-fn whoever_is_greedy_leaves_room_for_others() {
+fn a_greedy_network_leaves_capacity_for_others() {
     // [IDM-4]
     let writes = writes(1024);
     let (mut number, mut held) = (0_u64, Vec::new());
