@@ -129,9 +129,9 @@ impl RootKey {
         if again.is_ok_and(|again| again.seed.0 == root.seed.0) {
             let (path, note) = (data.join(FILE), data.join(NOTE));
             let file = std::path::absolute(to).unwrap_or_else(|_nowhere| to.to_owned());
-            let text = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
+            let note_text = format!("{NOTE_HEADER}{} {}\n", root.public(), file.display());
             // Write the note first, so that a crash between the two steps leaves the key in place.
-            write_whole(&note, text.as_bytes(), Existing::Replace)
+            write_whole(&note, note_text.as_bytes(), Existing::Replace)
                 .map_err(|source| io(&note, source))?;
             let removed =
                 fs::remove_file(&path).and_then(|()| File::open(data)).and_then(|it| it.sync_all());

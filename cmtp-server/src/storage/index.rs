@@ -232,9 +232,11 @@ impl Index {
         entries > BULK_ENTRIES
     }
 
-    /// Makes the removal of rows durable, and schedules a rewrite of the file so that its free pages lose them too.
+    /// Makes the removal of rows durable, and schedules a rewrite of the file so that its free
+    /// pages lose them too.
     ///
-    /// If the file cannot be written, it is unlinked. The node keeps using it, and the rewrite puts a new file in its place.
+    /// If the file cannot be written, it is unlinked. The node keeps using it, and the rewrite puts
+    /// a new file in its place.
     ///
     /// # Errors
     /// If the file can be neither written nor unlinked: removed rows would come back after a crash.

@@ -142,7 +142,8 @@ impl Follower {
         readers::run(reader, move || store.piece(index).map(|piece| decode(&piece))).await
     }
 
-    /// Decodes the first of these ascending entries, and further ones until about `bytes` were read.
+    /// Decodes the first of these ascending entries, and further ones until about `bytes` were
+    /// read.
     pub(crate) async fn decode_many<T: Send + 'static>(
         &self,
         entries: Vec<u64>,

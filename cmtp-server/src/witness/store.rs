@@ -23,8 +23,8 @@ pub(crate) struct CheckpointStore {
 }
 
 impl CheckpointStore {
-    /// Loads the stored checkpoint of the log with this origin, and verifies it with `verify_stored`.
-    /// Creates the directory if it does not exist.
+    /// Loads the stored checkpoint of the log with this origin, and verifies it with
+    /// `verify_stored`. Creates the directory if it does not exist.
     pub(crate) fn open(
         dir: PathBuf,
         origin: String,

@@ -23,7 +23,7 @@ pub enum IndexCheck {
     Sound {
         /// The size of the file.
         bytes: u64,
-        /// How long the check took. A node runs the same check when it starts.
+        /// Duration of the check. A node runs the same check when it starts.
         took: Duration,
     },
     /// The file is damaged. The next start rebuilds it from the journal.
@@ -79,7 +79,7 @@ struct Overlay {
 #[derive(Debug)]
 struct OverlayPages {
     len: u64,
-    /// By page number.
+    /// Changed pages, by page number.
     pages: BTreeMap<u64, Vec<u8>>,
 }
 

@@ -1,7 +1,8 @@
 //! Page checksums for the open index file.
 //!
-//! redb verifies its own checksums only when it opens the file. This backend remembers a CRC of each page that it has read or
-//! written since, so damage that happens while the node runs is found too. The table takes 2 MB for each GB of the file.
+//! redb verifies its own checksums only when it opens the file. This backend remembers a CRC of
+//! each page that it has read or written since, so damage that happens while the node runs is found
+//! too. The table takes 2 MB for each GB of the file.
 
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
@@ -16,7 +17,7 @@ use crate::storage::lock;
 #[derive(Debug)]
 pub(super) struct Checksummed<B> {
     inner: B,
-    /// By page number. `None` for a page that was not seen yet.
+    /// Checksums by page number. `None` for a page that was not seen yet.
     checksums: Mutex<Vec<Option<u32>>>,
     damage: Damage,
 }
@@ -53,7 +54,8 @@ impl Damage {
         self.reason().unwrap_or_default()
     }
 
-    /// Fails once there is damage. Even rows in memory may be incomplete then, because updating them reads the file.
+    /// Fails once there is damage. Even rows in memory may be incomplete then, because updating
+    /// them reads the file.
     pub(super) fn check(&self) -> io::Result<()> {
         self.reason().map_or(Ok(()), |reason| Err(io::Error::new(ErrorKind::InvalidData, reason)))
     }

@@ -66,7 +66,8 @@ impl RowsFile {
         Self::read(path, Damage::default()).map(|(file, _)| (file, 0))
     }
 
-    /// Opens or creates the file, and verifies all of it. Damage that happens later is reported to `damage`.
+    /// Opens or creates the file, and verifies all of it. Damage that happens later is reported to
+    /// `damage`.
     pub(super) fn read(path: &Path, damage: Damage) -> io::Result<(Self, Option<IndexPosition>)> {
         let mut options = OpenOptions::new();
         // The rows are not encrypted.
@@ -247,14 +248,16 @@ impl std::fmt::Debug for Snapshot {
     }
 }
 
-/// Opens a database after verifying every page in use. Later reads are compared with what was verified or written.
+/// Opens a database after verifying every page in use. Later reads are compared with what was
+/// verified or written.
 pub(super) fn open_verified(backend: impl StorageBackend, damage: Damage) -> io::Result<Database> {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
     catch_panic(|| Ok(builder.create_with_backend(Checksummed::new(backend, damage))?))
 }
 
-/// Starts loading the file in order. The integrity check visits its pages in no order, which is slow on a cold cache.
+/// Starts loading the file in order. The integrity check visits its pages in no order, which is
+/// slow on a cold cache.
 pub(super) fn read_ahead(file: &File) -> io::Result<()> {
     for offset in (0..file.metadata()?.len()).step_by(READ_AHEAD as usize) {
         let _only_a_hint = fadvise(file, offset, NonZero::new(READ_AHEAD), Advice::WillNeed);

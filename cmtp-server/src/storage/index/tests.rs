@@ -197,7 +197,8 @@ fn images(path: &Path) -> [Vec<u8>; 2] {
     [killed, fs::read(path).unwrap()]
 }
 
-/// The seeded choice of one bit: in the header for every fifth round, otherwise in a byte that is not zero.
+/// The seeded choice of one bit: in the header for every fifth round, otherwise in a byte that is
+/// not zero.
 fn flip(image: &[u8], used: &[usize], round: u64) -> (usize, u8) {
     let random = u64::from_be_bytes(*seal(99, round).0.first_chunk().unwrap()) as usize;
     let at = if round.is_multiple_of(5) { random / 8 % 320 } else { used[random / 8 % used.len()] };

@@ -67,7 +67,8 @@ impl fmt::Display for Named {
 }
 
 impl Journal {
-    /// Finds messages, with one result for each name. Reads all entries twice, however many names there are.
+    /// Finds messages, with one result for each name. Reads all entries twice, however many names
+    /// there are.
     pub(crate) fn find_messages(
         &self,
         names: &[Named],

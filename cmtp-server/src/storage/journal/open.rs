@@ -65,7 +65,7 @@ impl Journal {
             reserve: reserve.clone(),
         };
         let journal_reserve = reserve.clone();
-        let (mover, moving) = mover.start();
+        let (mover, mover_thread) = mover.start();
         for first in full {
             // The mover runs as long as its sender exists.
             let _running = mover.send(MoverTask::Move(first));
@@ -114,10 +114,10 @@ impl Journal {
             batcher: Arc::clone(&batcher),
             time: last_time,
         };
-        let writing = thread::spawn(move || writer.run(&batches));
+        let writer_thread = thread::spawn(move || writer.run(&batches));
         Ok(Self {
             batcher,
-            threads: Mutex::new(vec![writing, moving]),
+            threads: Mutex::new(vec![writer_thread, mover_thread]),
             store,
             failed: has_failed,
             index_damage: config.index.damage().clone(),

@@ -8,7 +8,8 @@ use std::sync::{Arc, LazyLock};
 use crate::pool::Pool;
 use crate::share::pot::{Account, Kind, Pot};
 
-/// [LIM-10] Runs a read once the address of `reader` has a share of the threads. The node's own reads have no address.
+/// [LIM-10] Runs a read once the address of `reader` has a share of the threads. The node's own
+/// reads have no address.
 pub(super) async fn run<T: Send + 'static>(
     reader: Option<&Arc<Account>>,
     read: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -260,7 +260,8 @@ impl JournalStore {
             CommitLocation::Segment(segment) => segment.commit_of(index)?,
             CommitLocation::Wal(log, at) => {
                 read_wal(&log, at).or_else(|error| match self.find(index) {
-                    // The WAL file was moved and overwritten for reuse between the lookup and the read.
+                    // The WAL file was moved and overwritten for reuse between the lookup and the
+                    // read.
                     Some(CommitLocation::Segment(segment)) => segment.commit_of(index),
                     _ => Err(error),
                 })?

@@ -151,7 +151,7 @@ fn acknowledged_entries_survive_a_power_cut() {
     committer.commit(&mut commit).unwrap();
     for flushed in [0, 1, PREFIX, 100, commit.size() - 20] {
         let scanned = scan(&disk.after_power_cut(flushed), &key.public(), 0).unwrap();
-        assert_eq!(seals(&scanned.commits), acknowledged, "kept {flushed}");
+        assert_eq!(seals(&scanned.commits), acknowledged, "flushed {flushed}");
         assert_eq!(scanned.torn, flushed > 0);
     }
     let scanned = scan(&disk.after_power_cut(usize::MAX), &key.public(), 0).unwrap();

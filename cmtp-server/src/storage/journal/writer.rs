@@ -399,7 +399,7 @@ impl Writer {
         let (file, capacity) =
             match spare.map(|spare| (spare.size, spare.begin(&path, &node, first))) {
                 Some((size, Ok(file))) => (file, size),
-                // No usable spare. Create a file now, which also yields the real error if that fails.
+                // No usable spare. Create a file now, or report why that fails.
                 _ => match wal::create(&path, &node, first, capacity) {
                     Err(error) if is_urgent && is_full(&error) => {
                         let reserved = self.reserve.open_wal().map_err(|_none_left| error)?;

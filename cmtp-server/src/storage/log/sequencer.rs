@@ -58,11 +58,11 @@ impl RecentSeals {
     fn push(&mut self, seal: Digest, index: u64) {
         if index != self.next {
             // A failed step is being repeated.
-            let kept = self
+            let retained = self
                 .next
                 .checked_sub(index)
                 .and_then(|again| self.seals.len().checked_sub(usize::try_from(again).ok()?));
-            self.seals.truncate(kept.unwrap_or_default());
+            self.seals.truncate(retained.unwrap_or_default());
         }
         if self.seals.len() == RECENT {
             self.seals.pop_front();

@@ -1,6 +1,7 @@
 //! Restores records of writes that were dropped while the clock was ahead.
 //!
-//! The node rejects every id up to the newest that it has dropped. If that one lies in the future, no write would be served.
+//! The node rejects every id up to the newest that it has dropped. If that one lies in the future,
+//! no write would be served.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -37,7 +38,8 @@ impl Writes {
             .then_some(RecallAttempt { forgotten, period: now / RECORD_LIFETIME })
     }
 
-    /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal again. Blocks on the disk.
+    /// [IDM-3] If ids that may still be sent were dropped, reads their records from the journal
+    /// again. Blocks on the disk.
     pub(crate) fn recall(&self, journal: &Journal, now: u64) -> io::Result<()> {
         let (mut dropped, mut last) = (lock(&self.dropped), lock(&self.recalled));
         let Some(attempt) = self.needed_attempt(now) else { return Ok(()) };
@@ -67,7 +69,8 @@ impl Writes {
     }
 }
 
-/// The entries that may make a record for an id of `time` or later, or `None` if there are too many.
+/// The entries that may make a record for an id of `time` or later, or `None` if there are too
+/// many.
 fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>>> {
     let follower = journal.follow();
     // A node accepts an id at most one window before its time.
@@ -91,7 +94,8 @@ fn entries_of_writes(journal: &Journal, time: u64) -> io::Result<Option<Vec<u64>
     Ok(None)
 }
 
-/// Returns the records that the entries make, and the time up to which ids stay forgotten, which is at least `from`.
+/// Returns the records that the entries make, and the time up to which ids stay forgotten, which is
+/// at least `from`.
 fn replay(journal: &Journal, entries: &[u64], from: u64) -> io::Result<(Index, u64)> {
     let (records, mut unreadable, mut result) = (Index::default(), Vec::new(), Ok(()));
     journal.each_piece(entries, |at, piece| {
