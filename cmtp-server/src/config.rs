@@ -2,10 +2,10 @@
 
 mod audit;
 mod error;
-mod folders;
 mod http_route;
 mod issuers;
 mod log;
+mod paths;
 mod retention;
 mod route;
 mod session;
@@ -30,9 +30,6 @@ use toml::Spanned;
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::error::ConfigError;
-pub(crate) use crate::config::folders::INDEX;
-use crate::config::folders::POLICIES;
-pub use crate::config::folders::{JOURNAL, LOG, MINED};
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
 pub(crate) use crate::config::http_route::{HttpServer, is_for_others, is_read};
 use crate::config::issuers::IssuerTable;
@@ -41,6 +38,9 @@ pub use crate::config::issuers::{
 };
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
+pub(crate) use crate::config::paths::INDEX;
+use crate::config::paths::POLICIES;
+pub use crate::config::paths::{JOURNAL, LOG, MINED};
 pub use crate::config::retention::RetentionSettings;
 use crate::config::retention::RetentionTable;
 use crate::config::route::RouteEntry;

@@ -50,7 +50,7 @@ pub use crate::node::{Node, NodeError};
 pub use crate::node_keys::{
     HttpKey, NodeKeys, NodeKeysError, Passphrase, RootKey, RootKeyError, RotateError, Rotation,
 };
-pub use crate::pipeline::strangers::refusals::{Reason, Refusals};
+pub use crate::pipeline::unauthenticated::refusals::{Reason, Refusals};
 pub use crate::services::Services;
 pub use crate::services::evidence::erase::{EraseError, Erased};
 pub use crate::services::iam::issuers::{

@@ -23,7 +23,7 @@ use crate::node::monitor::Monitor;
 use crate::node::reload::Sources;
 use crate::node::warnings::Subject;
 use crate::pipeline::Pipeline;
-use crate::pipeline::strangers::refusals::Refusals;
+use crate::pipeline::unauthenticated::refusals::Refusals;
 use crate::services::evidence::retention::{Retention, Rules};
 use crate::services::iam::issuers::Issuers;
 use crate::storage::journal::JournalReport;

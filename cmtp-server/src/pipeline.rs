@@ -1,8 +1,8 @@
 //! What becomes of a request, step by step: judged by its head, and answered when it is whole.
 
 pub(crate) mod admit;
-pub(crate) mod answer;
 mod assemble;
+pub(crate) mod budget;
 pub(crate) mod claim;
 pub(crate) mod commit;
 pub(crate) mod credentials;
@@ -13,15 +13,15 @@ pub(crate) mod fault;
 pub(crate) mod handshake;
 pub(crate) mod live;
 pub(crate) mod metrics;
+pub(crate) mod misrouted;
 mod order;
 pub(crate) mod outlet;
 pub(crate) mod receipt;
 pub(crate) mod resolve;
-pub(crate) mod room;
-pub(crate) mod strangers;
-pub(crate) mod stray;
+pub(crate) mod response;
 pub(crate) mod stream;
 pub(crate) mod traffic;
+pub(crate) mod unauthenticated;
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
@@ -29,10 +29,11 @@ use std::time::Instant;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Auth, Layer};
 
+use self::misrouted as stray;
 use crate::clock;
 use crate::limits::Limits;
 use crate::pipeline::admit::Admission;
-use crate::pipeline::answer::Answering;
+use crate::pipeline::budget::{Room, Share};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
@@ -40,9 +41,9 @@ use crate::pipeline::handshake::Denied;
 use crate::pipeline::live::Live;
 use crate::pipeline::metrics::RequestMetrics;
 use crate::pipeline::outlet::Outlet;
-use crate::pipeline::room::{Room, Share};
-use crate::pipeline::strangers::Strangers;
+use crate::pipeline::response::Answering;
 use crate::pipeline::traffic::Traffic;
+use crate::pipeline::unauthenticated::Strangers;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::sessions::SessionFault;

@@ -3,7 +3,9 @@
 pub(crate) mod holders;
 pub(crate) mod networks;
 pub(crate) mod offload;
-pub(crate) mod pot;
+pub(crate) mod pool;
+
+pub(crate) use self::pool as pot;
 
 /// Whether who holds `held` may take `wanted` more where `free` are left: as much as stays free for others, and whatever fits
 /// where it holds nothing. However many are greedy, something is always left for the next.

@@ -1,12 +1,12 @@
 //! QUIC: `cmtp-spec/spec/09-quic.md`.
 
-pub(crate) mod conduct;
 pub(crate) mod connection;
 pub(crate) mod control;
+pub(crate) mod deadline;
+pub(crate) mod fair_queue;
 pub(crate) mod gate;
 pub(crate) mod incoming;
 pub(crate) mod listener;
 pub(crate) mod outbox;
-pub(crate) mod pace;
 pub(crate) mod request;
-pub(crate) mod turns;
+pub(crate) mod state;

@@ -10,13 +10,13 @@ use cmtp_spec::{
 };
 
 use crate::clock::on_calendar;
+use crate::pipeline::budget::Share;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{is_word_of_state, missing, with_nearest};
 use crate::pipeline::live::Live;
-use crate::pipeline::room::Share;
-use crate::pipeline::strangers::Strangers;
-use crate::pipeline::strangers::refusals::Reason;
 use crate::pipeline::traffic::Traffic;
+use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::access::{Access, not_covered};

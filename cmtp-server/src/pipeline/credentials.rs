@@ -8,12 +8,12 @@ use cmtp_codec::{Auth, Digest, Signature};
 use cmtp_spec::uses;
 
 use crate::pipeline::admit::Admitted;
-use crate::pipeline::strangers::Strangers;
-use crate::pipeline::strangers::refusals::Reason;
+use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::Iam;
 use crate::services::iam::shown::ShownTokens;
 use crate::services::iam::token::Token;
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 use crate::storage::lock;
 use crate::storage::quota::Payer;
 

@@ -9,14 +9,14 @@ use uuid::Uuid;
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::admit::Admission;
-use crate::pipeline::answer::Answering;
+use crate::pipeline::budget::Share;
 use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{no_route, with_nearest};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::Live;
-use crate::pipeline::room::Share;
-use crate::pipeline::stray::stray;
+use crate::pipeline::misrouted::stray;
+use crate::pipeline::response::Answering;
 use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;

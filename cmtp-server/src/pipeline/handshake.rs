@@ -13,7 +13,7 @@ use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::{Exchange, unrecorded};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::Live;
-use crate::pipeline::strangers::refusals::Reason;
+use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::sessions::{Handshake, HandshakeMessage, Made, SessionFault};
 use crate::storage::journal::JournalError;

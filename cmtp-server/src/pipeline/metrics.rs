@@ -14,7 +14,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::pipeline::strangers::refusals::Reason;
+use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::token::TokenError;
 
 /// What is counted of requests, and of those who send them. Clones count together.

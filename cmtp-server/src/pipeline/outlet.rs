@@ -8,8 +8,8 @@ use quinn::{SendStream, VarInt};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
+use crate::pipeline::budget::Share;
 use crate::pipeline::fault::{Fault, code};
-use crate::pipeline::room::Share;
 use crate::refusal::Refusal;
 
 /// Where a request came from, as its answer sees it.

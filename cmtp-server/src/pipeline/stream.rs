@@ -13,13 +13,13 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clock::in_time;
-use crate::pipeline::answer::Answering;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::response::Answering;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::Refusal;
 use crate::services::iam::standing::{Standing, Unauthorized};
 use crate::services::service::Segments;
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 
 /// A streamed response whose serve layer has been appended.
 pub(super) struct Stream<'a, 'p> {

@@ -19,10 +19,10 @@ use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::doors::quic::conduct::Conduct;
 use crate::doors::quic::control::Control;
+use crate::doors::quic::fair_queue::Turns;
 use crate::doors::quic::request;
-use crate::doors::quic::turns::Turns;
+use crate::doors::quic::state::Conduct;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 

@@ -11,8 +11,8 @@ use quinn::{Connecting, Incoming, ServerConfig};
 
 use crate::clock;
 use crate::limits::Limits;
-use crate::pipeline::strangers::Strangers;
-use crate::pipeline::strangers::refusals::Reason;
+use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::share::networks::share_of;
 
 /// Counts a node's connections and handshakes.

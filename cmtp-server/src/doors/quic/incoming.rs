@@ -6,13 +6,13 @@ use quinn::RecvStream;
 use tokio::time::Instant;
 
 use crate::clock::in_time;
-use crate::doors::quic::conduct::Conduct;
-use crate::doors::quic::pace::Pace;
+use crate::doors::quic::deadline::Pace;
+use crate::doors::quic::state::Conduct;
 use crate::limits::Limits;
+use crate::pipeline::budget::{Hold, Share};
 use crate::pipeline::fault::Fault;
-use crate::pipeline::room::{Hold, Share};
 use crate::refusal::Refusal;
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 
 /// The request as it comes in.
 pub(crate) struct Incoming<'a, 'n> {

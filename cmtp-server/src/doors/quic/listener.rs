@@ -21,15 +21,15 @@ use rustls::server::ProducesTickets;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::time::timeout;
 
-use crate::doors::quic::conduct::window;
 use crate::doors::quic::connection;
+use crate::doors::quic::fair_queue::Turns;
 use crate::doors::quic::gate::Gate;
-use crate::doors::quic::turns::Turns;
+use crate::doors::quic::state::window;
 use crate::limits::Limits;
 use crate::node::Node;
 use crate::node_keys::NodeKeys;
 use crate::pipeline::fault::code;
-use crate::pipeline::strangers::refusals::Reason;
+use crate::pipeline::unauthenticated::refusals::Reason;
 
 /// A node that listens.
 pub struct Listener {

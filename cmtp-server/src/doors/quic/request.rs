@@ -4,11 +4,11 @@ use cmtp_spec::{CloseCode, limits};
 use quinn::{RecvStream, SendStream, VarInt};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::doors::quic::conduct::Conduct;
 use crate::doors::quic::incoming::Incoming;
+use crate::doors::quic::state::Conduct;
+use crate::pipeline::budget::Share;
 use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::Outlet;
-use crate::pipeline::room::Share;
 use crate::pipeline::{Arrived, Judged, Pipeline};
 
 /// Serves one request stream. Whatever is wrong with it ends here, with an answer or with a code on the stream.

@@ -3,8 +3,8 @@
 pub(crate) mod addresses;
 pub(crate) mod refusals;
 
-use crate::pipeline::strangers::addresses::Addresses;
-use crate::pipeline::strangers::refusals::Refusals;
+use crate::pipeline::unauthenticated::addresses::Addresses;
+use crate::pipeline::unauthenticated::refusals::Refusals;
 
 /// What is known of those who have no token.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 
 /// The order in which requests go on once their heads are there: those of one listener, whose runtime they share.
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::limits::Limits;
-    use crate::pipeline::room::Room;
+    use crate::pipeline::budget::Room;
 
     fn accounts() -> [Arc<Account>; 2] {
         let room = Room::new(&Limits::default());

@@ -1,6 +1,6 @@
 //! The answer to one request: its layers, what of them is journalled, and the seal.
 
-mod growing;
+mod buffer;
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use cmtp_spec::{
 
 use crate::clock;
 use crate::node_keys::NodeKeys;
-use crate::pipeline::answer::growing::Growing;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::Live;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::unrecorded_receipt;
+use crate::pipeline::response::buffer::Growing;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::Place;
 use crate::services::service::{Dispatched, Reply};
 use crate::share::offload::Offload;
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
 use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;

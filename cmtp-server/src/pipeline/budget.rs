@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::limits::Limits;
 use crate::refusal::Refusal;
 use crate::share::networks::share_of;
-use crate::share::pot::{Account, Exhausted, Kind, Portion, Pot};
+use crate::share::pool::{Account, Exhausted, Kind, Portion, Pot};
 use crate::weak_map::WeakMap;
 
 /// What all requests of a node share.

@@ -8,11 +8,11 @@ use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::doors::quic::fair_queue::Turns;
 use crate::doors::quic::outbox::{Ended, Outbox};
-use crate::doors::quic::turns::Turns;
 use crate::limits::Limits;
+use crate::pipeline::budget::{Memory, Room};
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::room::{Memory, Room};
 
 /// A connection: what it proved, how many streams and how much memory it has for that, and what became of its answers.
 pub(crate) struct Conduct {
