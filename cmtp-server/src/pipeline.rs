@@ -26,13 +26,13 @@ pub(crate) mod unauthenticated;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
+use cmtp_codec::Layer;
 use cmtp_codec::session::SessionTarget;
-use cmtp_codec::{Auth, Layer};
 
 use self::misrouted as stray;
 use crate::clock;
 use crate::limits::Limits;
-use crate::pipeline::admit::Admission;
+use crate::pipeline::admit::{Admission, RequestHead};
 use crate::pipeline::budget::{Room, Share};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::Exchange;
@@ -66,7 +66,15 @@ pub(crate) struct Pipeline {
     live: RwLock<Arc<Live>>,
 }
 
-/// What is known of a request by its head: AUTH, and the origin without its body.
+/// The subsystems that a [`Pipeline`] is built from.
+pub(crate) struct Subsystems {
+    pub(crate) iam: Iam,
+    pub(crate) ledger: Ledger,
+    pub(crate) order: Order,
+    pub(crate) log: Arc<Log>,
+}
+
+/// The result of evaluating a request's head.
 pub(crate) enum Judged {
     /// It is a message of the session handshake, which needs no token.
     Handshake { target: SessionTarget, checked: Result<(), Denied> },
@@ -79,6 +87,7 @@ pub(crate) enum Judged {
 
 /// A request that is whole, or of which no more is wanted.
 pub(crate) struct Arrived<'a> {
+    pub(crate) judged: Judged,
     pub(crate) origin: &'a Layer,
     /// A refusal that came up since its head was judged.
     pub(crate) late: Option<Refusal>,
@@ -104,11 +113,8 @@ impl Judged {
 }
 
 impl Pipeline {
-    pub(crate) fn new(
-        (iam, ledger, order, log): (Iam, Ledger, Order, Arc<Log>),
-        limits: Limits,
-        live: Live,
-    ) -> Self {
+    pub(crate) fn new(subsystems: Subsystems, limits: Limits, live: Live) -> Self {
+        let Subsystems { iam, ledger, order, log } = subsystems;
         Self {
             iam,
             ledger,
@@ -138,36 +144,34 @@ impl Pipeline {
         &self,
         live: &Live,
         credentials: &Credentials,
-        (auth, head): (Option<&Auth>, &Layer),
+        head: RequestHead<'_>,
     ) -> Judged {
-        if let Some(target) = handshake::target_of(head) {
-            let checked = handshake::check(self, live, credentials, (auth, head), target);
+        if let Some(target) = handshake::target_of(head.origin) {
+            let checked = handshake::check(self, live, credentials, head, target);
             return Judged::Handshake { target, checked };
         }
-        let who = (&self.iam, &self.strangers);
         let now = clock::now();
-        let admission = Admission::judge(who, credentials, (auth, head), now);
+        let admission = Admission::judge(&self.iam, &self.strangers, credentials, head, now);
         let over_quota = self.over_quota(live, credentials, &admission, now);
         Judged::Request { admission, over_quota }
     }
 
     /// Answers a request that was judged, once it is whole or refused.
-    pub(crate) async fn answer<'a, 'n>(
+    pub(crate) async fn respond<'a, 'n>(
         &'a self,
         live: &'a Live,
-        (credentials, share): (&'a Credentials, &'a mut Share<'n>),
-        judged: Judged,
-        Arrived { origin, late, has_waited }: Arrived<'a>,
+        credentials: &'a Credentials,
+        share: &'a mut Share<'n>,
+        Arrived { judged, origin, late, has_waited }: Arrived<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
-        let to = (outlet, credentials);
         let mut exchange = Exchange {
             pipeline: self,
             live,
             credentials,
             share,
             begun: Instant::now(),
-            answer: Answering::new(&self.ledger, live, to, origin),
+            answer: Answering::new(&self.ledger, live, outlet, credentials, origin),
         };
         match judged {
             Judged::Handshake { target, checked } => {
@@ -177,7 +181,7 @@ impl Pipeline {
                 let is_unseen = checked.as_ref().is_err_and(Denied::is_unseen);
                 exchange.answer.begin(!is_unseen).await?;
                 // What is rare has a place of its own, so that the others have less to carry.
-                Box::pin(handshake::answer(&mut exchange, target, checked)).await
+                Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
             Judged::Request { mut admission, over_quota } => {
                 if let Some(refusal) = late {
@@ -186,12 +190,17 @@ impl Pipeline {
                 let was_offloaded = exchange.answer.begin(true).await?;
                 if has_waited || was_offloaded {
                     // The body took its time: what held when the head came has to hold now.
-                    let who = (&self.iam, &self.strangers);
-                    admission.judge_again(who, credentials, origin, clock::now());
+                    admission.judge_again(
+                        &self.iam,
+                        &self.strangers,
+                        credentials,
+                        origin,
+                        clock::now(),
+                    );
                 }
                 admission.look_around(live, &self.iam, origin);
                 admission.take_place(&self.traffic, exchange.share);
-                exchange.answer(&mut admission, over_quota).await
+                exchange.respond(&mut admission, over_quota).await
             }
         }
     }

@@ -129,7 +129,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let mut left_out = Vec::new();
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.
-        copy_folder((&data.join(MINED), &to.join(MINED)), &is_passing, &mut left_out)?;
+        copy_folder(&data.join(MINED), &to.join(MINED), &is_passing, &mut left_out)?;
     }
     let (from, journal) = (data.join(JOURNAL), to.join(JOURNAL));
     make(&journal)?;
@@ -146,10 +146,10 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     };
     if data.join(LOG).is_dir() {
         // Logs that were followed by another: nobody writes to them any more.
-        copy_folder((&data.join(LOG), &to.join(LOG)), &of_its_own, &mut left_out)?;
+        copy_folder(&data.join(LOG), &to.join(LOG), &of_its_own, &mut left_out)?;
     }
     let is_copied = |name: &str| COPIED_APART.contains(&name) || name == MINED || is_passing(name);
-    copy_folder((data, to), &is_copied, &mut left_out)?;
+    copy_folder(data, to, &is_copied, &mut left_out)?;
     for name in KEYS {
         copy_file(&data.join(name), &to.join(name)).or_else(unless_gone)?;
     }

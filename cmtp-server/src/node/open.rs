@@ -15,7 +15,7 @@ use crate::node::monitor::{Counters, Monitor};
 use crate::node::rebuilt::{Known, Notes, learn};
 use crate::node::reload::{Sources, digest, live};
 use crate::node_keys::{CurrentKeys, NodeKeys};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Subsystems};
 use crate::services::assembly::Assembly;
 use crate::services::events::channels::Channels;
 use crate::services::events::jetstream::AuditStream;
@@ -122,8 +122,8 @@ impl Node {
         let order = Order::new(index, &journal, setbacks);
         let ledger = Ledger::new(journal, writes, quota, no_writes_until);
         let iam = Iam { keys: current, sessions, policies };
-        let pipeline =
-            Arc::new(Pipeline::new((iam, ledger, order, log), config.limits.clone(), live));
+        let subsystems = Subsystems { iam, ledger, order, log };
+        let pipeline = Arc::new(Pipeline::new(subsystems, config.limits.clone(), live));
         let witnesses = config.log.witnesses.iter().map(|witness| witness.key.clone()).collect();
         let publishes = publishing.is_some();
         let monitor = Monitor::new(Arc::clone(&pipeline), counters, publishes, witnesses);

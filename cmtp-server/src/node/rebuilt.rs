@@ -81,7 +81,7 @@ impl Known {
         found.read(index.next(), |commit| {
             if taken.is_ok() {
                 was_far |= index.lacks(found.report().entries.saturating_sub(commit.first));
-                taken = take(kept, commit, (&mut forgotten, &mut erased), now);
+                taken = take(kept, commit, &mut forgotten, &mut erased, now);
             }
         })?;
         taken?;
@@ -103,7 +103,8 @@ impl Known {
 fn take(
     kept: &state::Rows,
     commit: &Commit,
-    (forgotten, erased): (&mut u64, &mut ErasedProgress<'_>),
+    forgotten: &mut u64,
+    erased: &mut ErasedProgress<'_>,
     now: u64,
 ) -> Result<(), RebuildError> {
     let index = kept.index();

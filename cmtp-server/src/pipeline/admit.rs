@@ -24,7 +24,14 @@ use crate::services::iam::policies::{Asker, denied};
 use crate::services::iam::token::Token;
 use crate::storage::writes;
 
-/// The admit step's judgement of a request.
+/// The head of a request: AUTH, if any, and the origin, whose body may not have arrived yet.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestHead<'a> {
+    pub(crate) auth: Option<&'a Auth>,
+    pub(crate) origin: &'a Layer,
+}
+
+/// The admit step's decision on a request.
 pub(crate) struct Admission {
     /// Target and caller, or the refusal.
     pub(crate) outcome: Result<Arc<Admitted>, Refusal>,
@@ -35,7 +42,14 @@ pub(crate) struct Admission {
     denied: Option<Box<Denied>>,
 }
 
-/// What policies denied.
+/// The digest of a token, and the connection that presented it.
+#[derive(Clone, Copy)]
+struct Presentation<'a> {
+    credentials: &'a Credentials,
+    token_digest: Digest,
+}
+
+/// A request that the policies denied.
 struct Denied {
     target: Fqmn,
     token: Arc<Token>,
@@ -75,9 +89,10 @@ impl Admitted {
 impl Admission {
     /// Judges a request by its origin, whose body need not be there yet.
     pub(crate) fn judge(
-        (iam, strangers): (&Iam, &Strangers),
+        iam: &Iam,
+        strangers: &Strangers,
         credentials: &Credentials,
-        (auth, origin): (Option<&Auth>, &Layer),
+        RequestHead { auth, origin }: RequestHead<'_>,
         now: u64,
     ) -> Self {
         let policies = iam.policies.get();
@@ -86,7 +101,7 @@ impl Admission {
             Some(Auth::Known(digest)) => *digest,
             Some(Auth::Shown { token, .. }) => Digest::of(token),
         };
-        let token = credentials.token((iam, strangers), auth, now).and_then(|token| {
+        let token = credentials.token(iam, strangers, auth, now).and_then(|token| {
             // [ADM-10] An origin whose actor is not the key of `cnf` is refused, though that key signed it.
             if origin.actor == token.holder { Ok(token) } else { Err(Reason::Actor) }
         });
@@ -99,8 +114,8 @@ impl Admission {
                 denied: None,
             },
             Ok(token) => {
-                let by = (credentials, token_digest);
-                let (outcome, denied) = match admit(iam, by, token, &policies, origin, now) {
+                let presented = Presentation { credentials, token_digest };
+                let (outcome, denied) = match admit(iam, presented, token, &policies, origin, now) {
                     Ok(admitted) => (Ok(admitted), None),
                     Err((refusal, denied)) => (Err(refusal), denied),
                 };
@@ -114,7 +129,8 @@ impl Admission {
     /// Judges again by what may have changed while the body came: token, clock and policies.
     pub(crate) fn judge_again(
         &mut self,
-        (iam, strangers): (&Iam, &Strangers),
+        iam: &Iam,
+        strangers: &Strangers,
         credentials: &Credentials,
         origin: &Layer,
         now: u64,
@@ -140,8 +156,8 @@ impl Admission {
         }
         let asker = Asker { policies: Arc::clone(&policies), ..admitted.asker.clone() };
         let (target, pattern) = (admitted.target.clone(), admitted.pattern.clone());
-        let by = (credentials, self.token_digest);
-        let decided = decide(by, (&admitted.token, asker), target, pattern);
+        let presented = Presentation { credentials, token_digest: self.token_digest };
+        let decided = decide(presented, &admitted.token, asker, target, pattern);
         self.policies = policies;
         match decided {
             Ok(admitted) => self.outcome = Ok(Arc::new(admitted)),
@@ -159,11 +175,11 @@ impl Admission {
             return;
         }
         if let Some(refusal) = missing(live, target) {
-            self.refuse(with_nearest(refusal, (live, iam), token, target));
+            self.refuse(with_nearest(refusal, live, iam, token, target));
         } else if is_word_of_state(live, target)
             && let Err(refusal) = &self.outcome
         {
-            self.outcome = Err(with_nearest(refusal.clone(), (live, iam), token, target));
+            self.outcome = Err(with_nearest(refusal.clone(), live, iam, token, target));
         }
     }
 
@@ -191,43 +207,29 @@ impl Admission {
     pub(crate) fn layer(
         &self,
         credentials: &Credentials,
-        by: (PublicKey, u64),
+        actor: PublicKey,
+        time: u64,
         salt: Salt,
     ) -> Layer {
         let refusal = match &self.outcome {
             Ok(admitted) => {
                 let public = admitted.fields.clone();
-                return Layer { public, ..Layer::new(Step::ADMIT, by.0, by.1, salt) };
+                return Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) };
             }
             Err(refusal) => refusal,
         };
         let policy = self.policies.policies().digest();
-        let shown = (self.token_digest, policy);
-        refusal.mark(admit_layer(
-            credentials,
-            by,
-            shown,
-            self.denied.as_ref().map(|it| &*it.decided),
-            salt,
-        ))
+        let decided = self.denied.as_ref().map(|it| &*it.decided);
+        let public = admit_fields(credentials, self.token_digest, policy, decided);
+        refusal.mark(Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) })
     }
 }
 
-/// The layer of the admit step: what was shown, and what decided.
-pub(crate) fn admit_layer(
+/// Returns the fields of an admit layer, given the digests of the token and of the policy set.
+pub(crate) fn admit_fields(
     credentials: &Credentials,
-    (actor, time): (PublicKey, u64),
-    (token, policy): (Digest, Digest),
-    decided: Option<&str>,
-    salt: Salt,
-) -> Layer {
-    let public = fields(credentials, (token, policy), decided);
-    Layer { public, ..Layer::new(Step::ADMIT, actor, time, salt) }
-}
-
-fn fields(
-    credentials: &Credentials,
-    (token, policy): (Digest, Digest),
+    token: Digest,
+    policy: Digest,
     decided: Option<&str>,
 ) -> Vec<Field> {
     // [ADM-8] An admit layer MUST carry these; one that passes carries `policies`.
@@ -248,7 +250,7 @@ type NotAdmitted = (Refusal, Option<Box<Denied>>);
 /// The checks of chapter 10 that follow the token's, in their order, and what decided: `[ADM-9]`.
 fn admit(
     iam: &Iam,
-    by: (&Credentials, Digest),
+    presented: Presentation<'_>,
     token: Arc<Token>,
     policies: &Arc<Decider>,
     origin: &Layer,
@@ -259,7 +261,8 @@ fn admit(
     check_times(origin, now).map_err(plain)?;
     check_fields(origin).map_err(plain)?;
     let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
-    let admitted = match by.0.last_admitted().filter(|last| last.is_of(&token, policies, text)) {
+    let last = presented.credentials.last_admitted();
+    let admitted = match last.filter(|last| last.is_of(&token, policies, text)) {
         Some(last) => {
             check_signed(&last.target, origin).map_err(plain)?;
             last
@@ -271,8 +274,8 @@ fn admit(
             let pattern = covering(&token, &target).ok_or_else(|| plain(not_covered(&target)))?;
             let asker = iam.asker(&token, policies);
             // [POL-1] A node MUST judge each target that the scope covers by the policies in force.
-            let admitted = Arc::new(decide(by, (&token, asker), target, pattern)?);
-            by.0.admitted(&admitted);
+            let admitted = Arc::new(decide(presented, &token, asker, target, pattern)?);
+            presented.credentials.set_last_admitted(&admitted);
             admitted
         }
     };
@@ -282,8 +285,9 @@ fn admit(
 
 /// What policies say of a target, as an admit layer records it, and the refusal where they deny it.
 fn decide(
-    (credentials, token_digest): (&Credentials, Digest),
-    (token, asker): (&Arc<Token>, Asker),
+    Presentation { credentials, token_digest }: Presentation<'_>,
+    token: &Arc<Token>,
+    asker: Asker,
     target: Fqmn,
     pattern: String,
 ) -> Result<Admitted, NotAdmitted> {
@@ -297,8 +301,8 @@ fn decide(
         let denied = Denied { target, token, decided, is_forbidden };
         return Err((refusal, Some(Box::new(denied))));
     }
-    let shown = (token_digest, asker.policies.policies().digest());
-    let fields = fields(credentials, shown, Some(&decided));
+    let policy = asker.policies.policies().digest();
+    let fields = admit_fields(credentials, token_digest, policy, Some(&decided));
     let (caller, token) = (token.holder, Arc::clone(token));
     Ok(Admitted { caller, target, token, asker, pattern, fields })
 }

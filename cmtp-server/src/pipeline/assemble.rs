@@ -14,6 +14,14 @@ use crate::services::assembly::{Asked, Assembly};
 use crate::services::routes::Route;
 use crate::storage::writes::Claimed;
 
+/// A call to a contract.
+pub(super) struct ContractInvocation<'a> {
+    pub(super) assembly: &'a Arc<Assembly>,
+    /// The parsed request, or the reason why it is invalid.
+    pub(super) request: Result<Arc<Asked>, Refusal>,
+    pub(super) time_left: Duration,
+}
+
 impl Exchange<'_, '_> {
     /// Has a contract answer within the time that is left; a write is `claimed`.
     pub(super) async fn assemble(
@@ -21,17 +29,19 @@ impl Exchange<'_, '_> {
         targets: Targets<'_>,
         route: &Route,
         claimed: Option<Claimed>,
-        (assembly, asked, left): (&Arc<Assembly>, Result<Arc<Asked>, Refusal>, Duration),
+        ContractInvocation { assembly, request, time_left }: ContractInvocation<'_>,
     ) -> Result<(), Fault> {
         self.answer.work = Step::ASSEMBLE;
         let Some(claimed) = claimed else {
-            let room = &mut self.share.answer;
-            let reply = timeout(left, async { assembly.query(asked?, room).await }).await;
-            return self.pass_on(targets, route, None, reply.unwrap_or_else(late)).await;
+            let budget = &mut self.share.answer;
+            let reply = timeout(time_left, async { assembly.query(request?, budget).await }).await;
+            return self
+                .pass_on(targets, route, None, reply.unwrap_or_else(deadline_exceeded))
+                .await;
         };
         let (order, account) = (&self.pipeline.order, &self.credentials.account);
-        let deciding = timeout(left, async { assembly.write(asked?, order, account).await });
-        let decided = match deciding.await.unwrap_or_else(late) {
+        let deciding = timeout(time_left, async { assembly.write(request?, order, account).await });
+        let decided = match deciding.await.unwrap_or_else(deadline_exceeded) {
             Ok(decided) => decided?,
             Err(refusal) => return self.finish_write(claimed, Err(refusal), false).await,
         };
@@ -40,7 +50,7 @@ impl Exchange<'_, '_> {
     }
 }
 
-fn late<T>(_: tokio::time::error::Elapsed) -> Result<T, Refusal> {
+fn deadline_exceeded<T>(_: tokio::time::error::Elapsed) -> Result<T, Refusal> {
     let detail = "the contract is being compiled, or has too many calls before this one";
     Err(Refusal::new(Status::DEADLINE_EXCEEDED, detail))
 }

@@ -44,8 +44,10 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Nothing is proved yet but where the peer is.
     pub(crate) fn new(
-        (exporter, session_exporter): ([u8; 32], Option<[u8; 32]>),
-        (address, account): (IpAddr, Arc<Account>),
+        exporter: [u8; 32],
+        session_exporter: Option<[u8; 32]>,
+        address: IpAddr,
+        account: Arc<Account>,
         bad_max: u64,
     ) -> Self {
         Self {
@@ -68,8 +70,8 @@ impl Credentials {
     }
 
     /// A request was admitted by this.
-    pub(crate) fn admitted(&self, by: &Arc<Admitted>) {
-        *lock(&self.admitted) = Some(Arc::clone(by));
+    pub(crate) fn set_last_admitted(&self, admitted: &Arc<Admitted>) {
+        *lock(&self.admitted) = Some(Arc::clone(admitted));
     }
 
     /// Whether it showed more bad tokens and proofs than it may.
@@ -80,7 +82,8 @@ impl Credentials {
     /// The token that AUTH shows or names, where it holds now.
     pub(crate) fn token(
         &self,
-        (iam, strangers): (&Iam, &Strangers),
+        iam: &Iam,
+        strangers: &Strangers,
         auth: Option<&Auth>,
         now: u64,
     ) -> Result<Arc<Token>, Reason> {
@@ -88,7 +91,7 @@ impl Credentials {
             // [QUI-11] A digest that it does not know on this connection.
             Auth::Known(digest) => self.tokens.get(digest).ok_or(Reason::UnknownDigest)?,
             Auth::Shown { proof, token } => {
-                self.check((iam, strangers), token, proof, now).inspect_err(|&reason| {
+                self.check(iam, strangers, token, proof, now).inspect_err(|&reason| {
                     self.bad.fetch_add(1, Ordering::Relaxed);
                     if reason != Reason::Exhausted {
                         strangers.addresses.note_bad_token(self.address, now);
@@ -103,7 +106,8 @@ impl Credentials {
     /// [QUI-13] Verifies a token and its proof once for each connection.
     fn check(
         &self,
-        (iam, strangers): (&Iam, &Strangers),
+        iam: &Iam,
+        strangers: &Strangers,
         shown: &[u8],
         proof: &Signature,
         now: u64,

@@ -176,7 +176,8 @@ pub(crate) fn is_word_of_state(live: &Live, target: &Fqmn) -> bool {
 /// Adds to a refusal what its caller may have meant, of what it may call.
 pub(crate) fn with_nearest(
     mut refusal: Refusal,
-    (live, iam): (&Live, &Iam),
+    live: &Live,
+    iam: &Iam,
     token: &Token,
     target: &Fqmn,
 ) -> Refusal {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::clock::in_time;
 use crate::pipeline::admit::{self, Admitted};
+use crate::pipeline::assemble::ContractInvocation;
 use crate::pipeline::directory::{is_word_of_state, with_nearest};
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
@@ -44,7 +45,7 @@ impl Exchange<'_, '_> {
         };
         let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         if is_dispatched {
-            self.answer.append_dispatch(&subject, (now, time_left), route.service.bus_auth())?;
+            self.answer.append_dispatch(&subject, now, time_left, route.service.bus_auth())?;
         }
         let dispatched = route.service.is_layered().then(|| Box::new(self.answer.dispatched()));
         if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
@@ -85,16 +86,21 @@ impl Exchange<'_, '_> {
                 .await;
         }
         if let Handler::Assembly(assembly) = &route.service {
-            let asked = Asked::read(&call, self.standing(targets), now).map(Arc::new);
-            let asked = (assembly, asked, time_left);
-            return Box::pin(self.assemble(targets, route, claimed, asked)).await;
+            let request = Asked::read(&call, self.standing(targets), now).map(Arc::new);
+            let invocation = ContractInvocation { assembly, request, time_left };
+            return Box::pin(self.assemble(targets, route, claimed, invocation)).await;
         }
         let reply = self.ask(&route.service, &call, targets).await?;
         let reply = reply.map_err(|refusal| {
             let is_missing = refusal.status == Status::NOT_FOUND;
             if is_missing && is_word_of_state(self.live, target) {
-                let by = (self.live, &self.pipeline.iam);
-                return with_nearest(refusal, by, &admitted.token, target);
+                return with_nearest(
+                    refusal,
+                    self.live,
+                    &self.pipeline.iam,
+                    &admitted.token,
+                    target,
+                );
             }
             refusal
         });
@@ -177,10 +183,7 @@ impl Exchange<'_, '_> {
                 Err(refusal) => self.answer.refuse(self.answer.work, &refusal)?,
             }
             return match is_beside {
-                true => {
-                    let entry = (EntryType::EXCHANGE, EntryFlags(0));
-                    self.answer.finish_unrecorded(entry).await
-                }
+                true => self.answer.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
                 false => self.answer.finish_read().await,
             };
         };

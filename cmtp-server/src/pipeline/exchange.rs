@@ -34,7 +34,7 @@ pub(crate) struct Exchange<'a, 'n> {
 
 impl Exchange<'_, '_> {
     /// Answers a request that has its place; `over_quota` refuses it beside the journal.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         &mut self,
         admission: &mut Admission,
         over_quota: Option<Refusal>,
@@ -105,8 +105,8 @@ impl Exchange<'_, '_> {
             return Box::pin(self.list_callables(admitted)).await;
         }
         let Some(route) = self.live.routes.find_for(target, self.answer.origin) else {
-            let by = (self.live, &self.pipeline.iam);
-            let refusal = with_nearest(no_route(target), by, &admitted.token, target);
+            let iam = &self.pipeline.iam;
+            let refusal = with_nearest(no_route(target), self.live, iam, &admitted.token, target);
             return self.refuse_dispatch(admitted, refusal).await;
         };
         let iam = &self.pipeline.iam;
@@ -136,12 +136,14 @@ impl Exchange<'_, '_> {
         }
         if self.answer.back_to_dispatch() {
             self.answer.refuse_dispatched(&unrecorded(error))?;
-            let entry = (EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN);
-            return self.answer.finish_unrecorded(entry).await;
+            return self
+                .answer
+                .finish_unrecorded(EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
+                .await;
         }
         self.answer.back_to_origin();
         self.refuse_admitted(admission, unrecorded(error))?;
-        self.answer.finish_unrecorded(REFUSED).await
+        self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
     /// Refuses with R0 in mode `none`: the journal does not take it.
@@ -151,7 +153,7 @@ impl Exchange<'_, '_> {
         refusal: Refusal,
     ) -> Result<(), Fault> {
         self.refuse_admitted(admission, refusal)?;
-        self.answer.finish_unrecorded(REFUSED).await
+        self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
     fn refuse_admitted(
@@ -164,8 +166,8 @@ impl Exchange<'_, '_> {
     }
 
     fn append_admit(&mut self, admission: &Admission) -> Result<(), Fault> {
-        let by = (self.answer.actor, self.answer.now());
-        self.answer.append(&admission.layer(self.credentials, by, entropy::salt()?))
+        let (actor, time) = (self.answer.actor, self.answer.now());
+        self.answer.append(&admission.layer(self.credentials, actor, time, entropy::salt()?))
     }
 }
 
@@ -187,7 +189,5 @@ pub(crate) fn unrecorded(error: JournalError) -> Refusal {
     Refusal::new(status, detail).after(RETRY_AFTER)
 }
 
-/// What an entry of a refusal would say.
-const REFUSED: (EntryType, EntryFlags) = (EntryType::REFUSAL, EntryFlags(0));
 /// Seconds after which to ask again for what is running, or full of what passes.
 pub(super) const RETRY_AFTER: u64 = 1;

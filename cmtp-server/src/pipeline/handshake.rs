@@ -2,12 +2,14 @@
 
 use cmtp_client::entropy;
 use cmtp_codec::session::{SessionTarget, cookie_of, signature_of};
-use cmtp_codec::{Auth, Digest, Layer};
+use cmtp_codec::{Digest, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, LayerFlags, Step, binding};
 
 use crate::clock;
 use crate::pipeline::Pipeline;
-use crate::pipeline::admit::{admit_layer, check_audience, check_fields, check_times};
+use crate::pipeline::admit::{
+    RequestHead, admit_fields, check_audience, check_fields, check_times,
+};
 use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::{Exchange, unrecorded};
@@ -54,7 +56,7 @@ pub(crate) fn check(
     pipeline: &Pipeline,
     live: &Live,
     credentials: &Credentials,
-    (auth, origin): (Option<&Auth>, &Layer),
+    RequestHead { auth, origin }: RequestHead<'_>,
     target: SessionTarget,
 ) -> Result<(), Denied> {
     let (now, address) = (clock::now(), credentials.address);
@@ -89,7 +91,7 @@ pub(crate) fn check(
 }
 
 /// Answers a message of the handshake, whose origin was checked.
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
     checked: Result<(), Denied>,
@@ -199,12 +201,12 @@ async fn refuse(exchange: &mut Exchange<'_, '_>, denied: &Denied) -> Result<(), 
 }
 
 fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Result<(), Fault> {
-    let by = (exchange.answer.actor, exchange.answer.now());
+    let (actor, time) = (exchange.answer.actor, exchange.answer.now());
     let Exchange { pipeline, credentials, .. } = exchange;
     // [SES-5] Policies judge nothing of this; the set in force is named all the same.
     let policy = pipeline.iam.policies.get().policies().digest();
-    let shown = (Digest::ZERO, policy);
-    let layer = admit_layer(credentials, by, shown, outcome.ok(), entropy::salt()?);
+    let public = admit_fields(credentials, Digest::ZERO, policy, outcome.ok());
+    let layer = Layer { public, ..Layer::new(Step::ADMIT, actor, time, entropy::salt()?) };
     let layer = match outcome {
         Ok(_) => layer,
         Err(refusal) => refusal.mark(layer),

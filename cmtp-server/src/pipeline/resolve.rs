@@ -36,9 +36,11 @@ impl Exchange<'_, '_> {
                 }
                 Ok(None) => return Ok(Some(targets)),
                 Err(refusal) => {
-                    let by = (self.live, &self.pipeline.iam);
+                    let iam = &self.pipeline.iam;
                     let refusal = match refusal.status {
-                        Status::NOT_FOUND => with_nearest(refusal, by, &admitted.token, target),
+                        Status::NOT_FOUND => {
+                            with_nearest(refusal, self.live, iam, &admitted.token, target)
+                        }
                         _ => refusal,
                     };
                     self.answer.refuse(Step::RESOLVE, &refusal)?;

@@ -14,12 +14,11 @@ use cmtp_spec::{
 };
 
 use crate::clock;
-use crate::node_keys::NodeKeys;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::Live;
 use crate::pipeline::outlet::Outlet;
-use crate::pipeline::receipt::unrecorded_receipt;
+use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::Growing;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::Place;
@@ -63,7 +62,8 @@ impl<'a> Answering<'a> {
     pub(crate) fn new(
         ledger: &'a Ledger,
         live: &Live,
-        (outlet, credentials): (Outlet<'a>, &'a Credentials),
+        outlet: Outlet<'a>,
+        credentials: &'a Credentials,
         origin: &'a Layer,
     ) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl<'a> Answering<'a> {
         self.origin_hash = if is_large {
             let origin = self.origin.clone();
             self.message
-                .offload((self.offload, bytes), move |message| message.begin(&origin, is_verified))
+                .offload(self.offload, bytes, move |message| message.begin(&origin, is_verified))
                 .await?
         } else {
             self.message.begin(self.origin, is_verified)?
@@ -177,7 +177,8 @@ impl<'a> Answering<'a> {
     pub(crate) fn append_dispatch(
         &mut self,
         subject: &str,
-        (now, time_left): (u64, Duration),
+        now: u64,
+        time_left: Duration,
         bus_auth: BusAuth,
     ) -> Result<(), Fault> {
         let time_left = u64::try_from(time_left.as_micros()).unwrap_or(u64::MAX);
@@ -205,7 +206,7 @@ impl<'a> Answering<'a> {
             let layer = self.layer_of(reply)?;
             return self
                 .message
-                .offload((self.offload, bytes), move |message| message.append(&layer))
+                .offload(self.offload, bytes, move |message| message.append(&layer))
                 .await;
         }
         let layer = self.layer_of(reply)?;
@@ -324,12 +325,23 @@ impl<'a> Answering<'a> {
     /// Seals without the journal, and sends: the receipt is a signature and no more.
     pub(crate) async fn finish_unrecorded(
         &mut self,
-        entry: (EntryType, EntryFlags),
+        entry_type: EntryType,
+        flags: EntryFlags,
     ) -> Result<(), Fault> {
         let keys = self.ledger.journal.signing();
         let key = keys.layer_key().public();
         let hash = self.message.chain.seal(&key);
-        let receipt = Some(self.unrecorded_receipt(&keys, entry, hash));
+        let entry = UnrecordedEntry {
+            entry_type,
+            flags,
+            opcode: self.opcode(),
+            message_id: self.message_id(),
+            status: self.status(),
+            layers: self.message.chain.length(),
+            seal: hash,
+            time: self.now(),
+        };
+        let receipt = Some(entry.receipt(&keys, self.ledger.journal.log_number()));
         self.append_seal(Box::new(Seal { receipt, ..Seal::new(key, hash) }));
         self.flush().await
     }
@@ -405,7 +417,7 @@ impl<'a> Answering<'a> {
     ) -> Result<Receipt, Fault> {
         let bytes = self.message.unrecorded().len();
         let hidden = if self.offloads(bytes) {
-            self.message.offload((self.offload, bytes), move |message| message.hide(&seal)).await?
+            self.message.offload(self.offload, bytes, move |message| message.hide(&seal)).await?
         } else {
             self.message.hide(&seal)?
         };
@@ -443,17 +455,6 @@ impl<'a> Answering<'a> {
         // [FRM-17] A SEAL MUST carry `body-unread` if layer 0 gets the flag by it.
         seal.body_unread = self.origin.has(LayerFlags::BODY_UNREAD);
         self.message.append_frame(&Frame::Seal(seal));
-    }
-
-    fn unrecorded_receipt(
-        &mut self,
-        keys: &NodeKeys,
-        entry: (EntryType, EntryFlags),
-        seal: Digest,
-    ) -> Receipt {
-        let (request, time) = ((self.opcode(), self.message_id()), self.now());
-        let about = (self.status(), self.message.chain.length(), seal);
-        unrecorded_receipt(keys, self.ledger.journal.log_number(), entry, request, about, time)
     }
 }
 

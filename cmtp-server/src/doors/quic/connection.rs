@@ -17,11 +17,10 @@ use futures::{FutureExt, StreamExt};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
-use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::doors::quic::control::Control;
 use crate::doors::quic::fair_queue::Turns;
-use crate::doors::quic::request;
+use crate::doors::quic::request::{self, RequestStream};
 use crate::doors::quic::state::Conduct;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
@@ -111,10 +110,13 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
             left -= 1;
             if streams.take(u64::from(VarInt::from(send.id()))) {
                 conduct.stream_began();
-                let of = (send, recv, pipeline.traffic.exchanges.token());
+                let stream =
+                    RequestStream { send, recv, exchange: pipeline.traffic.exchanges.token() };
                 // Its room comes first, so that it is made there and not moved.
-                let exchange =
-                    Box::write(Box::new_uninit(), exchange(&pipeline, &conduct, &connection, of));
+                let exchange = Box::write(
+                    Box::new_uninit(),
+                    exchange(&pipeline, &conduct, &connection, stream),
+                );
                 exchanges.push(AssertUnwindSafe(Box::into_pin(exchange)).catch_unwind());
             } else {
                 refuse_stream(send, recv);
@@ -164,9 +166,9 @@ async fn exchange(
     pipeline: &Pipeline,
     conduct: &Conduct,
     connection: &Connection,
-    streams: (SendStream, RecvStream, TaskTrackerToken),
+    stream: RequestStream,
 ) {
-    request::serve(pipeline, conduct, streams).await;
+    request::serve(pipeline, conduct, stream).await;
     if let Some(code) = conduct.verdict(&pipeline.limits) {
         close(connection, code);
     }

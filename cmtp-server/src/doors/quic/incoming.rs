@@ -9,6 +9,7 @@ use crate::clock::in_time;
 use crate::doors::quic::deadline::Pace;
 use crate::doors::quic::state::Conduct;
 use crate::limits::Limits;
+use crate::pipeline::admit::RequestHead;
 use crate::pipeline::budget::{Hold, Share};
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
@@ -79,10 +80,10 @@ impl<'a, 'n> Incoming<'a, 'n> {
     }
 
     /// AUTH, if it came, and the origin, perhaps without its body yet.
-    pub(crate) fn head(&self) -> Result<(Option<&Auth>, &Layer), Fault> {
+    pub(crate) fn head(&self) -> Result<RequestHead<'_>, Fault> {
         let origin =
             self.origin.as_deref().and_then(Link::layer).or_else(|| self.assembler.open_layer());
-        Ok((self.auth.as_ref(), origin.ok_or(Fault::Internal)?))
+        Ok(RequestHead { auth: self.auth.as_ref(), origin: origin.ok_or(Fault::Internal)? })
     }
 
     /// Takes a smaller body than the node's limit.

@@ -11,14 +11,22 @@ use crate::pipeline::fault::{Fault, code};
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::{Arrived, Judged, Pipeline};
 
-/// Serves one request stream. Whatever is wrong with it ends here, with an answer or with a code on the stream.
+/// An accepted request stream.
+pub(crate) struct RequestStream {
+    pub(crate) send: SendStream,
+    pub(crate) recv: RecvStream,
+    /// Keeps a draining node waiting until the exchange is over.
+    pub(crate) exchange: TaskTrackerToken,
+}
+
+/// Serves one request stream. Any error becomes a response or a reset code on the stream.
 pub(crate) async fn serve(
     pipeline: &Pipeline,
     conduct: &Conduct,
-    (mut send, mut recv, exchange): (SendStream, RecvStream, TaskTrackerToken),
+    RequestStream { mut send, mut recv, exchange }: RequestStream,
 ) {
     let mut share = pipeline.room.share(&conduct.credentials.account);
-    let answered = answer(pipeline, conduct, &mut share, (&mut send, &mut recv)).await;
+    let answered = respond(pipeline, conduct, &mut share, &mut send, &mut recv).await;
     if share.waits {
         conduct.end_wait();
     }
@@ -40,11 +48,12 @@ pub(crate) async fn serve(
 }
 
 /// Reads a request, has it judged when its head is there, and answered when all of it is, or is not wanted.
-async fn answer<'n>(
+async fn respond<'n>(
     pipeline: &'n Pipeline,
     conduct: &'n Conduct,
     share: &mut Share<'n>,
-    (send, recv): (&mut SendStream, &mut RecvStream),
+    send: &mut SendStream,
+    recv: &mut RecvStream,
 ) -> Result<(), Fault> {
     // A request keeps the configuration that was in force when it came.
     let live = pipeline.live();
@@ -66,6 +75,7 @@ async fn answer<'n>(
     let only_waits = || conduct.begin_wait(limits);
     let outlet =
         Outlet { stream: send, answer_timeout: limits.answer_timeout, only_waits: &only_waits };
-    let arrived = Arrived { origin: origin.layer().ok_or(Fault::Internal)?, late, has_waited };
-    pipeline.answer(&live, (credentials, share), judged, arrived, outlet).await
+    let origin = origin.layer().ok_or(Fault::Internal)?;
+    let arrived = Arrived { judged, origin, late, has_waited };
+    pipeline.respond(&live, credentials, share, arrived, outlet).await
 }

@@ -44,12 +44,12 @@ impl Conduct {
             Some(exporter)
         };
         let auth = exporter(binding::EXPORTER_LABEL_AUTH)?;
-        let exporters = (auth, exporter(binding::EXPORTER_LABEL_SESSION));
+        let session = exporter(binding::EXPORTER_LABEL_SESSION);
         // A packet from elsewhere may be forged.
         let address = connection.remote_address().ip();
-        let from = (address, room.account(address));
+        let account = room.account(address);
         Some(Self {
-            credentials: Credentials::new(exporters, from, limits.bad_tokens_max),
+            credentials: Credentials::new(auth, session, address, account, limits.bad_tokens_max),
             connection,
             heads: Memory::new(limits.head_memory_max),
             turns,

@@ -10,7 +10,8 @@ use crate::node::backup::{BackupError, PRIVATE, at, is_passing};
 
 /// Copies what a folder holds, links as what they lead to, without what `skip` names.
 pub(super) fn copy_folder(
-    (from, to): (&Path, &Path),
+    from: &Path,
+    to: &Path,
     skip: &dyn Fn(&str) -> bool,
     left_out: &mut Vec<PathBuf>,
 ) -> Result<(), BackupError> {
@@ -31,7 +32,7 @@ pub(super) fn copy_folder(
             Ok(found) if found.is_dir() && !path.join(JOURNAL).is_dir() => {
                 let is_deep = target.components().count() > DEPTH;
                 match fs::read_dir(&path) {
-                    Ok(_) if !is_deep => copy_folder((&path, &target), &is_passing, left_out),
+                    Ok(_) if !is_deep => copy_folder(&path, &target, &is_passing, left_out),
                     Err(source) => Err(at(&path)(source)),
                     Ok(_) => Err(at(&path)(ErrorKind::Unsupported.into())),
                 }

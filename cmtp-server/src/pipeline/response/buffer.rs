@@ -77,7 +77,8 @@ impl Growing {
     /// Has work on so many bytes of the message done on another thread. Boxed: it is rare, and each exchange would carry its future.
     pub(super) fn offload<'a, T: Send + 'static>(
         &'a mut self,
-        (offload, bytes): (&'a Offload, usize),
+        offload: &'a Offload,
+        bytes: usize,
         work: impl FnOnce(&mut Self) -> Result<T, Fault> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, Fault>> {
         Box::pin(async move {
