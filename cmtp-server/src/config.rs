@@ -227,7 +227,7 @@ impl Config {
                 .map_err(|error| ConfigError::Name { name: name.clone(), error });
             let parsed = parsed.map_err(at(target.span()))?;
             if !is_name(&name) {
-                config.remarks.push(format!("names.{name:?}: nobody can call it; {NAMES}"));
+                config.remarks.push(format!("names.{name:?}: nobody can call it; {NAME_RULES}"));
             }
             config.names.insert(name, parsed);
         }
@@ -258,13 +258,13 @@ impl Config {
     }
 
     /// Sets the largest body: what was asked for, or as much as the limits let.
-    fn limit_body(&mut self, asked: Option<u64>) {
+    fn limit_body(&mut self, requested: Option<u64>) {
         // One that never fits into memory would be waited for in vain.
         let most = self.limits.body_max.min(self.limits.body_memory_max);
-        self.body_max = asked.unwrap_or(most).min(most);
-        if let Some(asked) = asked.filter(|asked| *asked > most) {
+        self.body_max = requested.unwrap_or(most).min(most);
+        if let Some(requested) = requested.filter(|requested| *requested > most) {
             self.remarks.push(format!(
-                "body-max = {asked}: {most} is in force, the least of limits.body-max and limits.body-memory-max; set limits.body-max to as \
+                "body-max = {requested}: {most} is in force, the least of limits.body-max and limits.body-memory-max; set limits.body-max to as \
                  much, {} at most",
                 limits::BODY_CEILING
             ));
@@ -506,7 +506,7 @@ impl JournalTable {
     }
 }
 
-const NAMES: &str = "a name has no blank, quote, colon, bracket, * or %, and is no opcode such as 0xS: choose another";
+const NAME_RULES: &str = "a name has no blank, quote, colon, bracket, * or %, and is no opcode such as 0xS: choose another";
 /// Bytes of a file with half a million names.
 const FILE_MAX: u64 = 64 << 20;
 /// 64 MiB: some ten thousand exchanges, a tenth of a second to move.
@@ -535,7 +535,7 @@ mod tests {
         assert_eq!(config.log.witnesses[0].url, "http://127.0.0.1:7380/w");
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.log, config.log);
-        for (bad, says) in [
+        for (bad, expected) in [
             (table(NoteKind::Ed25519, " http://x "), "that of w is of a log"),
             (table(NoteKind::Cosignature, "x:1"), "expected http://ADDRESS:PORT"),
             (table(NoteKind::Cosignature, "http:///x"), "expected http://ADDRESS:PORT"),
@@ -544,7 +544,7 @@ mod tests {
             (good.clone() + &good["[log]\nmerge-delay = 9\n".len()..].repeat(16), "16 at most"),
         ] {
             let error = Config::from_toml(&bad).unwrap_err().to_string();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
@@ -614,10 +614,10 @@ mod tests {
                 "16 issuers at most",
             ),
         ];
-        for (text, line, says) in rows {
+        for (text, line, expected) in rows {
             let error = Config::from_toml(&text).unwrap_err().to_string();
             assert!(error.starts_with(&format!("line {line}, ")), "line {line}: {error}");
-            assert!(error.contains(says), "{says}: {error}");
+            assert!(error.contains(expected), "{expected}: {error}");
         }
     }
 
@@ -714,10 +714,10 @@ mod tests {
                 "never pass",
             ),
         ];
-        for (text, line, culprit, cure) in table {
+        for (text, line, culprit, fix) in table {
             let error = Config::from_toml(text).map(|_| ()).unwrap_err().to_string();
             assert!(error.starts_with(&format!("line {line}, ")), "{text}: {error}");
-            assert!(error.contains(culprit) && error.contains(cure), "{text}: {error}");
+            assert!(error.contains(culprit) && error.contains(fix), "{text}: {error}");
             assert!(!error.contains('\n'), "{error}");
         }
     }
@@ -754,16 +754,16 @@ mod tests {
         assert_eq!(copied.bus.to_string(), "nats=nats://h:1");
         assert_eq!(copied.names["a"].target(), "0xS:b");
         let utf16: Vec<u8> = clean.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (bytes, says) in [
+        for (bytes, expected) in [
             (&utf16[..], "UTF-16"),
             (b"a = 1\n# caf\xe9", "line 2: it is not UTF-8"),
             (b"{\\rtf1", "a rich-text file"),
         ] {
-            let said = read(bytes).unwrap_err().to_string();
-            assert!(said.contains("node.toml: ") && said.contains(says), "{said}");
+            let message = read(bytes).unwrap_err().to_string();
+            assert!(message.contains("node.toml: ") && message.contains(expected), "{message}");
         }
-        let said = Config::from_file(folder.path()).unwrap_err().to_string();
-        assert!(said.contains("it is a folder"), "{said}");
+        let message = Config::from_file(folder.path()).unwrap_err().to_string();
+        assert!(message.contains("it is a folder"), "{message}");
     }
 
     #[test]

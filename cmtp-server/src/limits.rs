@@ -19,7 +19,7 @@ macro_rules! limits {
         /// # Ok::<(), cmtp_server::ConfigError>(())
         /// ```
         #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-        #[serde(try_from = "File", into = "File")]
+        #[serde(try_from = "LimitsTable", into = "LimitsTable")]
         #[non_exhaustive]
         pub struct Limits {
             $($(#[$doc])+ pub $field: $type,)+
@@ -33,20 +33,20 @@ macro_rules! limits {
 
         #[derive(Deserialize, Serialize)]
         #[serde(deny_unknown_fields)]
-        struct File {
+        struct LimitsTable {
             $(#[serde(rename = $key)] $field: Option<u64>,)+
         }
 
-        impl From<Limits> for File {
+        impl From<Limits> for LimitsTable {
             fn from(limits: Limits) -> Self {
                 Self { $($field: Some(limits.$field.number()),)+ }
             }
         }
 
-        impl TryFrom<File> for Limits {
+        impl TryFrom<LimitsTable> for Limits {
             type Error = LimitError;
 
-            fn try_from(file: File) -> Result<Self, LimitError> {
+            fn try_from(file: LimitsTable) -> Result<Self, LimitError> {
                 let mut limits = Self::default();
                 $(if let Some(value) = file.$field {
                     // [LIM-11] Any of these may be set lower, and those with a ceiling higher.
@@ -120,17 +120,17 @@ limits! {
 }
 
 /// What a limit is in the file.
-trait Number {
+trait FileValue {
     fn number(self) -> u64;
 }
 
-impl Number for u64 {
+impl FileValue for u64 {
     fn number(self) -> u64 {
         self
     }
 }
 
-impl Number for Duration {
+impl FileValue for Duration {
     fn number(self) -> u64 {
         u64::try_from(self.as_millis()).unwrap_or(u64::MAX)
     }

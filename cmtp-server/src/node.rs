@@ -20,8 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::LOG;
 use crate::node::monitor::Monitor;
-use crate::node::reload::Sources;
-use crate::node::warnings::Subject;
+use crate::node::reload::Backends;
+use crate::node::warnings::WarningSubject;
 use crate::pipeline::Pipeline;
 use crate::pipeline::unauthenticated::refusals::Refusals;
 use crate::services::evidence::retention::{Retention, Rules};
@@ -35,7 +35,7 @@ pub struct Node {
     pipeline: Arc<Pipeline>,
     /// Held by whoever changes what is in force: the digest of the configuration that the journal noted last.
     changing: tokio::sync::Mutex<Option<Digest>>,
-    sources: Sources,
+    backends: Backends,
     /// Where entries go to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
     monitor: Arc<Monitor>,
@@ -84,7 +84,7 @@ impl Node {
 
     /// What was refused before a token was accepted.
     pub fn refusals(&self) -> &Refusals {
-        &self.pipeline.strangers.refusals
+        &self.pipeline.unauthenticated.refusals
     }
 
     /// The folder that has a folder for each log.
@@ -109,7 +109,7 @@ impl Node {
 
     /// Journals, once a minute, how many were refused before a token was accepted, and why; ends never.
     pub async fn keep_summaries(&self) {
-        let mut every = tokio::time::interval(SUMMARY);
+        let mut every = tokio::time::interval(SUMMARY_INTERVAL);
         loop {
             every.tick().await;
             self.summarize().await;
@@ -123,7 +123,7 @@ impl Node {
             return;
         }
         let lines = counts.iter().map(|(reason, count)| {
-            self.pipeline.metrics.refused(reason.to_string(), *count);
+            self.pipeline.metrics.record_rejections(reason.to_string(), *count);
             format!("{reason} {count}\n")
         });
         let text: String = lines.collect();
@@ -154,13 +154,13 @@ impl Node {
     pub async fn keep_retention(&self) {
         let Pipeline { ledger, log, .. } = &*self.pipeline;
         let log = (Arc::clone(log), self.pipeline.live().config.log.interval);
-        let state = self.sources.local.shared.state.clone();
+        let state = self.backends.local.shared.state.clone();
         let retention = Retention::new(Arc::clone(&ledger.journal), log, state);
         let rules = || {
             let config = &self.pipeline.live().config;
             Rules { settings: config.retention, clock_wait: config.retention_clock_wait }
         };
-        retention.keep(rules, |warning| self.warn_of(Subject::Retention, warning)).await;
+        retention.keep(rules, |warning| self.set_warning(WarningSubject::Retention, warning)).await;
     }
 
     /// Records that the outcome of a write is unknown, where the journal could not take what came of it: once it can again. And
@@ -168,7 +168,7 @@ impl Node {
     ///
     /// A node without it records such an outcome when the write is sent again, or at its next start, and forgets no write.
     pub async fn keep_outcomes(&self) {
-        let mut every = tokio::time::interval(OUTCOMES);
+        let mut every = tokio::time::interval(OUTCOME_INTERVAL);
         loop {
             every.tick().await;
             self.pipeline.ledger.close_unclosed().await;
@@ -189,9 +189,9 @@ impl Node {
     }
 }
 
-const OUTCOMES: Duration = Duration::from_secs(1);
+const OUTCOME_INTERVAL: Duration = Duration::from_secs(1);
 /// How often refusals are summed up: at most 1,440 entries a day, whoever floods the node.
-const SUMMARY: Duration = Duration::from_secs(60);
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -33,17 +33,17 @@ use self::misrouted as stray;
 use crate::clock;
 use crate::limits::Limits;
 use crate::pipeline::admit::{Admission, RequestHead};
-use crate::pipeline::budget::{Room, Share};
+use crate::pipeline::budget::{Budget, RequestBudget};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::handshake::Denied;
-use crate::pipeline::live::Live;
+use crate::pipeline::handshake::HandshakeRejection;
+use crate::pipeline::live::LiveConfig;
 use crate::pipeline::metrics::RequestMetrics;
 use crate::pipeline::outlet::Outlet;
-use crate::pipeline::response::Answering;
+use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
-use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::sessions::SessionFault;
@@ -56,14 +56,14 @@ pub(crate) struct Pipeline {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,
     pub(crate) order: Order,
-    pub(crate) strangers: Strangers,
+    pub(crate) unauthenticated: Unauthenticated,
     pub(crate) traffic: Traffic,
-    pub(crate) room: Room,
+    pub(crate) budget: Budget,
     pub(crate) limits: Limits,
     pub(crate) metrics: RequestMetrics,
     /// Shown to whoever connects.
     pub(crate) log: Arc<Log>,
-    live: RwLock<Arc<Live>>,
+    live: RwLock<Arc<LiveConfig>>,
 }
 
 /// The subsystems that a [`Pipeline`] is built from.
@@ -75,9 +75,9 @@ pub(crate) struct Subsystems {
 }
 
 /// The result of evaluating a request's head.
-pub(crate) enum Judged {
+pub(crate) enum Verdict {
     /// It is a message of the session handshake, which needs no token.
-    Handshake { target: SessionTarget, checked: Result<(), Denied> },
+    Handshake { target: SessionTarget, checked: Result<(), HandshakeRejection> },
     Request {
         admission: Admission,
         /// The refusal of what would be journalled, where its caller's network added as much as it may.
@@ -86,18 +86,18 @@ pub(crate) enum Judged {
 }
 
 /// A request that is whole, or of which no more is wanted.
-pub(crate) struct Arrived<'a> {
-    pub(crate) judged: Judged,
+pub(crate) struct ReceivedRequest<'a> {
+    pub(crate) verdict: Verdict,
     pub(crate) origin: &'a Layer,
     /// A refusal that came up since its head was judged.
-    pub(crate) late: Option<Refusal>,
+    pub(crate) late_refusal: Option<Refusal>,
     /// Whether any of it was waited for since.
     pub(crate) has_waited: bool,
 }
 
-impl Judged {
+impl Verdict {
     /// Whether it is refused already: its body is not wanted.
-    pub(crate) const fn is_refused(&self) -> bool {
+    pub(crate) const fn is_rejected(&self) -> bool {
         match self {
             Self::Handshake { checked, .. } => checked.is_err(),
             Self::Request { admission, over_quota } => {
@@ -113,16 +113,16 @@ impl Judged {
 }
 
 impl Pipeline {
-    pub(crate) fn new(subsystems: Subsystems, limits: Limits, live: Live) -> Self {
+    pub(crate) fn new(subsystems: Subsystems, limits: Limits, live: LiveConfig) -> Self {
         let Subsystems { iam, ledger, order, log } = subsystems;
         Self {
             iam,
             ledger,
             order,
             log,
-            strangers: Strangers::default(),
+            unauthenticated: Unauthenticated::default(),
             traffic: Traffic::default(),
-            room: Room::new(&limits),
+            budget: Budget::new(&limits),
             limits,
             metrics: RequestMetrics::default(),
             live: RwLock::new(Arc::new(live)),
@@ -130,39 +130,40 @@ impl Pipeline {
     }
 
     /// What is in force now.
-    pub(crate) fn live(&self) -> Arc<Live> {
+    pub(crate) fn live(&self) -> Arc<LiveConfig> {
         Arc::clone(&self.live.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Puts something else into force, for requests that come from now on.
-    pub(crate) fn replace(&self, live: Live) {
+    pub(crate) fn set_live(&self, live: LiveConfig) {
         *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(live);
     }
 
     /// Judges a request by its head.
-    pub(crate) fn judge(
+    pub(crate) fn evaluate(
         &self,
-        live: &Live,
+        live: &LiveConfig,
         credentials: &Credentials,
         head: RequestHead<'_>,
-    ) -> Judged {
+    ) -> Verdict {
         if let Some(target) = handshake::target_of(head.origin) {
             let checked = handshake::check(self, live, credentials, head, target);
-            return Judged::Handshake { target, checked };
+            return Verdict::Handshake { target, checked };
         }
         let now = clock::now();
-        let admission = Admission::judge(&self.iam, &self.strangers, credentials, head, now);
+        let admission =
+            Admission::evaluate(&self.iam, &self.unauthenticated, credentials, head, now);
         let over_quota = self.over_quota(live, credentials, &admission, now);
-        Judged::Request { admission, over_quota }
+        Verdict::Request { admission, over_quota }
     }
 
     /// Answers a request that was judged, once it is whole or refused.
     pub(crate) async fn respond<'a, 'n>(
         &'a self,
-        live: &'a Live,
+        live: &'a LiveConfig,
         credentials: &'a Credentials,
-        share: &'a mut Share<'n>,
-        Arrived { judged, origin, late, has_waited }: Arrived<'a>,
+        share: &'a mut RequestBudget<'n>,
+        ReceivedRequest { verdict, origin, late_refusal, has_waited }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let mut exchange = Exchange {
@@ -171,35 +172,36 @@ impl Pipeline {
             credentials,
             share,
             begun: Instant::now(),
-            answer: Answering::new(&self.ledger, live, outlet, credentials, origin),
+            answer: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };
-        match judged {
-            Judged::Handshake { target, checked } => {
+        match verdict {
+            Verdict::Handshake { target, checked } => {
                 // [SES-6] A message that is longer is refused with 400.
-                let too_long = late.map(|_too_large| SessionFault::Malformed.into());
+                let too_long = late_refusal.map(|_too_large| SessionFault::Malformed.into());
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
-                let is_unseen = checked.as_ref().is_err_and(Denied::is_unseen);
-                exchange.answer.begin(!is_unseen).await?;
+                let is_rate_limited =
+                    checked.as_ref().is_err_and(HandshakeRejection::is_rate_limited);
+                exchange.answer.begin(!is_rate_limited).await?;
                 // What is rare has a place of its own, so that the others have less to carry.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
-            Judged::Request { mut admission, over_quota } => {
-                if let Some(refusal) = late {
-                    admission.refuse(refusal);
+            Verdict::Request { mut admission, over_quota } => {
+                if let Some(refusal) = late_refusal {
+                    admission.reject(refusal);
                 }
                 let was_offloaded = exchange.answer.begin(true).await?;
                 if has_waited || was_offloaded {
                     // The body took its time: what held when the head came has to hold now.
-                    admission.judge_again(
+                    admission.reevaluate(
                         &self.iam,
-                        &self.strangers,
+                        &self.unauthenticated,
                         credentials,
                         origin,
                         clock::now(),
                     );
                 }
-                admission.look_around(live, &self.iam, origin);
-                admission.take_place(&self.traffic, exchange.share);
+                admission.refine_denial(live, &self.iam, origin);
+                admission.acquire_slot(&self.traffic, exchange.share);
                 exchange.respond(&mut admission, over_quota).await
             }
         }
@@ -209,7 +211,7 @@ impl Pipeline {
     /// not wait.
     fn over_quota(
         &self,
-        live: &Live,
+        live: &LiveConfig,
         credentials: &Credentials,
         admission: &Admission,
         now: u64,

@@ -102,10 +102,10 @@ fn shortened(detail: &str) -> String {
     if detail.len() as u64 <= limits::FIELD_VALUE_MAX {
         return detail.to_owned();
     }
-    let head = &detail[..detail.floor_char_boundary(DETAIL_END)];
-    let tail = &detail[detail.ceil_char_boundary(detail.len() - DETAIL_END)..];
+    let head = &detail[..detail.floor_char_boundary(DETAIL_END_BYTES)];
+    let tail = &detail[detail.ceil_char_boundary(detail.len() - DETAIL_END_BYTES)..];
     format!("{head}…{tail}")
 }
 
 /// Bytes that are kept at each end of a shortened detail.
-const DETAIL_END: usize = 200;
+const DETAIL_END_BYTES: usize = 200;

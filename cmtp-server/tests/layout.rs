@@ -23,11 +23,11 @@ fn no_import_points_upwards() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let (mut problems, mut imports) = (Vec::new(), 0);
     for file in files(&sources) {
-        let place = file.strip_prefix(&sources).expect("a file of the folder").to_owned();
-        let part = place.iter().next().and_then(|part| part.to_str()).expect("a name");
+        let relative = file.strip_prefix(&sources).expect("a file of the folder").to_owned();
+        let part = relative.iter().next().and_then(|part| part.to_str()).expect("a name");
         let part = part.trim_end_matches(".rs");
         // They stand above all: programs, and the list of what is public.
-        if part == "bin" || part == "lib" || place.ends_with("tests.rs") {
+        if part == "bin" || part == "lib" || relative.ends_with("tests.rs") {
             continue;
         }
         let Some(row) = row(part) else {
@@ -37,7 +37,7 @@ fn no_import_points_upwards() {
         for other in imported(&fs::read_to_string(&file).expect("a source is text")) {
             imports += 1;
             if other != part && self::row(&other).is_none_or(|other| other <= row) {
-                problems.push(format!("{} imports {other}", place.display()));
+                problems.push(format!("{} imports {other}", relative.display()));
             }
         }
     }
@@ -48,12 +48,12 @@ fn no_import_points_upwards() {
 #[test]
 fn quic_stays_in_its_door() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let knows = files(&sources).into_iter().filter(|file| {
+    let importers = files(&sources).into_iter().filter(|file| {
         live(&fs::read_to_string(file).expect("a source is text")).any(|it| it.contains("quinn::"))
     });
-    let mut elsewhere: Vec<_> = knows
+    let mut elsewhere: Vec<_> = importers
         .map(|file| file.strip_prefix(&sources).expect("a file of the folder").to_owned())
-        .filter(|place| !place.starts_with("doors/quic") && !place.starts_with("bin"))
+        .filter(|relative| !relative.starts_with("doors/quic") && !relative.starts_with("bin"))
         .collect();
     elsewhere.sort();
     // The way of an answer to its caller: a second door makes a trait of it.
@@ -83,8 +83,8 @@ fn live(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.trim_start().starts_with("//"))
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("a folder of sources");
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("a folder of sources");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }

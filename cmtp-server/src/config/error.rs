@@ -327,7 +327,7 @@ pub enum ConfigError {
 impl ConfigError {
     /// The parser's error shows a piece of the text over several lines; this has one, as all others.
     pub(super) fn from_parser(error: toml::de::Error, text: &str) -> Self {
-        let mut message = in_words(error.message());
+        let mut message = plain_message(error.message());
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
         if line.contains(['“', '”', '„', '‘', '’']) {
@@ -389,7 +389,7 @@ impl ConfigError {
 }
 
 /// What the parser says, for people who know none of its types.
-fn in_words(message: &str) -> String {
+fn plain_message(message: &str) -> String {
     let message = message.replace('\n', ", ");
     let found =
         ["invalid type: ", "invalid value: "].iter().find_map(|it| message.strip_prefix(it));

@@ -67,8 +67,8 @@ impl HttpRoute {
         let upper =
             |methods: &Vec<String>| methods.iter().map(|it| it.to_ascii_uppercase()).collect();
         let methods: Vec<String> = entry.methods.as_ref().map_or_else(usual, upper);
-        let is_right = |method: &String| is_method(method) && is_read(method) != serves_writes;
-        if methods.is_empty() || !methods.iter().all(is_right) {
+        let is_valid = |method: &String| is_method(method) && is_read(method) != serves_writes;
+        if methods.is_empty() || !methods.iter().all(is_valid) {
             return Err(HttpRouteError::Methods { serves_writes });
         }
         if let Some(header) = entry.headers.iter().find(|header| !is_for_others(header)) {
@@ -107,7 +107,7 @@ impl HttpRoute {
     pub(crate) fn bus_auth(&self) -> BusAuth {
         match &self.server {
             HttpServer::Tcp { is_tls: true, .. } => BusAuth::HTTPS,
-            HttpServer::Tcp { host, .. } if !is_own(host) => BusAuth::PLAIN,
+            HttpServer::Tcp { host, .. } if !is_local_host(host) => BusAuth::PLAIN,
             _ => BusAuth::LOOPBACK,
         }
     }
@@ -229,7 +229,7 @@ pub enum HttpRouteError {
 }
 
 /// The first key of an entry that says something of HTTP.
-pub(super) fn key_of_http(entry: &RouteEntry) -> Option<&'static str> {
+pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
         ("methods", entry.methods.is_some()),
         ("plain", entry.plain.is_some()),
@@ -237,7 +237,7 @@ pub(super) fn key_of_http(entry: &RouteEntry) -> Option<&'static str> {
         ("secret", entry.secret.is_some()),
         ("send", entry.send.is_some()),
     ];
-    keys.into_iter().find_map(|(key, is_there)| is_there.then_some(key))
+    keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
 }
 
 fn read_url(to: &str) -> Result<(HttpServer, String), HttpRouteError> {
@@ -247,8 +247,8 @@ fn read_url(to: &str) -> Result<(HttpServer, String), HttpRouteError> {
     }
     if let Some(rest) = to.strip_prefix("unix:") {
         let (socket, path) = rest.split_once(':').unwrap_or((rest, "/"));
-        let is_right = socket.starts_with('/') && path.starts_with('/');
-        return if is_right {
+        let is_valid = socket.starts_with('/') && path.starts_with('/');
+        return if is_valid {
             Ok((HttpServer::Unix(socket.into()), path.to_owned()))
         } else {
             Err(HttpRouteError::Url)
@@ -280,7 +280,7 @@ fn read_url(to: &str) -> Result<(HttpServer, String), HttpRouteError> {
 }
 
 /// Whether a host is this machine.
-fn is_own(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     let address = host.parse::<IpAddr>();
     address.map_or(host.eq_ignore_ascii_case("localhost"), |it| it.to_canonical().is_loopback())
 }
@@ -299,7 +299,8 @@ pub(crate) fn is_read(method: &str) -> bool {
 pub(crate) fn is_for_others(name: &str) -> bool {
     // [HTP-5] In neither direction a node MUST pass these, with `_` for `-` either.
     let name = name.replace('_', "-");
-    !NODES.contains(&name.as_str()) && !FAMILIES.iter().any(|family| name.starts_with(family))
+    !RESERVED_HEADERS.contains(&name.as_str())
+        && !RESERVED_PREFIXES.iter().any(|family| name.starts_with(family))
 }
 
 fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
@@ -313,8 +314,8 @@ fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
 
 const READS: [&str; 2] = ["GET", "HEAD"];
 const WRITES: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
-const FAMILIES: [&str; 5] = ["cmtp-", "nats-", "proxy-", "signature", "x-forwarded-"];
-const NODES: [&str; 14] = [
+const RESERVED_PREFIXES: [&str; 5] = ["cmtp-", "nats-", "proxy-", "signature", "x-forwarded-"];
+const RESERVED_HEADERS: [&str; 14] = [
     "connection",
     "content-digest",
     "content-length",
@@ -389,9 +390,12 @@ mod tests {
             (format!("{to}\nactors = []"), "actors is for"),
             ("to = \"nats\"\nmethods = [\"GET\"]".to_owned(), "methods is for"),
         ];
-        for (keys, says) in table {
-            let said = route(&format!("target = \"0xS:a\"\n{keys}")).unwrap_err();
-            assert!(said.contains(says) && !said.contains("ann:secret"), "{keys}: {said}");
+        for (keys, expected) in table {
+            let message = route(&format!("target = \"0xS:a\"\n{keys}")).unwrap_err();
+            assert!(
+                message.contains(expected) && !message.contains("ann:secret"),
+                "{keys}: {message}"
+            );
         }
     }
 
@@ -415,7 +419,7 @@ mod tests {
         assert_eq!(route.secrets().unwrap().send[0].1, "Bearer 0123456789abcdef0123456789abcdef");
         let config = Config::from_toml(&text(&short)).unwrap();
         let Destination::Http(route) = &config.routes[0].to else { unreachable!("it is HTTP") };
-        let said = route.check_files().unwrap_err().to_string();
-        assert!(said.contains("short") && said.contains("at least 32"), "{said}");
+        let message = route.check_files().unwrap_err().to_string();
+        assert!(message.contains("short") && message.contains("at least 32"), "{message}");
     }
 }

@@ -7,7 +7,7 @@ use cmtp_codec::{Pattern, PublicKey, check_subject};
 use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
 
-use super::http_route::{HttpRoute, HttpRouteError, InFile, key_of_http};
+use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
 use super::{ConfigError, journal_mode};
 
 /// Where targets lead that a pattern covers.
@@ -49,7 +49,7 @@ pub enum Destination {
 
 impl Destination {
     /// Whether the node signs who calls, unless the route says something else.
-    const fn is_signed_for(&self) -> bool {
+    const fn signs_by_default(&self) -> bool {
         !matches!(self, Self::Http(_))
     }
 }
@@ -81,12 +81,12 @@ impl RouteConfig {
             None if entry.to == "nats" => Destination::Nats(None),
             Some(("http" | "https" | "unix", _)) => {
                 let route = HttpRoute::from_entry(&entry, serves_writes);
-                Destination::Http(Box::new(route.map_err(|error| entry.wrong(error))?))
+                Destination::Http(Box::new(route.map_err(|error| entry.http_error(error))?))
             }
             _ => return Err(ConfigError::Destination { to: entry.to }),
         };
-        if let (Some(key), false) = (key_of_http(&entry), matches!(to, Destination::Http(_))) {
-            return Err(entry.wrong(HttpRouteError::Misplaced { key }));
+        if let (Some(key), false) = (first_http_key(&entry), matches!(to, Destination::Http(_))) {
+            return Err(entry.http_error(HttpRouteError::Misplaced { key }));
         }
         for header in &entry.headers {
             if !is_passable(header) {
@@ -141,7 +141,7 @@ impl RouteConfig {
             journal: self.journal.and_then(JournalMode::name).map(str::to_owned),
             headers: self.headers.clone(),
             // As most have it, so that their configurations are what they were.
-            sign: (self.signs != self.to.is_signed_for()).then_some(self.signs),
+            sign: (self.signs != self.to.signs_by_default()).then_some(self.signs),
             actors: is_layered.then(|| self.actors.iter().map(PublicKey::to_string).collect()),
             bus_auth: self.bus_auth.name().filter(|_| is_layered).map(str::to_owned),
             about: self.about.clone(),
@@ -179,7 +179,7 @@ pub(super) struct RouteEntry {
 }
 
 impl RouteEntry {
-    fn wrong(&self, error: HttpRouteError) -> ConfigError {
+    fn http_error(&self, error: HttpRouteError) -> ConfigError {
         ConfigError::Http { target: self.target.clone(), error }
     }
 
@@ -197,7 +197,7 @@ impl RouteEntry {
             );
             return Err(ConfigError::Toml { message });
         }
-        Ok(self.sign.unwrap_or_else(|| to.is_signed_for()))
+        Ok(self.sign.unwrap_or_else(|| to.signs_by_default()))
     }
 
     /// Who may answer, and how that is known.

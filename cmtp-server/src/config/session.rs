@@ -32,10 +32,10 @@ impl SessionSettings {
 
     /// What a grant covers at most where the operator does not say: all that there is where policies decide within it, and
     /// what harms nobody where everybody who opens a session has it.
-    fn offered(is_judged: bool) -> ScopeTexts {
+    fn offered(has_policies: bool) -> ScopeTexts {
         let texts = |patterns: &[&str]| patterns.iter().map(|&it| it.to_owned()).collect();
-        if is_judged {
-            ScopeTexts { read: texts(&EVERY), write: texts(&EVERY) }
+        if has_policies {
+            ScopeTexts { read: texts(&ALL_LOCAL), write: texts(&ALL_LOCAL) }
         } else {
             ScopeTexts { read: texts(&HARMLESS), write: Vec::new() }
         }
@@ -104,7 +104,7 @@ impl From<&SessionSettings> for SessionTable {
 }
 
 /// All that a node has but other nodes: policies say what of it.
-const EVERY: [&str; 6] = ["0xI:**", "0xS:**", "0xE:**", "0xA:**", "0xC:**", "0xR:**"];
+const ALL_LOCAL: [&str; 6] = ["0xI:**", "0xS:**", "0xE:**", "0xA:**", "0xC:**", "0xR:**"];
 /// What the first policies permit everybody.
 const HARMLESS: [&str; 2] = ["0xS:echo", "0xS:time"];
 /// A month: a person consents a dozen times a year.
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn where_nobody_judges_a_stranger_may_ask_for_an_echo_and_the_time() {
         let target = |text| Fqmn::parse(text).unwrap();
-        let covers = |is_judged, text| {
-            let scope = SessionSettings::offered(is_judged).parse().unwrap();
+        let covers = |has_policies, text| {
+            let scope = SessionSettings::offered(has_policies).parse().unwrap();
             scope.covering(&target(text)).next().is_some()
         };
         for (text, is_harmless) in [

@@ -63,7 +63,7 @@ impl Http {
     pub async fn run(self) -> io::Result<Infallible> {
         let mut own = Router::new().route("/healthz", get(health)).route("/metrics", get(metrics));
         if self.address()?.ip().to_canonical().is_loopback() {
-            own = own.route_layer(from_fn_with_state(self.hosts, refuse_foreign));
+            own = own.route_layer(from_fn_with_state(self.hosts, reject_foreign_host));
         }
         let pages = own.nest("/log", log(&self.node.log_root())).route(JWK_SET, get(jwk_set));
         let pages = pages.with_state(self.node);
@@ -73,20 +73,20 @@ impl Http {
 
 /// Answers who asks for this machine only. A web page can have its own name lead to a loopback address, and would read there what
 /// is served to nobody outside.
-async fn refuse_foreign(
+async fn reject_foreign_host(
     State(hosts): State<Arc<[String]>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let asked = request.headers().get_all(header::HOST);
-    if asked.iter().all(|host| host.to_str().is_ok_and(|host| is_own(host, &hosts))) {
+    let values = request.headers().get_all(header::HOST);
+    if values.iter().all(|host| host.to_str().is_ok_and(|host| is_allowed_host(host, &hosts))) {
         return next.run(request).await;
     }
-    (StatusCode::MISDIRECTED_REQUEST, FOREIGN).into_response()
+    (StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST).into_response()
 }
 
 /// Whether a `host` field is an address, which no page can have lead elsewhere, or one of these names.
-fn is_own(host: &str, hosts: &[String]) -> bool {
+fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     let Ok(host) = host.parse::<Authority>() else { return false };
     let name = host.host();
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
@@ -105,9 +105,9 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
 }
 
 /// In the format that is asked for; who asks for none reads the older one.
-async fn metrics(State(node): State<Arc<Node>>, asked: HeaderMap) -> Response {
+async fn metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let text = node.monitor().metrics_text();
-    let mut accepted = asked.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
+    let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let (content_type, text) = if accepted.any(|it| it.contains("application/openmetrics-text")) {
         (OPEN_METRICS, text)
     } else {
@@ -122,13 +122,13 @@ async fn jwk_set(State(node): State<Arc<Node>>) -> Response {
     let headers =
         [(header::CONTENT_TYPE, "application/jwk-set+json"), (header::CACHE_CONTROL, "no-cache")];
     node.jwk_set().map_or_else(
-        |_refused| StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        |_error| StatusCode::INTERNAL_SERVER_ERROR.into_response(),
         |set| (headers, set.to_string()).into_response(),
     )
 }
 
 /// [LOG-6] A checkpoint is text, and always the newest; what else is in the log never changes.
-async fn describe(request: Request, next: Next) -> Response {
+async fn set_log_headers(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let (is_checkpoint, is_tile) = (path.ends_with(CHECKPOINT), path.contains("/tile/"));
     let mut response = next.run(request).await;
@@ -147,10 +147,10 @@ async fn describe(request: Request, next: Next) -> Response {
 fn log(root: &Path) -> Router<Arc<Node>> {
     let compression = CompressionLayer::new().gzip(true).compress_when(SizeAbove::new(COMPRESS));
     let files = ServeDir::new(root).append_index_html_on_directories(false);
-    Router::new().fallback_service(files).layer(from_fn(describe)).layer(compression)
+    Router::new().fallback_service(files).layer(from_fn(set_log_headers)).layer(compression)
 }
 
-const FOREIGN: &str = "on a loopback address this answers to localhost and IP addresses only; \
+const FOREIGN_HOST: &str = "on a loopback address this answers to localhost and IP addresses only; \
     a name that a proxy passes on has to stand in http.hosts of the configuration\n";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -176,7 +176,7 @@ mod tests {
             "node.example",
             "Node.Example:443",
         ] {
-            assert!(is_own(own, &named), "{own}");
+            assert!(is_allowed_host(own, &named), "{own}");
         }
         for foreign in [
             "evil.example",
@@ -186,8 +186,8 @@ mod tests {
             "",
             "x y",
         ] {
-            assert!(!is_own(foreign, &named), "{foreign}");
+            assert!(!is_allowed_host(foreign, &named), "{foreign}");
         }
-        assert!(!is_own("node.example", &[]));
+        assert!(!is_allowed_host("node.example", &[]));
     }
 }

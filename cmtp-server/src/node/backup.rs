@@ -19,9 +19,11 @@ use cmtp_codec::PublicKey;
 
 use crate::clock::now;
 use crate::config::{INDEX, JOURNAL, LOG, MINED};
-use crate::node::backup::files::{copy_file, copy_folder, give, hand_over, make, unless_gone};
+use crate::node::backup::files::{
+    chown_like_data, chown_tree, copy_dir, copy_file, create_private_dir, ignore_missing,
+};
 use crate::node::backup::journal::JournalCopy;
-use crate::node::backup::tree::Tree;
+use crate::node::backup::tree::LogCopy;
 use crate::node::erase_closed::finish_in_copy;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::services::evidence::erase::EraseError;
@@ -56,18 +58,20 @@ pub struct BackedUp {
 pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
     let _held = cmtp_client::hold_records(&data.join(JOURNAL));
-    let is_new = make_room(data, to)?;
-    let half = to.join(UNFINISHED);
-    let copied = make(&half).and_then(|()| copy(data, &half, &keys)).and_then(|copied| {
-        if is_new {
-            give(to, data)?;
-        }
-        show(&half, to)?;
-        Ok(copied)
-    });
+    let is_new = prepare_destination(data, to)?;
+    let staging = to.join(UNFINISHED);
+    let copied = create_private_dir(&staging).and_then(|()| copy(data, &staging, &keys)).and_then(
+        |copied| {
+            if is_new {
+                chown_like_data(to, data)?;
+            }
+            publish(&staging, to)?;
+            Ok(copied)
+        },
+    );
     if copied.is_err() {
         // What is not whole takes room, and nobody should take it for a copy.
-        let _gone = fs::remove_dir_all(&half);
+        let _gone = fs::remove_dir_all(&staging);
         if is_new {
             let _gone = fs::remove_dir(to);
         }
@@ -90,7 +94,7 @@ pub(crate) fn settle(data: &Path) -> io::Result<()> {
 }
 
 /// Whether the folder was made; one that is there has to be empty.
-fn make_room(data: &Path, to: &Path) -> Result<bool, BackupError> {
+fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
     let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let own = fs::canonicalize(data).map_err(at(data))?;
     match fs::canonicalize(folder) {
@@ -122,43 +126,43 @@ fn make_room(data: &Path, to: &Path) -> Result<bool, BackupError> {
 }
 
 fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, BackupError> {
-    let (was_running, begun) = (runs(data)?, now());
+    let (was_running, started) = (is_node_running(data)?, now());
     let node = keys.public();
     let newest = newest_checkpoint(&data.join(LOG), keys)?.map(|(number, _)| number);
-    let mut tree = Tree::open(data, to, keys, newest)?;
+    let mut tree = LogCopy::open(data, to, keys, newest)?;
     let mut left_out = Vec::new();
     if data.join(MINED).is_dir() {
         // Before the journal: a later position would skip lines whose writes the copy lacks.
-        copy_folder(&data.join(MINED), &to.join(MINED), &is_passing, &mut left_out)?;
+        copy_dir(&data.join(MINED), &to.join(MINED), &is_transient, &mut left_out)?;
     }
     let (from, journal) = (data.join(JOURNAL), to.join(JOURNAL));
-    make(&journal)?;
+    create_private_dir(&journal)?;
     let mut copying = JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0 };
     let entries = copying.all()?;
-    if copying.erased.saturating_add(ERASING) >= begun {
+    if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
         // Its note may be in the copy, and its keys, too.
         finish_in_copy(&journal, keys)?;
     }
     let logged = tree.finish(entries)?;
-    let of_its_own = |name: &str| {
+    let skips_log = |name: &str| {
         let is_newest = newest.is_some_and(|number| name == number.to_string());
-        is_newest || is_passing(name)
+        is_newest || is_transient(name)
     };
     if data.join(LOG).is_dir() {
         // Logs that were followed by another: nobody writes to them any more.
-        copy_folder(&data.join(LOG), &to.join(LOG), &of_its_own, &mut left_out)?;
+        copy_dir(&data.join(LOG), &to.join(LOG), &skips_log, &mut left_out)?;
     }
-    let is_copied = |name: &str| COPIED_APART.contains(&name) || name == MINED || is_passing(name);
-    copy_folder(data, to, &is_copied, &mut left_out)?;
+    let is_copied = |name: &str| EXCLUDED.contains(&name) || name == MINED || is_transient(name);
+    copy_dir(data, to, &is_copied, &mut left_out)?;
     for name in KEYS {
-        copy_file(&data.join(name), &to.join(name)).or_else(unless_gone)?;
+        copy_file(&data.join(name), &to.join(name)).or_else(ignore_missing)?;
     }
-    let is_running = was_running || runs(data)?;
+    let is_running = was_running || is_node_running(data)?;
     if is_running {
         let note = to.join(COPIED);
         fs::write(&note, copied_note(entries)).map_err(at(&note))?;
     }
-    let bytes = hand_over(to, data)?;
+    let bytes = chown_tree(to, data)?;
     let folder = File::open(to).map_err(at(to))?;
     // Tiles are many, and one sync for all takes a second where one for each takes minutes.
     rustix::fs::syncfs(&folder).map_err(|error| at(to)(error.into()))?;
@@ -166,33 +170,33 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
 }
 
 /// Gives what is whole its place, the keys last: without them no node starts.
-fn show(half: &Path, to: &Path) -> Result<(), BackupError> {
+fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(half).map_err(at(half))? {
-        names.push(entry.map_err(at(half))?.file_name());
+    for entry in fs::read_dir(staging).map_err(at(staging))? {
+        names.push(entry.map_err(at(staging))?.file_name());
     }
     names.sort_by_key(|name| KEYS.iter().any(|key| name == key));
     for name in names {
-        fs::rename(half.join(&name), to.join(&name)).map_err(at(to))?;
+        fs::rename(staging.join(&name), to.join(&name)).map_err(at(to))?;
     }
-    fs::remove_dir(half).map_err(at(half))?;
+    fs::remove_dir(staging).map_err(at(staging))?;
     let above = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let synced = [to, above].into_iter().try_for_each(|folder| File::open(folder)?.sync_all());
     synced.map_err(at(to))
 }
 
 /// Whether a node runs on a data directory.
-fn runs(data: &Path) -> Result<bool, BackupError> {
+fn is_node_running(data: &Path) -> Result<bool, BackupError> {
     let journal = data.join(JOURNAL);
     is_in_use(&journal).map_err(at(&journal))
 }
 
 /// What belongs to a process and not to the node: locks, and files that are being written.
-fn is_passing(name: &str) -> bool {
+fn is_transient(name: &str) -> bool {
     name == "lock"
         || name == LOST_AND_FOUND
         || name.ends_with(".lock")
-        || name.starts_with(HALF_WRITTEN)
+        || name.starts_with(TEMPORARY_PREFIX)
 }
 
 fn copied_note(entries: u64) -> String {
@@ -270,10 +274,10 @@ const UNFINISHED: &str = "unfinished";
 /// Whoever has the keys is the node: a copy without them is none.
 const KEYS: [&str; 2] = ["node.key", "online.keys"];
 /// What is not copied with the rest: it has its turn, is of the process, or has in clear what the journal hides.
-const COPIED_APART: [&str; 6] = [JOURNAL, LOG, KEYS[0], KEYS[1], "address", INDEX];
+const EXCLUDED: [&str; 6] = [JOURNAL, LOG, KEYS[0], KEYS[1], "address", INDEX];
 const LOST_AND_FOUND: &str = "lost+found";
-const HALF_WRITTEN: &str = ".cmtp-";
+const TEMPORARY_PREFIX: &str = ".cmtp-";
 /// Between the note of an erasure and its end, at most; microseconds.
-const ERASING: u64 = 60_000_000;
+const ERASURE_TIME_MAX: u64 = 60_000_000;
 /// For the owner alone.
 const PRIVATE: u32 = 0o700;

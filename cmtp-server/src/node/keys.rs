@@ -43,7 +43,7 @@ pub fn rotate(
         newest_mark(&data.join(LOG), &NodeKeys::load(data)?)
             .map_err(|error| RotateError::Marked(error.into()))?
     } else {
-        NOTHING
+        EMPTY_MARK
     };
     // The log was waited for, and a node has all of its time to take the list over.
     let now = now.saturating_add(begun.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
@@ -61,17 +61,17 @@ fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     let look = || Ok::<_, LogError>(newest_checkpoint(root, keys)?.map(|(_, tree)| tree));
     let (begun, before) = (Instant::now(), look()?);
     let mut newest = before.clone();
-    while newest == before && begun.elapsed() < CHECKPOINT {
-        sleep(LOOK);
+    while newest == before && begun.elapsed() < CHECKPOINT_WAIT {
+        sleep(POLL_INTERVAL);
         newest = look()?;
     }
-    Ok(newest.map_or(NOTHING, |tree| Mark { size: tree.size, root: tree.root }))
+    Ok(newest.map_or(EMPTY_MARK, |tree| Mark { size: tree.size, root: tree.root }))
 }
 
 /// Of a log without a checkpoint.
-const NOTHING: Mark = Mark { size: 0, root: Digest(EMPTY) };
+const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
 /// SHA-256 of no byte: the tree hash of no leaf.
 const EMPTY: [u8; 32] = tlog_tiles::tlog::EMPTY_HASH.0;
 /// The usual time between two checkpoints, and a little.
-const CHECKPOINT: Duration = Duration::from_millis(1_100);
-const LOOK: Duration = Duration::from_millis(50);
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);

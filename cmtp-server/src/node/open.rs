@@ -12,8 +12,8 @@ use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::NodeError;
 use crate::node::monitor::{Counters, Monitor};
-use crate::node::rebuilt::{Known, Notes, learn};
-use crate::node::reload::{Sources, digest, live};
+use crate::node::rebuilt::{Known, NodeNotes, learn};
+use crate::node::reload::{Backends, digest, live};
 use crate::node_keys::{CurrentKeys, NodeKeys};
 use crate::pipeline::{Pipeline, Subsystems};
 use crate::services::assembly::Assembly;
@@ -111,9 +111,9 @@ impl Node {
         };
         let bus = Bus::open(&config.bus, &keys, counters.bus.clone()).await?;
         let publishing = publish(config, bus.as_ref(), &journal, &counters)?;
-        let sources = Sources { local: Local::open(shared, services), bus };
-        let live = live(config, &sources, &Issuers::default(), &keys)?;
-        let no_writes_until = followed.or(notes.followed).map(writes_begin);
+        let backends = Backends { local: Local::open(shared, services), bus };
+        let live = live(config, &backends, &Issuers::default(), &keys)?;
+        let no_writes_until = followed.or(notes.followed).map(writes_resume_at);
         let quota = Quota::new(
             config.limits.address_journal_max,
             config.journal.segment_bytes,
@@ -130,17 +130,17 @@ impl Node {
         let monitor = Arc::new(monitor);
         // The node has its services, and no service has the node.
         let watched = Arc::downgrade(&monitor);
-        sources.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
+        backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
         let node = Self {
             pipeline,
             changing: tokio::sync::Mutex::default(),
-            sources,
+            backends,
             _publishing: publishing,
             monitor,
             data: config.data.clone(),
             report,
         };
-        node.sources.local.shared.eraser.erase_again(&erased).await;
+        node.backends.local.shared.eraser.erase_again(&erased).await;
         // [JRN-6] What a crash left open is closed before requests are taken.
         for pieces in unfinished {
             let closed = node.pipeline.ledger.close_message(&pieces).await;
@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// Notes what the journal lacks, and configuration and policies where they are new.
-    async fn note_beginning(&self, notes: &Notes, config: &Config) -> Result<(), RebuildError> {
+    async fn note_beginning(&self, notes: &NodeNotes, config: &Config) -> Result<(), RebuildError> {
         let Pipeline { iam, ledger, .. } = &*self.pipeline;
         ledger.journal.noted().await?;
         if notes.config != Some(digest(config)) {
@@ -252,7 +252,7 @@ async fn open_log(
 }
 
 /// [LOG-19] When an id that was used in what was lost can't be sent any more.
-const fn writes_begin(followed: u64) -> u64 {
+const fn writes_resume_at(followed: u64) -> u64 {
     followed.saturating_add(limits::ID_WINDOW * 1_000_000)
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
     let mut rows = writes::rows(index, at, piece)?;
     rows.extend(unfinished::rows(index, at, piece)?);
     rows.extend(sessions::rows(at, piece));
-    rows.extend(Notes::row(piece));
+    rows.extend(NodeNotes::row(piece));
     if let Some(degree) = Degree::of(piece.entry.entry_type)
         && let Some(erasure) = Erasure::read(piece)
     {
@@ -36,13 +36,13 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
 }
 
 /// What services handed in with an entry that the journal holds: a line for each.
-fn handed_in(kept: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
+fn service_rows(state_rows: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
     let mut rows = Vec::new();
     // What has an intent before it was dispatched to another service.
     if piece.begin == at {
         rows.extend(state::Rows::replay(piece));
         rows.extend(registrar::name_write(piece).map(|it| it.rows()).unwrap_or_default());
-        rows.extend(channels::replay(kept, piece));
+        rows.extend(channels::replay(state_rows, piece));
         rows.extend(assembly::replay(piece));
     }
     if Degree::of(piece.entry.entry_type).is_some() {
@@ -54,7 +54,7 @@ fn handed_in(kept: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
 /// What a node begins with.
 #[derive(Debug)]
 pub(crate) struct Known {
-    pub(crate) notes: Notes,
+    pub(crate) notes: NodeNotes,
     pub(crate) grants: Grants,
     /// What was noted as erased, and whose keys may stand.
     pub(crate) erased: Vec<Pending>,
@@ -69,24 +69,24 @@ impl Known {
     /// [`RebuildError::Index`], where the index is no good; else what is wrong with the journal.
     pub(crate) fn read(
         found: &FoundJournal,
-        kept: &state::Rows,
+        state_rows: &state::Rows,
         now: u64,
     ) -> Result<Self, RebuildError> {
-        let index = &**kept.index();
-        groups::take_over(kept)?;
+        let index = &**state_rows.index();
+        groups::take_over(state_rows)?;
         registrar::index_lookalikes(index)?;
         let mut erased = ErasedProgress { found, notes: None, start: index.next() };
         let mut forgotten = writes::forgotten(index)?;
-        let (mut taken, mut was_far) = (Ok(()), false);
+        let (mut applied, mut was_far_behind) = (Ok(()), false);
         found.read(index.next(), |commit| {
-            if taken.is_ok() {
-                was_far |= index.lacks(found.report().entries.saturating_sub(commit.first));
-                taken = take(kept, commit, &mut forgotten, &mut erased, now);
+            if applied.is_ok() {
+                was_far_behind |= index.lacks(found.report().entries.saturating_sub(commit.first));
+                applied = apply_commit(state_rows, commit, &mut forgotten, &mut erased, now);
             }
         })?;
-        taken?;
+        applied?;
         registrar::drop_hints(index)?;
-        if was_far {
+        if was_far_behind {
             // Else a crash now would leave the next start more to read than callers ever do.
             index.keep();
         }
@@ -95,19 +95,24 @@ impl Known {
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;
         let mut unfinished = unfinished::unfinished(index)?;
         unfinished.extend(writes::unfinished(index)?);
-        Ok(Self { notes: Notes::read(index)?, grants, erased: Pending::all(index)?, unfinished })
+        Ok(Self {
+            notes: NodeNotes::read(index)?,
+            grants,
+            erased: Pending::all(index)?,
+            unfinished,
+        })
     }
 }
 
 /// Has the index take the next commit of the journal.
-fn take(
-    kept: &state::Rows,
+fn apply_commit(
+    state_rows: &state::Rows,
     commit: &Commit,
     forgotten: &mut u64,
     erased: &mut ErasedProgress<'_>,
     now: u64,
 ) -> Result<(), RebuildError> {
-    let index = kept.index();
+    let index = state_rows.index();
     let (mut rows, before) = (Vec::new(), *forgotten);
     for (at, piece) in (commit.first..).zip(&commit.pieces) {
         // A node's messages of several pieces have a commit for each; whoever else wrote a journal may have put them together.
@@ -115,8 +120,8 @@ fn take(
             index.merge(std::mem::take(&mut rows), index.next());
         }
         erased.hint_names(index, piece)?;
-        let mut learnt = learn(index, at, piece)?;
-        learnt.retain(|row| match writes::id_of(&row.key) {
+        let mut derived = learn(index, at, piece)?;
+        derived.retain(|row| match writes::id_of(&row.key) {
             // Nobody may send it any more.
             Some(id) if row.value.is_some() && writes::expiry(id) < now => {
                 *forgotten = writes::id_time(id).max(*forgotten);
@@ -126,11 +131,13 @@ fn take(
         });
         if let Some(expiry) = Expiry::read(at, piece) {
             *forgotten = expiry.ids.unwrap_or_default().max(*forgotten);
-            learnt.extend(state::Rows::replay_expiry(&expiry));
-            learnt.extend(groups::replay_expiry(index, &expiry)?);
+            derived.extend(state::Rows::replay_expiry(&expiry));
+            derived.extend(groups::replay_expiry(index, &expiry)?);
         }
-        learnt.extend(erased.rows(at, piece)?);
-        rows.extend(learnt.into_iter().chain(handed_in(kept, at, piece)).map(|row| (at, row)));
+        derived.extend(erased.rows(at, piece)?);
+        rows.extend(
+            derived.into_iter().chain(service_rows(state_rows, at, piece)).map(|row| (at, row)),
+        );
     }
     if before < *forgotten {
         rows.push((commit.first, writes::forgotten_row(*forgotten)));
@@ -189,7 +196,7 @@ impl ErasedProgress<'_> {
 
 /// The newest of the node's own notes.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct NodeNotes {
     pub(crate) opened: bool,
     /// When a log was opened that follows another, microseconds since 1970.
     pub(crate) followed: Option<u64>,
@@ -198,7 +205,7 @@ pub(crate) struct Notes {
     pub(crate) policy: Option<Digest>,
 }
 
-impl Notes {
+impl NodeNotes {
     /// What a note of the node's own changes.
     fn row(piece: &Record) -> Option<Row> {
         let entry = &piece.entry;
@@ -214,7 +221,7 @@ impl Notes {
     }
 
     fn read(index: &Index) -> io::Result<Self> {
-        let value = |kind| Ok::<_, io::Error>(index.get(&note(kind))?.map(|kept| kept.value));
+        let value = |kind| Ok::<_, io::Error>(index.get(&note(kind))?.map(|stored| stored.value));
         let seal =
             |kind| Ok::<_, io::Error>(value(kind)?.and_then(|it| it.try_into().ok()).map(Digest));
         let opened = value(EntryType::OPENED)?;

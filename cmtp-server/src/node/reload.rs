@@ -11,9 +11,9 @@ use crate::config::{self, Config};
 use crate::node::Node;
 use crate::node::error::NodeError;
 use crate::node::open::unless_full;
-use crate::node::warnings::{Subject, behind, warn_of_late};
+use crate::node::warnings::{WarningSubject, clock_behind, warn_late_keys};
 use crate::node_keys::{NodeKeys, NodeKeysError};
-use crate::pipeline::live::Live;
+use crate::pipeline::live::LiveConfig;
 use crate::services::Local;
 use crate::services::iam::issuers::Issuers;
 use crate::services::nats::Bus;
@@ -23,7 +23,7 @@ use crate::storage::journal::Draft;
 use crate::storage::ledger::RebuildError;
 
 /// What routes can lead to: it lives as long as the node.
-pub(super) struct Sources {
+pub(super) struct Backends {
     pub(super) local: Local,
     pub(super) bus: Option<Bus>,
 }
@@ -39,15 +39,15 @@ impl Node {
     pub async fn reload(&self, config: &Config) -> Result<Vec<&'static str>, NodeError> {
         let mut noted = self.changing.lock().await;
         let (before, keys) = (self.pipeline.live(), self.pipeline.iam.keys.get());
-        let live = live(config, &self.sources, &before.issuers, &keys)?;
+        let live = live(config, &self.backends, &before.issuers, &keys)?;
         let before = &before.config;
         // A signal that changes nothing leaves nothing in the journal.
         if *noted != Some(digest(config)) {
             self.pipeline.ledger.note(EntryType::CONFIG, config.to_toml().as_bytes()).await?;
             *noted = Some(digest(config));
         }
-        self.pipeline.replace(live);
-        let is_reached = match (&self.sources.bus, &config.bus) {
+        self.pipeline.set_live(live);
+        let is_reached = match (&self.backends.bus, &config.bus) {
             (Some(bus), config::Bus::Nats(url)) => {
                 bus.reach(url);
                 true
@@ -89,19 +89,19 @@ impl Node {
         let before = self.pipeline.live();
         let note = Draft::note(EntryType::KEYS, &newer.key_list().to_bytes());
         let note = note.map_err(RebuildError::from)?;
-        let live = live(&before.config, &self.sources, &before.issuers, &newer)?;
-        if let Some(bus) = &self.sources.bus {
+        let live = live(&before.config, &self.backends, &before.issuers, &newer)?;
+        if let Some(bus) = &self.backends.bus {
             bus.renew(Arc::clone(&newer));
         }
-        self.pipeline.replace(live);
+        self.pipeline.set_live(live);
         // First everybody is shown them, who then knows whose seals come.
         self.pipeline.iam.keys.replace(Arc::clone(&newer));
-        tokio::time::sleep(SHOWN).await;
+        tokio::time::sleep(KEYS_ANNOUNCEMENT_DELAY).await;
         let last = self.pipeline.ledger.journal.last_time();
         let replaced = before.keys.layer_key().public();
         let is_over = |listed: &&ListedKey| listed.key == replaced && listed.not_after <= last;
         if let Some(ended) = newer.list().keys.iter().find(is_over) {
-            warn_of_late(ended.not_after, last);
+            warn_late_keys(ended.not_after, last);
         }
         self.pipeline.ledger.journal.begin(Arc::clone(&newer), vec![note]);
         let noted = self.pipeline.ledger.journal.noted().await.map_err(RebuildError::from);
@@ -114,11 +114,11 @@ impl Node {
     /// Looks twice a second whether the data directory has other keys, and takes them over, and whether the clock was set back;
     /// ends never.
     pub async fn keep_keys(&self) {
-        let mut every = tokio::time::interval(LOOK);
+        let mut every = tokio::time::interval(POLL_INTERVAL);
         let mut seen = None;
         loop {
             every.tick().await;
-            self.look_at_clock();
+            self.check_clock();
             let stamp = NodeKeys::stamp(&self.data).await;
             if stamp == seen {
                 continue;
@@ -126,38 +126,38 @@ impl Node {
             match self.renew_keys().await {
                 Ok(_is_newer) => {
                     seen = stamp;
-                    self.warn_of(Subject::Keys, None);
+                    self.set_warning(WarningSubject::Keys, None);
                 }
                 // Who may read them may be changed without a trace in the file: the next look tries again.
                 Err(error) => {
                     let warning = format!("the keys of before stay in use: {error}");
-                    self.warn_of(Subject::Keys, Some(warning));
+                    self.set_warning(WarningSubject::Keys, Some(warning));
                 }
             }
         }
     }
 
     /// Warns where the clock is behind what the journal says of the time.
-    fn look_at_clock(&self) {
+    fn check_clock(&self) {
         let (now, last) = (now(), self.pipeline.ledger.journal.last_time());
         let is_behind = last > now.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);
-        self.warn_of(Subject::Clock, is_behind.then(|| behind(now, last)));
+        self.set_warning(WarningSubject::Clock, is_behind.then(|| clock_behind(now, last)));
     }
 }
 
 /// What a configuration puts into force. The issuers of before keep what they know of their keys.
 pub(super) fn live(
     config: &Config,
-    sources: &Sources,
+    backends: &Backends,
     issuers: &Issuers,
     keys: &Arc<NodeKeys>,
-) -> Result<Live, NodeError> {
+) -> Result<LiveConfig, NodeError> {
     config.check()?;
-    let Sources { local, bus } = sources;
-    Ok(Live {
+    let Backends { local, bus } = backends;
+    Ok(LiveConfig {
         issuers: Arc::new(issuers.reopen(config)?),
         keys: Arc::clone(keys),
-        names: Names::new(config.names.clone(), sources.local.shared.registrar.clone()),
+        names: Names::new(config.names.clone(), backends.local.shared.registrar.clone()),
         routes: Routes::open(config, local, bus.as_ref(), keys)?,
         journal_mode: config.journal.mode,
         session: config.session.clone(),
@@ -173,6 +173,6 @@ pub(super) fn digest(config: &Config) -> Digest {
 }
 
 /// Between two looks at the keys on the disk.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// For KEYS to be with those that are connected before the first seal by a new key.
-const SHOWN: Duration = Duration::from_millis(100);
+const KEYS_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(100);

@@ -54,9 +54,9 @@ impl Running {
         self.connection.call(request(target, body)).await.unwrap()
     }
 
-    async fn erase(&self, answer: &Answer, degree: Degree) {
-        let seal = answer.replay().message.seal.hash;
-        let eraser = &self.node.sources.local.shared.eraser;
+    async fn erase(&self, response: &Answer, degree: Degree) {
+        let seal = response.replay().message.seal.hash;
+        let eraser = &self.node.backends.local.shared.eraser;
         eraser.erase(vec![Named::Seal(seal)], degree).await.unwrap().remove(0).unwrap();
     }
 
@@ -112,7 +112,7 @@ fn rows(data: &Path, keys: &NodeKeys, has_index: bool) -> (Vec<(Vec<u8>, Kept)>,
 }
 
 /// Both ways to start lead to the same; the number of entries that the index spared is given back.
-fn assert_alike(data: &Path, keys: &NodeKeys) -> u64 {
+fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
     let image = image(data);
     let (whole, all, _) = rows(image.path(), keys, false);
     let (indexed, known, from) = rows(image.path(), keys, true);
@@ -150,7 +150,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
     let scope = Scope::new(all(), all()).unwrap();
     let grant = Grant { to: owner.did(), scope, lifetime: Duration::from_secs(900) };
     let token = grant.mint(&keys, now() / 1_000_000).unwrap();
-    let mut spared = 0;
+    let mut skipped = 0;
     for round in 0..3 {
         let running = Running::start(&config, &owner, Some(token.clone())).await;
         // Each is sent twice, on a node that just started.
@@ -189,14 +189,14 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         let four = ["one", "two", "three", "four"];
         let left = [Status::OK, Status::NOT_FOUND, Status::ERASED, Status::OK];
         assert_eq!(statuses(four).await, left);
-        spared = spared.max(assert_alike(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(folder.path(), &keys));
         running.erase(&second, Degree::Forget).await;
         assert_eq!(statuses(four).await, [Status::ERASED; 4]);
-        spared = spared.max(assert_alike(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(folder.path(), &keys));
 
         // Sessions: one that lasts, and one that is hung up.
         let address = running.listener.address().unwrap();
-        for hangs_up in [false, true] {
+        for revokes in [false, true] {
             let login = Some(Login::default());
             let config = ClientConfig { login, ..ClientConfig::new(Arc::clone(&guest)) };
             let client = Client::new(config).unwrap();
@@ -206,7 +206,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
                 connection.call(request("0xS:echo", "hi")).await.unwrap().status(),
                 Status::OK
             );
-            if hangs_up && round == 1 {
+            if revokes && round == 1 {
                 connection.hang_up(None).await.unwrap();
             }
         }
@@ -229,7 +229,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
             move || silent.accept().unwrap()
         });
         let accepted = accepted.await.unwrap();
-        spared = spared.max(assert_alike(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(folder.path(), &keys));
         let crashed = image(folder.path());
         let (_, known, _) = rows(crashed.path(), &keys, true);
         assert_eq!(known.unfinished.len(), 2, "{:?}", known.unfinished);
@@ -242,9 +242,9 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         drop((accepted, stream));
         open.abort();
         running.stop().await;
-        spared = spared.max(assert_alike(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(folder.path(), &keys));
     }
-    assert!(spared > 100, "the index spared {spared} entries");
+    assert!(skipped > 100, "the index spared {skipped} entries");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -262,7 +262,7 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let release = running.call("0xRW:release:shop.example", "").await;
     running.erase(&release, Degree::Forget).await;
     running.stop().await;
-    assert_alike(folder.path(), &keys);
+    assert_same_state(folder.path(), &keys);
     // A name that claims to come from the erased write. Only a scan finds it.
     let entry = release.replay().message.seal.receipt.as_ref().unwrap().index().unwrap();
     let index = Arc::new(Index::default());

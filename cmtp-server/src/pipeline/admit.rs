@@ -10,12 +10,12 @@ use cmtp_spec::{
 };
 
 use crate::clock::on_calendar;
-use crate::pipeline::budget::Share;
+use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::directory::{is_word_of_state, missing, with_nearest};
-use crate::pipeline::live::Live;
+use crate::pipeline::directory::{is_named_state_key, missing, with_suggestion};
+use crate::pipeline::live::LiveConfig;
 use crate::pipeline::traffic::Traffic;
-use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
@@ -39,7 +39,7 @@ pub(crate) struct Admission {
     pub(crate) token_accepted: bool,
     token_digest: Digest,
     policies: Arc<Decider>,
-    denied: Option<Box<Denied>>,
+    denied: Option<Box<PolicyDenial>>,
 }
 
 /// The digest of a token, and the connection that presented it.
@@ -50,7 +50,7 @@ struct Presentation<'a> {
 }
 
 /// A request that the policies denied.
-struct Denied {
+struct PolicyDenial {
     target: Fqmn,
     token: Arc<Token>,
     /// The pattern and the policies that forbid it.
@@ -79,7 +79,12 @@ impl Admitted {
     }
 
     /// Whether it is of this token, these policies and this target.
-    pub(crate) fn is_of(&self, token: &Arc<Token>, policies: &Arc<Decider>, target: &str) -> bool {
+    pub(crate) fn matches(
+        &self,
+        token: &Arc<Token>,
+        policies: &Arc<Decider>,
+        target: &str,
+    ) -> bool {
         Arc::ptr_eq(&self.token, token)
             && Arc::ptr_eq(&self.asker.policies, policies)
             && self.target.target() == target
@@ -88,9 +93,9 @@ impl Admitted {
 
 impl Admission {
     /// Judges a request by its origin, whose body need not be there yet.
-    pub(crate) fn judge(
+    pub(crate) fn evaluate(
         iam: &Iam,
-        strangers: &Strangers,
+        unauthenticated: &Unauthenticated,
         credentials: &Credentials,
         RequestHead { auth, origin }: RequestHead<'_>,
         now: u64,
@@ -101,13 +106,13 @@ impl Admission {
             Some(Auth::Known(digest)) => *digest,
             Some(Auth::Shown { token, .. }) => Digest::of(token),
         };
-        let token = credentials.token(iam, strangers, auth, now).and_then(|token| {
+        let token = credentials.token(iam, unauthenticated, auth, now).and_then(|token| {
             // [ADM-10] An origin whose actor is not the key of `cnf` is refused, though that key signed it.
             if origin.actor == token.holder { Ok(token) } else { Err(Reason::Actor) }
         });
-        let mut judged = match token {
+        let mut admission = match token {
             Err(reason) => Self {
-                outcome: Err(refuse_token(strangers, reason)),
+                outcome: Err(reject_token(unauthenticated, reason)),
                 token_accepted: false,
                 token_digest,
                 policies,
@@ -122,15 +127,16 @@ impl Admission {
                 Self { outcome, token_accepted: true, token_digest, policies, denied }
             }
         };
-        judged.outcome = judged.outcome.map_err(|refusal| with_clocks(refusal, origin, now));
-        judged
+        admission.outcome =
+            admission.outcome.map_err(|refusal| with_clock_skew(refusal, origin, now));
+        admission
     }
 
     /// Judges again by what may have changed while the body came: token, clock and policies.
-    pub(crate) fn judge_again(
+    pub(crate) fn reevaluate(
         &mut self,
         iam: &Iam,
-        strangers: &Strangers,
+        unauthenticated: &Unauthenticated,
         credentials: &Credentials,
         origin: &Layer,
         now: u64,
@@ -139,17 +145,17 @@ impl Admission {
         let refusal = if let Err(lapse) = iam.holds(&admitted.token, now) {
             // [ADM-11] A 401 is a refusal without a token, whenever it comes.
             self.token_accepted = false;
-            refuse_token(strangers, lapse.into())
+            reject_token(unauthenticated, lapse.into())
         } else if let Err(refusal) = check_times(origin, now) {
             refusal
         } else {
-            return self.decide_again(credentials, iam.policies.get());
+            return self.reevaluate_policies(credentials, iam.policies.get());
         };
-        self.refuse(with_clocks(refusal, origin, now));
+        self.reject(with_clock_skew(refusal, origin, now));
     }
 
     /// [POL-8] Judges by the policies that are in force when the request is whole, where they are others.
-    fn decide_again(&mut self, credentials: &Credentials, policies: Arc<Decider>) {
+    fn reevaluate_policies(&mut self, credentials: &Credentials, policies: Arc<Decider>) {
         let Ok(admitted) = &self.outcome else { return };
         if Arc::ptr_eq(&policies, &self.policies) {
             return;
@@ -166,7 +172,7 @@ impl Admission {
     }
 
     /// [POL-1] Refuses with 404 what no policy permits where there is nothing to permit; and names what was meant, perhaps.
-    pub(crate) fn look_around(&mut self, live: &Live, iam: &Iam, origin: &Layer) {
+    pub(crate) fn refine_denial(&mut self, live: &LiveConfig, iam: &Iam, origin: &Layer) {
         let Some(denied) = self.denied.as_deref().filter(|it| !it.is_forbidden) else { return };
         let (token, target) = (&denied.token, &denied.target);
         let routes = &live.routes;
@@ -175,29 +181,29 @@ impl Admission {
             return;
         }
         if let Some(refusal) = missing(live, target) {
-            self.refuse(with_nearest(refusal, live, iam, token, target));
-        } else if is_word_of_state(live, target)
+            self.reject(with_suggestion(refusal, live, iam, token, target));
+        } else if is_named_state_key(live, target)
             && let Err(refusal) = &self.outcome
         {
-            self.outcome = Err(with_nearest(refusal.clone(), live, iam, token, target));
+            self.outcome = Err(with_suggestion(refusal.clone(), live, iam, token, target));
         }
     }
 
     /// Takes a place among the requests in flight for one that may go on, or refuses it.
-    pub(crate) fn take_place(&mut self, traffic: &Traffic, share: &mut Share<'_>) {
+    pub(crate) fn acquire_slot(&mut self, traffic: &Traffic, share: &mut RequestBudget<'_>) {
         if self.outcome.is_ok() && !traffic.serves() {
             let detail = "this node is about to start its services";
-            self.refuse(Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER));
+            self.reject(Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER));
         }
         if self.outcome.is_ok()
-            && let Err(refusal) = share.take_place()
+            && let Err(refusal) = share.acquire_slot()
         {
-            self.refuse(refusal);
+            self.reject(refusal);
         }
     }
 
     /// Refuses for a reason that showed later, such as a body above the limit.
-    pub(crate) fn refuse(&mut self, refusal: Refusal) {
+    pub(crate) fn reject(&mut self, refusal: Refusal) {
         self.outcome = Err(refusal);
         // [POL-8] An admit layer that refuses for another reason than policies does not carry them.
         self.denied = None;
@@ -245,7 +251,7 @@ pub(crate) fn admit_fields(
 }
 
 /// A refusal, and what decided where that were policies.
-type NotAdmitted = (Refusal, Option<Box<Denied>>);
+type NotAdmitted = (Refusal, Option<Box<PolicyDenial>>);
 
 /// The checks of chapter 10 that follow the token's, in their order, and what decided: `[ADM-9]`.
 fn admit(
@@ -262,7 +268,7 @@ fn admit(
     check_fields(origin).map_err(plain)?;
     let text = origin.text(FieldIndex::TARGET).unwrap_or_default();
     let last = presented.credentials.last_admitted();
-    let admitted = match last.filter(|last| last.is_of(&token, policies, text)) {
+    let admitted = match last.filter(|last| last.matches(&token, policies, text)) {
         Some(last) => {
             check_signed(&last.target, origin).map_err(plain)?;
             last
@@ -279,7 +285,7 @@ fn admit(
             admitted
         }
     };
-    check_parts(&admitted.target, origin).map_err(plain)?;
+    check_supported(&admitted.target, origin).map_err(plain)?;
     Ok(admitted)
 }
 
@@ -298,7 +304,7 @@ fn decide(
     if !decision.is_allowed {
         let (refusal, token) = (denied(&target, &decision), Arc::clone(token));
         let is_forbidden = !decision.policies.is_empty();
-        let denied = Denied { target, token, decided, is_forbidden };
+        let denied = PolicyDenial { target, token, decided, is_forbidden };
         return Err((refusal, Some(Box::new(denied))));
     }
     let policy = asker.policies.policies().digest();
@@ -318,7 +324,7 @@ fn check_signed(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
 }
 
 /// Whether the node has what the request needs.
-fn check_parts(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
+fn check_supported(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     let wanted = origin.octet(FieldIndex::JOURNAL).unwrap_or(JournalMode::NONE.0);
     if wanted > JournalMode::WAL.0 {
         let detail = format!("this node has no journal mode {wanted}");
@@ -345,12 +351,12 @@ fn covering(token: &Token, target: &Fqmn) -> Option<String> {
 
 /// A refusal that says what the clocks of the caller and of the node say, where they differ: it may be for that, or the request an
 /// old one that is sent again.
-fn with_clocks(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
+fn with_clock_skew(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
     if origin.time.abs_diff(now) > 60 * MICROSECONDS
-        && let (Some(theirs), Some(ours)) = (on_calendar(origin.time), on_calendar(now))
+        && let (Some(request_time), Some(node_time)) = (on_calendar(origin.time), on_calendar(now))
     {
         refusal.detail += &format!(
-            "; by your clock the request is of {theirs:.0}, and this node's clock says {ours:.0}"
+            "; by your clock the request is of {request_time:.0}, and this node's clock says {node_time:.0}"
         );
     }
     refusal
@@ -373,7 +379,8 @@ pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
 
 /// What is left at its dispatch of an admitted request's time: the clock may have been set since.
 pub(crate) fn time_left(origin: &Layer, now: u64) -> Result<Duration, Refusal> {
-    let left = until_not_after(origin, now).map_err(|refusal| with_clocks(refusal, origin, now))?;
+    let left =
+        until_not_after(origin, now).map_err(|refusal| with_clock_skew(refusal, origin, now))?;
     Ok(Duration::from_micros(left))
 }
 
@@ -401,9 +408,9 @@ fn target(text: &str) -> Result<Fqmn, Refusal> {
 }
 
 /// [STA-3] A refusal MUST NOT say on the wire why a token was not accepted; the node counts it.
-fn refuse_token(strangers: &Strangers, reason: Reason) -> Refusal {
+fn reject_token(unauthenticated: &Unauthenticated, reason: Reason) -> Refusal {
     tracing::debug!(%reason, "token not accepted");
-    strangers.refusals.count(reason);
+    unauthenticated.refusals.count(reason);
     match reason {
         // [STA-2] A node MUST answer a request without a token with 511 and the remedy `create-identity`.
         Reason::NoToken => Refusal::new(Status::IDENTITY_REQUIRED, NO_SESSION),

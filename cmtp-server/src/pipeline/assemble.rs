@@ -33,10 +33,10 @@ impl Exchange<'_, '_> {
     ) -> Result<(), Fault> {
         self.answer.work = Step::ASSEMBLE;
         let Some(claimed) = claimed else {
-            let budget = &mut self.share.answer;
+            let budget = &mut self.share.response;
             let reply = timeout(time_left, async { assembly.query(request?, budget).await }).await;
             return self
-                .pass_on(targets, route, None, reply.unwrap_or_else(deadline_exceeded))
+                .forward_reply(targets, route, None, reply.unwrap_or_else(deadline_exceeded))
                 .await;
         };
         let (order, account) = (&self.pipeline.order, &self.credentials.account);

@@ -9,55 +9,55 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::Limits;
 use crate::refusal::Refusal;
-use crate::share::networks::share_of;
+use crate::share::networks::address_key;
 use crate::share::pool::{Account, Exhausted, Kind, Portion, Pot};
 use crate::weak_map::WeakMap;
 
 /// What all requests of a node share.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct Budget {
     in_flight: Pot,
     waiting: Pot,
     bodies: Pot,
-    answers: Pot,
+    responses: Pot,
     accounts: WeakMap<IpAddr, Account>,
     connected: Arc<AtomicU64>,
 }
 
 /// What one request holds of it, given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Share<'a> {
-    room: &'a Room,
+pub(crate) struct RequestBudget<'a> {
+    budget: &'a Budget,
     account: &'a Arc<Account>,
     pub(crate) body: Portion<'a>,
     /// Apart from the request's, so that nobody waits for one and holds the other.
-    pub(crate) answer: Portion<'a>,
-    place: Portion<'a>,
+    pub(crate) response: Portion<'a>,
+    slot: Portion<'a>,
     /// Whether that place is one among those that only wait.
-    pub(crate) waits: bool,
+    pub(crate) is_waiting: bool,
 }
 
 /// A bounded number of bytes that the streams of one connection share.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct ConnectionMemory {
     free: Semaphore,
     total: usize,
 }
 
 /// What one stream holds of it, given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Hold<'a> {
-    memory: &'a Memory,
+pub(crate) struct MemoryPermit<'a> {
+    memory: &'a ConnectionMemory,
     permit: Option<SemaphorePermit<'a>>,
 }
 
-impl Room {
+impl Budget {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             in_flight: Pot::new(Kind::InFlight, limits.in_flight_max),
             waiting: Pot::new(Kind::Waiting, limits.waiting_max),
             bodies: Pot::new(Kind::Bodies, limits.body_memory_max),
-            answers: Pot::new(Kind::Answers, limits.answer_memory_max),
+            responses: Pot::new(Kind::Answers, limits.answer_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
         }
@@ -65,52 +65,52 @@ impl Room {
 
     /// What the address of a new connection holds on others, and will hold on this one.
     pub(crate) fn account(&self, address: IpAddr) -> Arc<Account> {
-        let address = share_of(address);
+        let address = address_key(address);
         let new = || Account::new(address, Arc::clone(&self.connected));
         self.accounts.get_or_insert_with(address, new)
     }
 
     /// Nothing yet, for a request that begins.
-    pub(crate) const fn share<'a>(&'a self, account: &'a Arc<Account>) -> Share<'a> {
-        Share {
-            room: self,
+    pub(crate) const fn share<'a>(&'a self, account: &'a Arc<Account>) -> RequestBudget<'a> {
+        RequestBudget {
+            budget: self,
             account,
             body: self.bodies.portion(account),
-            answer: self.answers.portion(account),
-            place: self.in_flight.portion(account),
-            waits: false,
+            response: self.responses.portion(account),
+            slot: self.in_flight.portion(account),
+            is_waiting: false,
         }
     }
 }
 
-impl Share<'_> {
+impl RequestBudget<'_> {
     /// [LIM-9] Takes a place among the requests in flight; the next is refused with 503 and `retry-after`.
-    pub(crate) fn take_place(&mut self) -> Result<(), Refusal> {
-        self.place.take(1).map_err(|exhausted| no_place(exhausted, "in flight"))
+    pub(crate) fn acquire_slot(&mut self) -> Result<(), Refusal> {
+        self.slot.take(1).map_err(|exhausted| no_slot(exhausted, "in flight"))
     }
 
     /// [LIM-12] Gives the place among the requests in flight back for one among those that only wait.
-    pub(crate) fn only_wait(&mut self) -> Result<(), Refusal> {
-        let mut place = self.room.waiting.portion(self.account);
-        place.take(1).map_err(|exhausted| no_place(exhausted, "that wait"))?;
-        (self.place, self.waits) = (place, true);
+    pub(crate) fn start_waiting(&mut self) -> Result<(), Refusal> {
+        let mut slot = self.budget.waiting.portion(self.account);
+        slot.take(1).map_err(|exhausted| no_slot(exhausted, "that wait"))?;
+        (self.slot, self.is_waiting) = (slot, true);
         Ok(())
     }
 }
 
-impl Memory {
+impl ConnectionMemory {
     pub(crate) fn new(total: u64) -> Self {
         let total = usize::try_from(total).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         Self { free: Semaphore::new(total), total }
     }
 
     /// Nothing yet.
-    pub(crate) const fn hold(&self) -> Hold<'_> {
-        Hold { memory: self, permit: None }
+    pub(crate) const fn hold(&self) -> MemoryPermit<'_> {
+        MemoryPermit { memory: self, permit: None }
     }
 }
 
-impl Hold<'_> {
+impl MemoryPermit<'_> {
     /// How much it has.
     pub(crate) fn bytes(&self) -> usize {
         self.permit.as_ref().map_or(0, SemaphorePermit::num_permits)
@@ -140,7 +140,7 @@ impl Hold<'_> {
     }
 }
 
-fn no_place(exhausted: Exhausted, which: &str) -> Refusal {
+fn no_slot(exhausted: Exhausted, which: &str) -> Refusal {
     let detail = match exhausted {
         Exhausted::Node => format!("this node has as many requests {which} as it takes"),
         Exhausted::Address => format!(
@@ -162,54 +162,54 @@ mod tests {
     const ALICE: &str = "192.0.2.1";
     const BOB: &str = "192.0.2.2";
 
-    fn room(limits: Limits) -> Room {
-        Room::new(&limits)
+    fn budget(limits: Limits) -> Budget {
+        Budget::new(&limits)
     }
 
-    fn of(room: &Room, address: &str) -> Arc<Account> {
-        room.account(address.parse().unwrap_or(IpAddr::from([0; 4])))
+    fn account(budget: &Budget, address: &str) -> Arc<Account> {
+        budget.account(address.parse().unwrap_or(IpAddr::from([0; 4])))
     }
 
     #[test]
     fn places_are_shared_by_addresses() {
         // [LIM-9]
-        let room = room(Limits { in_flight_max: 8, ..Limits::default() });
-        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
-        let mut held: Vec<_> = (0..8).map(|_| room.share(&alice)).collect();
-        let taken = held.iter_mut().filter_map(|share| share.take_place().ok()).count();
+        let budget = budget(Limits { in_flight_max: 8, ..Limits::default() });
+        let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
+        let mut held: Vec<_> = (0..8).map(|_| budget.share(&alice)).collect();
+        let taken = held.iter_mut().filter_map(|share| share.acquire_slot().ok()).count();
         assert_eq!(taken, 4);
-        let refused = held[7].take_place().map_err(|refusal| refusal.detail);
-        assert!(refused.is_err_and(|detail| detail.starts_with("your address has its share")));
-        let mut others: Vec<_> = (0..3).map(|_| room.share(&bob)).collect();
-        assert_eq!(others.iter_mut().filter_map(|share| share.take_place().ok()).count(), 2);
+        let rejected = held[7].acquire_slot().map_err(|refusal| refusal.detail);
+        assert!(rejected.is_err_and(|detail| detail.starts_with("your address has its share")));
+        let mut others: Vec<_> = (0..3).map(|_| budget.share(&bob)).collect();
+        assert_eq!(others.iter_mut().filter_map(|share| share.acquire_slot().ok()).count(), 2);
         // Another connection of hers is no other address; what only waits gives its place back.
-        assert!(room.share(&of(&room, ALICE)).take_place().is_err());
-        assert!(held[..2].iter_mut().all(|share| share.only_wait().is_ok()));
-        assert!(others[2].take_place().is_ok());
+        assert!(budget.share(&account(&budget, ALICE)).acquire_slot().is_err());
+        assert!(held[..2].iter_mut().all(|share| share.start_waiting().is_ok()));
+        assert!(others[2].acquire_slot().is_ok());
     }
 
     #[test]
     fn a_single_place_serves_one_after_the_other() {
-        let room = room(Limits { in_flight_max: 1, ..Limits::default() });
-        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
-        let (mut first, mut second) = (room.share(&alice), room.share(&bob));
-        assert!(first.take_place().is_ok());
-        let refused = second.take_place().map_err(|refusal| refusal.detail);
-        assert!(refused.is_err_and(|detail| detail.starts_with("this node has as many")));
+        let budget = budget(Limits { in_flight_max: 1, ..Limits::default() });
+        let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
+        let (mut first, mut second) = (budget.share(&alice), budget.share(&bob));
+        assert!(first.acquire_slot().is_ok());
+        let rejected = second.acquire_slot().map_err(|refusal| refusal.detail);
+        assert!(rejected.is_err_and(|detail| detail.starts_with("this node has as many")));
         drop(first);
-        assert!(second.take_place().is_ok());
+        assert!(second.acquire_slot().is_ok());
     }
 
     #[test]
     fn who_waits_for_memory_holds_up_no_other_address() {
         // [LIM-10]
-        let room = room(Limits { body_memory_max: 100, ..Limits::default() });
-        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
-        let (mut first, mut second) = (room.share(&alice), room.share(&alice));
+        let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
+        let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
+        let (mut first, mut second) = (budget.share(&alice), budget.share(&alice));
         assert!(first.body.reserve(40).now_or_never().is_some());
         let mut waits = Box::pin(second.body.reserve(20));
         assert!((&mut waits).now_or_never().is_none());
-        let mut other = room.share(&bob);
+        let mut other = budget.share(&bob);
         assert!(other.body.reserve(60).now_or_never().is_some());
         drop(other);
         assert!((&mut waits).now_or_never().is_none());
@@ -219,11 +219,11 @@ mod tests {
 
     #[test]
     fn who_gives_up_waiting_leaves_nothing_behind() {
-        let room = room(Limits { body_memory_max: 100, ..Limits::default() });
-        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
-        let mut first = room.share(&alice);
+        let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
+        let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
+        let mut first = budget.share(&alice);
         assert!(first.body.reserve(100).now_or_never().is_some());
-        let (mut second, mut third) = (room.share(&bob), room.share(&bob));
+        let (mut second, mut third) = (budget.share(&bob), budget.share(&bob));
         let mut waits = Box::pin(second.body.reserve(100));
         assert!((&mut waits).now_or_never().is_none());
         drop(first);
@@ -237,9 +237,9 @@ mod tests {
     #[test]
     fn one_body_of_those_that_have_a_part_each_comes_to_its_end() {
         // [LIM-10]
-        let room = room(Limits { body_memory_max: 256, ..Limits::default() });
-        let alice = of(&room, ALICE);
-        let mut bodies: Vec<_> = (0..32).map(|_| room.share(&alice)).collect();
+        let budget = budget(Limits { body_memory_max: 256, ..Limits::default() });
+        let alice = account(&budget, ALICE);
+        let mut bodies: Vec<_> = (0..32).map(|_| budget.share(&alice)).collect();
         let (mut ended, mut sizes) = (0, [0; 32]);
         // Each gets its next byte in turn, and whoever has 16 is done.
         while ended < bodies.len() {
@@ -259,9 +259,9 @@ mod tests {
 
     #[test]
     fn a_body_may_be_as_large_as_the_pot() {
-        let room = room(Limits { body_memory_max: 100, ..Limits::default() });
-        let alice = of(&room, ALICE);
-        let mut share = room.share(&alice);
+        let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
+        let alice = account(&budget, ALICE);
+        let mut share = budget.share(&alice);
         for size in [30, 60, 90, 100, 1000] {
             assert!(share.body.reserve(size).now_or_never().is_some(), "{size}");
         }
@@ -270,24 +270,24 @@ mod tests {
     #[test]
     fn a_value_is_dropped_while_it_waits_for_room() {
         // [LIM-10]
-        let room = room(Limits { answer_memory_max: 100, ..Limits::default() });
-        let alice = of(&room, ALICE);
-        let (mut first, mut second) = (room.share(&alice), room.share(&alice));
-        assert_eq!(first.answer.keep(60, "kept").now_or_never(), Some(Some("kept")));
+        let budget = budget(Limits { answer_memory_max: 100, ..Limits::default() });
+        let alice = account(&budget, ALICE);
+        let (mut first, mut second) = (budget.share(&alice), budget.share(&alice));
+        assert_eq!(first.response.keep(60, "kept").now_or_never(), Some(Some("kept")));
         let value = Arc::new(());
-        let mut waits = Box::pin(second.answer.keep(60, Arc::clone(&value)));
+        let mut waits = Box::pin(second.response.keep(60, Arc::clone(&value)));
         assert!((&mut waits).now_or_never().is_none());
         assert_eq!(Arc::strong_count(&value), 1);
         drop(first);
         assert_eq!(waits.now_or_never(), Some(None));
-        assert_eq!(second.answer.keep(60, "again").now_or_never(), Some(Some("again")));
+        assert_eq!(second.response.keep(60, "again").now_or_never(), Some(Some("again")));
     }
 
     #[test]
     fn each_service_pot_counts_its_own_holders() {
         // [LIM-15]
-        let room = room(Limits::default());
-        let (alice, bob) = (of(&room, ALICE), of(&room, BOB));
+        let budget = budget(Limits::default());
+        let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
         let (shop, bank) = (Pot::new(Kind::Service, 8), Pot::new(Kind::Service, 8));
         let take = |pot: &Pot, account| -> Vec<_> {
             (0..8).filter_map(|_| pot.place(account).now_or_never()).collect()

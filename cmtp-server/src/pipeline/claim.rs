@@ -25,7 +25,7 @@ pub(crate) enum IdClaim {
 
 impl Exchange<'_, '_> {
     /// Takes the id of a request that is an admitted write.
-    pub(super) async fn take_id(&self, admission: &Admission) -> IdClaim {
+    pub(super) async fn claim_id(&self, admission: &Admission) -> IdClaim {
         let admitted = match &admission.outcome {
             Ok(admitted) => admitted,
             Err(refusal) => {
@@ -86,11 +86,11 @@ impl Exchange<'_, '_> {
     /// [JRN-20] On a full disk strangers must not use up the room that is kept: an address may do there what it may of
     /// recovery statements.
     fn check_reserve(&self, caller: PublicKey) -> Result<(), Refusal> {
-        let Pipeline { iam, ledger, strangers, .. } = self.pipeline;
+        let Pipeline { iam, ledger, unauthenticated, .. } = self.pipeline;
         let is_full = matches!(ledger.journal.condition().shortage(), Some(JournalError::Full));
         let may_use = !is_full
             || caller == iam.keys.did()
-            || strangers.addresses.take_statement(self.credentials.address, clock::now());
+            || unauthenticated.addresses.take_statement(self.credentials.address, clock::now());
         if may_use { Ok(()) } else { Err(unrecorded(JournalError::Full)) }
     }
 
@@ -99,7 +99,7 @@ impl Exchange<'_, '_> {
         let (id, from) = (self.answer.message_id(), (caller, self.credentials.address));
         // One that is late is refused at its dispatch, or has its answer already.
         let time_left = admit::time_left(self.answer.origin, clock::now()).unwrap_or_default();
-        let patience = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
+        let deadline = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
         loop {
             let origin = self.answer.origin_hash();
             // [IDM-2] A write with a known id and the same L_0 MUST NOT be executed again.
@@ -118,7 +118,7 @@ impl Exchange<'_, '_> {
                 // [IDM-2] If it is running, the node waits or answers 409.
                 Claim::Running(mut running) => {
                     // An error says that it is not running any more, which is what is waited for.
-                    if tokio::time::timeout_at(patience, running.changed()).await.is_err() {
+                    if tokio::time::timeout_at(deadline, running.changed()).await.is_err() {
                         let detail = "the same request is still being executed";
                         let refusal = Refusal::new(Status::RUNNING, detail).after(RETRY_AFTER);
                         return IdClaim::Refused(refusal);
@@ -137,7 +137,7 @@ impl Exchange<'_, '_> {
                 }
                 // [IDM-4] Beyond, writes are refused with 503.
                 Claim::Full => {
-                    let refusal = Refusal::new(Status::UNAVAILABLE, FULL).after(FULL_AFTER);
+                    let refusal = Refusal::new(Status::UNAVAILABLE, FULL).after(FULL_RETRY_AFTER);
                     return IdClaim::Refused(refusal);
                 }
             }
@@ -151,6 +151,6 @@ pub(crate) fn erased() -> Refusal {
 
 const FULL: &str = "you, your network or all callers have as many writes under way as this node takes at a time (writes-max under [limits])";
 /// Seconds: they end as their services answer.
-const FULL_AFTER: u64 = 1;
+const FULL_RETRY_AFTER: u64 = 1;
 /// How long a repeated write waits for the first, so that most callers need not ask again.
 const RUNNING_WAIT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 3);

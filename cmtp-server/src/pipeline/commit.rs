@@ -29,26 +29,26 @@ impl Exchange<'_, '_> {
         };
         match reply {
             // [NAT-16] Nothing follows the service's own refusal, which says what came of the write.
-            Ok(((), _, Some(no_effect))) => self.record_refused(claimed, no_effect).await,
+            Ok(((), _, Some(no_effect))) => self.record_rejection(claimed, no_effect).await,
             Ok(((), effect, None)) => {
                 self.answer.append_step(Step::COMMIT)?;
                 self.record_outcome(claimed, effect).await
             }
             Err(refusal) if is_dispatched => {
-                self.answer.refuse_dispatched(&refusal)?;
-                self.record_refused(claimed, refusal.no_effect).await
+                self.answer.reject_dispatched(&refusal)?;
+                self.record_rejection(claimed, refusal.no_effect).await
             }
             Err(refusal) => {
-                self.answer.refuse(self.answer.work, &refusal)?;
+                self.answer.reject(self.answer.work, &refusal)?;
                 // [IDM-5] A refusal MUST NOT claim an id.
                 drop(claimed);
-                self.answer.finish_refused(true).await
+                self.answer.finish_rejected(true).await
             }
         }
     }
 
     /// Journals that a write ended with a refusal after it was dispatched.
-    async fn record_refused(&mut self, claimed: Claimed, no_effect: bool) -> Result<(), Fault> {
+    async fn record_rejection(&mut self, claimed: Claimed, no_effect: bool) -> Result<(), Fault> {
         let flags = if no_effect { EntryFlags::NO_EFFECT } else { EntryFlags::OUTCOME_UNKNOWN };
         self.answer.finish(EntryType::OUTCOME, flags).await?;
         claimed.settled();

@@ -8,7 +8,7 @@ use cmtp_codec::{Auth, Digest, Signature};
 use cmtp_spec::uses;
 
 use crate::pipeline::admit::Admitted;
-use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::Iam;
 use crate::services::iam::shown::ShownTokens;
@@ -75,7 +75,7 @@ impl Credentials {
     }
 
     /// Whether it showed more bad tokens and proofs than it may.
-    pub(crate) fn are_exhausted(&self) -> bool {
+    pub(crate) fn has_too_many_bad_tokens(&self) -> bool {
         self.bad.load(Ordering::Relaxed) > self.bad_max
     }
 
@@ -83,7 +83,7 @@ impl Credentials {
     pub(crate) fn token(
         &self,
         iam: &Iam,
-        strangers: &Strangers,
+        unauthenticated: &Unauthenticated,
         auth: Option<&Auth>,
         now: u64,
     ) -> Result<Arc<Token>, Reason> {
@@ -91,10 +91,10 @@ impl Credentials {
             // [QUI-11] A digest that it does not know on this connection.
             Auth::Known(digest) => self.tokens.get(digest).ok_or(Reason::UnknownDigest)?,
             Auth::Shown { proof, token } => {
-                self.check(iam, strangers, token, proof, now).inspect_err(|&reason| {
+                self.check(iam, unauthenticated, token, proof, now).inspect_err(|&reason| {
                     self.bad.fetch_add(1, Ordering::Relaxed);
                     if reason != Reason::Exhausted {
-                        strangers.addresses.note_bad_token(self.address, now);
+                        unauthenticated.addresses.note_bad_token(self.address, now);
                     }
                 })?
             }
@@ -107,7 +107,7 @@ impl Credentials {
     fn check(
         &self,
         iam: &Iam,
-        strangers: &Strangers,
+        unauthenticated: &Unauthenticated,
         shown: &[u8],
         proof: &Signature,
         now: u64,
@@ -118,7 +118,9 @@ impl Credentials {
         }
         // [QUI-14] Nor verify a token after that many: streams that came at once don't buy more.
         // [QUI-29] Beyond `bad-tokens-burst` of its address it answers 401 without verifying.
-        if self.are_exhausted() || !strangers.addresses.allows_bad_tokens(self.address, 1, now) {
+        if self.has_too_many_bad_tokens()
+            || !unauthenticated.addresses.allows_bad_tokens(self.address, 1, now)
+        {
             return Err(Reason::Exhausted);
         }
         let token = iam.verify(shown, now)?;

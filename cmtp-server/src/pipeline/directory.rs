@@ -10,7 +10,7 @@ use crate::config::spelled;
 use crate::pipeline::admit::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::live::Live;
+use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::token::Token;
@@ -31,7 +31,7 @@ struct Candidate<'a> {
     pattern: Pattern,
     is_write: bool,
     /// What it stands for, where it is a name.
-    stands_for: Option<&'a Fqmn>,
+    resolves_to: Option<&'a Fqmn>,
 }
 
 impl Exchange<'_, '_> {
@@ -45,13 +45,13 @@ impl Exchange<'_, '_> {
 }
 
 /// What the holder of a token may call, names first.
-fn callables(live: &Live, iam: &Iam, token: &Token) -> Vec<Callable> {
-    answered(live, iam, token, candidates(live, iam, token))
+fn callables(live: &LiveConfig, iam: &Iam, token: &Token) -> Vec<Callable> {
+    permitted(live, iam, token, candidates(live, iam, token))
 }
 
 /// Those candidates that would be answered, but for what a wider one before them includes.
-fn answered<'a>(
-    live: &'a Live,
+fn permitted<'a>(
+    live: &'a LiveConfig,
     iam: &Iam,
     token: &Token,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
@@ -59,7 +59,7 @@ fn answered<'a>(
     // [SES-21] A node MUST list what the scope covers, its policies permit and it has a route or a name for.
     let mut found: Vec<(Candidate<'_>, &Route)> = Vec::new();
     for candidate in candidates {
-        let Some(route) = answers(live, iam, token, &candidate) else { continue };
+        let Some(route) = route_for(live, iam, token, &candidate) else { continue };
         let is_known = found.iter().any(|(other, of)| {
             std::ptr::eq(*of, route)
                 && other.is_write == candidate.is_write
@@ -72,18 +72,18 @@ fn answered<'a>(
             break;
         }
     }
-    found.into_iter().map(|(candidate, route)| candidate.described(route)).collect()
+    found.into_iter().map(|(candidate, route)| candidate.describe(route)).collect()
 }
 
 /// Names, routes, and what scope and policies name behind a route that is wider. Wide ones come before what they include.
 fn candidates<'a>(
-    live: &'a Live,
+    live: &'a LiveConfig,
     iam: &Iam,
     token: &Token,
 ) -> impl Iterator<Item = Candidate<'a>> + use<'a> {
-    let names = live.names.configured().map(|(name, stands_for)| {
+    let names = live.names.configured().map(|(name, resolves_to)| {
         let name = format!("0xR:{name}");
-        (if serves(live, stands_for) { name } else { name + TAIL }, false, Some(stands_for))
+        (if serves(live, resolves_to) { name } else { name + TAIL }, false, Some(resolves_to))
     });
     let routes = live.routes.patterns().map(|(it, is_write)| (it.to_string(), is_write, None));
     let scope = |patterns: &[Pattern], is_write| {
@@ -99,20 +99,20 @@ fn candidates<'a>(
     });
     let named: Vec<_> = named.take(2 * limits::TARGETS_LISTED_MAX as usize).collect();
     let all = names.chain(routes).chain(scopes.into_iter().flatten()).chain(named);
-    all.filter_map(|(text, is_write, stands_for)| {
+    all.filter_map(|(text, is_write, resolves_to)| {
         let pattern = Pattern::parse(&text).ok()?;
-        Some(Candidate { pattern, is_write, stands_for })
+        Some(Candidate { pattern, is_write, resolves_to })
     })
 }
 
 /// Whether something answers at a target itself, and not only behind it.
-fn serves(live: &Live, target: &Fqmn) -> bool {
+fn serves(live: &LiveConfig, target: &Fqmn) -> bool {
     missing(live, target).is_none()
 }
 
 /// The route that would answer the caller.
-fn answers<'a>(
-    live: &'a Live,
+fn route_for<'a>(
+    live: &'a LiveConfig,
     iam: &Iam,
     token: &Token,
     candidate: &Candidate<'_>,
@@ -124,7 +124,7 @@ fn answers<'a>(
     }
     let route = live.routes.find(targets.last()?)?;
     // A wider one than the route stands for targets that nobody serves; the route's own is there, too.
-    if candidate.stands_for.is_none() && !route.serves_all(&candidate.pattern) {
+    if candidate.resolves_to.is_none() && !route.serves_all(&candidate.pattern) {
         return None;
     }
     iam.admits(token, &targets).then_some(route)
@@ -143,17 +143,17 @@ impl Candidate<'_> {
         spelled(&self.pattern, self.is_write)
     }
 
-    fn described(&self, route: &Route) -> Callable {
+    fn describe(&self, route: &Route) -> Callable {
         let does = self.example().and_then(|it| it.opcode().action()).unwrap_or_default();
-        let stands_for = self.stands_for.map(|it| format!("stands for {}", it.target()));
+        let resolves_to = self.resolves_to.map(|it| format!("stands for {}", it.target()));
         let about = Some(route.about()).filter(|it| !it.is_empty()).map(str::to_owned);
-        let about: Vec<_> = stands_for.into_iter().chain(about).collect();
+        let about: Vec<_> = resolves_to.into_iter().chain(about).collect();
         Callable { target: self.spelled(), does, about: about.join("; ") }
     }
 }
 
 /// The refusal for a target that leads nowhere; `None` where there is something.
-pub(crate) fn missing(live: &Live, target: &Fqmn) -> Option<Refusal> {
+pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
     match live.names.resolve(target, &mut Vec::new()) {
         Err(refusal) => Some(refusal).filter(|it| it.status == Status::NOT_FOUND),
         Ok(None) if live.routes.find(target).is_none() => Some(no_route(target)),
@@ -168,15 +168,15 @@ pub(crate) fn no_route(target: &Fqmn) -> Refusal {
 }
 
 /// Whether a target leads to State, and not by an address: a service may be meant, whose name is spelled otherwise.
-pub(crate) fn is_word_of_state(live: &Live, target: &Fqmn) -> bool {
+pub(crate) fn is_named_state_key(live: &LiveConfig, target: &Fqmn) -> bool {
     let is_of_state = live.routes.find(target).is_some_and(|it| it.service.is_state());
     is_of_state && !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"))
 }
 
 /// Adds to a refusal what its caller may have meant, of what it may call.
-pub(crate) fn with_nearest(
+pub(crate) fn with_suggestion(
     mut refusal: Refusal,
-    live: &Live,
+    live: &LiveConfig,
     iam: &Iam,
     token: &Token,
     target: &Fqmn,
@@ -186,7 +186,7 @@ pub(crate) fn with_nearest(
     let near = all.iter().filter(|it| distance(&it.spelled()).is_some());
     let near: Vec<_> = near.map(|it| it.pattern.clone()).collect();
     all.retain(|it| near.iter().any(|near| it.pattern.includes(near)));
-    if let Some(nearest) = nearest(&answered(live, iam, token, all), target) {
+    if let Some(nearest) = nearest(&permitted(live, iam, token, all), target) {
         refusal.detail += &format!("; did you mean {nearest}?");
     }
     refusal
@@ -202,22 +202,22 @@ fn nearest<'a>(callables: &'a [Callable], target: &Fqmn) -> Option<&'a str> {
 
 /// How many slips lie between a target and another one; `None` where they are too many, or it is a pattern.
 fn distance_to(target: &Fqmn) -> impl Fn(&str) -> Option<usize> {
-    let behind = |text: &str| text.split_once(':').map(|(_, rest)| rest.to_lowercase());
-    let wanted = behind(target.target()).unwrap_or_default();
+    let resource = |text: &str| text.split_once(':').map(|(_, rest)| rest.to_lowercase());
+    let wanted = resource(target.target()).unwrap_or_default();
     let letters = wanted.chars().count();
     move |other| {
-        let other = behind(other).filter(|it| !it.contains('*'))?;
-        let most = letters / LETTERS_EACH;
-        let is_as_long = other.chars().count().abs_diff(letters) <= most;
+        let other = resource(other).filter(|it| !it.contains('*'))?;
+        let max_distance = letters / LETTERS_PER_EDIT;
+        let is_as_long = other.chars().count().abs_diff(letters) <= max_distance;
         let distance = is_as_long.then(|| strsim::osa_distance(&other, &wanted))?;
-        (distance <= most).then_some(distance)
+        (distance <= max_distance).then_some(distance)
     }
 }
 
 /// All behind a target.
 const TAIL: &str = ":**";
 /// One slip of the finger in so many letters.
-const LETTERS_EACH: usize = 4;
+const LETTERS_PER_EDIT: usize = 4;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -235,7 +235,7 @@ mod tests {
             callable("0xS:orders:create", "read"),
             callable("0xSW:orders:delete", "write"),
         ];
-        for (asked, meant) in [
+        for (requested, expected) in [
             ("0xR:echo", Some("0xS:echo")),
             ("0xS:ehco", Some("0xS:echo")),
             ("0xS:Orders:creat", Some("0xS:orders:create")),
@@ -245,8 +245,8 @@ mod tests {
             ("0xS:time", None),
             ("0xS:x", None),
         ] {
-            let asked = Fqmn::parse_target(asked).unwrap();
-            assert_eq!(nearest(&callables, &asked), meant, "{}", asked.target());
+            let requested = Fqmn::parse_target(requested).unwrap();
+            assert_eq!(nearest(&callables, &requested), expected, "{}", requested.target());
         }
     }
 }

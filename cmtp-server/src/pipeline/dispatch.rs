@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::clock::in_time;
 use crate::pipeline::admit::{self, Admitted};
 use crate::pipeline::assemble::ContractInvocation;
-use crate::pipeline::directory::{is_word_of_state, with_nearest};
+use crate::pipeline::directory::{is_named_state_key, with_suggestion};
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::resolve::Targets;
@@ -64,16 +64,16 @@ impl Exchange<'_, '_> {
             dispatched: dispatched.as_deref(),
         };
         if route.service.only_waits(&call)
-            && let Err(refusal) = self.answer.outlet.only_wait(self.share)
+            && let Err(refusal) = self.answer.outlet.start_waiting(self.share)
         {
-            self.answer.refuse(self.answer.work, &refusal)?;
+            self.answer.reject(self.answer.work, &refusal)?;
             return self.answer.finish_read().await;
         }
         let implied = match implied_target(admitted, &route.service, &call) {
             Ok(implied) => implied,
             Err(refusal) => {
                 let targets = Targets { admitted, resolved: targets, implied: None };
-                return Box::pin(self.pass_on(targets, route, claimed, Err(refusal))).await;
+                return Box::pin(self.forward_reply(targets, route, claimed, Err(refusal))).await;
             }
         };
         let targets = Targets { admitted, resolved: targets, implied: implied.as_ref() };
@@ -90,11 +90,11 @@ impl Exchange<'_, '_> {
             let invocation = ContractInvocation { assembly, request, time_left };
             return Box::pin(self.assemble(targets, route, claimed, invocation)).await;
         }
-        let reply = self.ask(&route.service, &call, targets).await?;
+        let reply = self.call_service(&route.service, &call, targets).await?;
         let reply = reply.map_err(|refusal| {
             let is_missing = refusal.status == Status::NOT_FOUND;
-            if is_missing && is_word_of_state(self.live, target) {
-                return with_nearest(
+            if is_missing && is_named_state_key(self.live, target) {
+                return with_suggestion(
                     refusal,
                     self.live,
                     &self.pipeline.iam,
@@ -104,18 +104,18 @@ impl Exchange<'_, '_> {
             }
             refusal
         });
-        self.pass_on(targets, route, claimed, reply).await
+        self.forward_reply(targets, route, claimed, reply).await
     }
 
     /// Calls the service, and waits for its reply until the deadline. A read also ends when its caller goes away.
-    async fn ask(
+    async fn call_service(
         &mut self,
         service: &Handler,
         call: &Call<'_>,
         targets: Targets<'_>,
     ) -> Result<Result<Reply, Refusal>, Fault> {
         let standing = service.needs_standing(call).then(|| self.standing(targets));
-        let calling = service.call(call, standing.as_ref(), &mut self.share.answer);
+        let calling = service.call(call, standing.as_ref(), &mut self.share.response);
         let calling = in_time(|| Instant::now() + call.time_left, calling);
         let outlet = &self.answer.outlet;
         let reply = if call.target.is_write() {
@@ -136,7 +136,7 @@ impl Exchange<'_, '_> {
     }
 
     /// Gives the caller what the service said.
-    pub(super) async fn pass_on(
+    pub(super) async fn forward_reply(
         &mut self,
         targets: Targets<'_>,
         route: &Route,
@@ -149,7 +149,7 @@ impl Exchange<'_, '_> {
                 let detail = "the service's answer to a write can't be a stream";
                 Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
             } else {
-                self.answer.outlet.only_wait(self.share).and(reply)
+                self.answer.outlet.start_waiting(self.share).and(reply)
             };
         }
         if let Ok(Reply { segments, .. }) = &mut reply
@@ -162,33 +162,34 @@ impl Exchange<'_, '_> {
                 self.answer.append_reply(reply).await?;
             }
             let standing = self.standing(targets);
-            let stream = Stream { standing, segments, seals_head, room: &mut self.share.answer };
+            let stream =
+                Stream { standing, segments, seals_head, budget: &mut self.share.response };
             return Box::pin(stream.send(&mut self.answer, &self.pipeline.traffic)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
             // [LIM-10] Not more than `answer-memory-max` bytes of answers.
-            self.share.answer.reserve(body.len()).await;
+            self.share.response.reserve(body.len()).await;
         }
         let Some(claimed) = claimed else {
             // [NKY-15] What it tells them MUST NOT wait for its journal; a refusal of others is journalled.
-            let is_beside = route.service.is_for_operator() && reply.is_ok();
+            let skips_journal = route.service.is_for_operator() && reply.is_ok();
             match reply {
                 Ok(reply) => match self.answer.append_reply(reply).await {
                     // [NAT-5] An answer that can't be used is 502.
                     Err(Fault::Malformed(kind)) => {
-                        self.answer.refuse(self.answer.work, &unusable(kind))?;
+                        self.answer.reject(self.answer.work, &unusable(kind))?;
                     }
                     appended => appended?,
                 },
-                Err(refusal) => self.answer.refuse(self.answer.work, &refusal)?,
+                Err(refusal) => self.answer.reject(self.answer.work, &refusal)?,
             }
-            return match is_beside {
+            return match skips_journal {
                 true => self.answer.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
                 false => self.answer.finish_read().await,
             };
         };
         if reply.is_ok() && route.service.is_repeatable() {
-            self.answer.must_not_wait();
+            self.answer.mark_urgent();
         }
         let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         Box::pin(self.finish_write(claimed, reply, is_dispatched)).await
@@ -207,8 +208,8 @@ impl Exchange<'_, '_> {
             self.answer.finish(EntryType::REFUSAL, EntryFlags::NO_EFFECT).await?;
             return self.answer.flush().await;
         }
-        self.answer.refuse(Step::DISPATCH, &refusal)?;
-        self.answer.finish_refused(true).await
+        self.answer.reject(Step::DISPATCH, &refusal)?;
+        self.answer.finish_rejected(true).await
     }
 }
 

@@ -9,14 +9,14 @@ use uuid::Uuid;
 
 use crate::pipeline::Pipeline;
 use crate::pipeline::admit::Admission;
-use crate::pipeline::budget::Share;
+use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
-use crate::pipeline::directory::{no_route, with_nearest};
+use crate::pipeline::directory::{no_route, with_suggestion};
 use crate::pipeline::fault::Fault;
-use crate::pipeline::live::Live;
+use crate::pipeline::live::LiveConfig;
 use crate::pipeline::misrouted::stray;
-use crate::pipeline::response::Answering;
+use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
@@ -24,10 +24,10 @@ use crate::storage::writes::Claimed;
 /// A request that is being answered.
 pub(crate) struct Exchange<'a, 'n> {
     pub(super) pipeline: &'a Pipeline,
-    pub(super) live: &'a Live,
+    pub(super) live: &'a LiveConfig,
     pub(super) credentials: &'a Credentials,
-    pub(super) share: &'a mut Share<'n>,
-    pub(super) answer: Answering<'a>,
+    pub(super) share: &'a mut RequestBudget<'n>,
+    pub(super) answer: ResponseBuilder<'a>,
     /// When the request was whole.
     pub(super) begun: Instant,
 }
@@ -40,43 +40,44 @@ impl Exchange<'_, '_> {
         over_quota: Option<Refusal>,
     ) -> Result<(), Fault> {
         if let Some(refusal) = over_quota {
-            let answered = Box::pin(self.refuse_beside(admission, refusal)).await;
+            let result = Box::pin(self.reject_without_journal(admission, refusal)).await;
             self.report(admission);
-            return answered;
+            return result;
         }
-        let claimed = match self.take_id(admission).await {
+        let claimed = match self.claim_id(admission).await {
             IdClaim::Claimed(claimed) => Some(claimed),
             IdClaim::NoWrite => None,
             IdClaim::Recorded(pieces)
-                if Box::pin(self.answer.send_recorded(&pieces, &mut self.share.answer)).await? =>
+                if Box::pin(self.answer.send_recorded(&pieces, &mut self.share.response))
+                    .await? =>
             {
                 return Ok(());
             }
             IdClaim::Recorded(_) | IdClaim::Erased => {
                 // [ERA-5] The journal must not get again what was erased from it.
-                let answered = Box::pin(self.refuse_beside(admission, erased())).await;
+                let result = Box::pin(self.reject_without_journal(admission, erased())).await;
                 self.report(admission);
-                return answered;
+                return result;
             }
             IdClaim::Refused(refusal) => {
-                admission.refuse(refusal);
+                admission.reject(refusal);
                 None
             }
         };
-        let answered = match self.run(admission, claimed).await {
+        let result = match self.run(admission, claimed).await {
             Err(Fault::Journal(
                 error @ (JournalError::Full | JournalError::NoDescriptor | JournalError::GivenUp),
-            )) => Box::pin(self.refuse_unrecorded(admission, error)).await,
+            )) => Box::pin(self.reject_on_journal_error(admission, error)).await,
             other => other,
         };
         self.report(admission);
-        answered
+        result
     }
 
     /// Counts the answer, and logs it by what is no secret: neither arguments nor fields nor bodies.
     fn report(&self, admission: &Admission) {
         let (status, took) = (self.answer.status(), self.begun.elapsed());
-        self.pipeline.metrics.answered(self.answer.opcode(), status, took);
+        self.pipeline.metrics.record_response(self.answer.opcode(), status, took);
         // Who showed no token is whoever he says he is, and named by his address alone.
         let caller = admission.token_accepted.then_some(self.answer.origin.actor);
         tracing::debug!(
@@ -95,10 +96,10 @@ impl Exchange<'_, '_> {
     async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
         self.append_admit(admission)?;
         let Ok(admitted) = &admission.outcome else {
-            return self.answer.finish_refused(admission.token_accepted).await;
+            return self.answer.finish_rejected(admission.token_accepted).await;
         };
         let Some(targets) = self.resolve(admitted)? else {
-            return self.answer.finish_refused(true).await;
+            return self.answer.finish_rejected(true).await;
         };
         let target = targets.last().unwrap_or(&admitted.target);
         if target.target() == binding::SESSION_TARGETS {
@@ -106,18 +107,19 @@ impl Exchange<'_, '_> {
         }
         let Some(route) = self.live.routes.find_for(target, self.answer.origin) else {
             let iam = &self.pipeline.iam;
-            let refusal = with_nearest(no_route(target), self.live, iam, &admitted.token, target);
+            let refusal =
+                with_suggestion(no_route(target), self.live, iam, &admitted.token, target);
             return self.refuse_dispatch(admitted, refusal).await;
         };
         let iam = &self.pipeline.iam;
-        let may = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
+        let is_permitted = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
         if target.is_write()
             && !route.service.is_asked_below(target, self.answer.origin)
-            && let Some(refusal) = stray(&self.live.routes, route, target, may)
+            && let Some(refusal) = stray(&self.live.routes, route, target, is_permitted)
         {
             return self.refuse_dispatch(admitted, refusal).await;
         }
-        self.answer.journal_as(route.journal);
+        self.answer.set_journal_mode(route.journal);
         if !target.is_write() && route.service.reads_journal() {
             self.answer.withhold_bodies();
         }
@@ -125,7 +127,7 @@ impl Exchange<'_, '_> {
     }
 
     /// [JRN-4] The journal can't take the exchange: says so, under a receipt that promises no more than a signature.
-    async fn refuse_unrecorded(
+    async fn reject_on_journal_error(
         &mut self,
         admission: &mut Admission,
         error: JournalError,
@@ -134,34 +136,34 @@ impl Exchange<'_, '_> {
         if self.answer.has_sent {
             return Err(Fault::Journal(error));
         }
-        if self.answer.back_to_dispatch() {
-            self.answer.refuse_dispatched(&unrecorded(error))?;
+        if self.answer.rewind_to_dispatch() {
+            self.answer.reject_dispatched(&unrecorded(error))?;
             return self
                 .answer
                 .finish_unrecorded(EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
                 .await;
         }
-        self.answer.back_to_origin();
-        self.refuse_admitted(admission, unrecorded(error))?;
+        self.answer.rewind_to_origin();
+        self.append_rejection(admission, unrecorded(error))?;
         self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
     /// Refuses with R0 in mode `none`: the journal does not take it.
-    async fn refuse_beside(
+    async fn reject_without_journal(
         &mut self,
         admission: &mut Admission,
         refusal: Refusal,
     ) -> Result<(), Fault> {
-        self.refuse_admitted(admission, refusal)?;
+        self.append_rejection(admission, refusal)?;
         self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
-    fn refuse_admitted(
+    fn append_rejection(
         &mut self,
         admission: &mut Admission,
         refusal: Refusal,
     ) -> Result<(), Fault> {
-        admission.refuse(refusal);
+        admission.reject(refusal);
         self.append_admit(admission)
     }
 

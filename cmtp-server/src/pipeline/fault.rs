@@ -42,7 +42,7 @@ impl From<DecodeErrorKind> for Fault {
 }
 
 impl From<NoEntropy> for Fault {
-    fn from(_nothing_to_do_about_it: NoEntropy) -> Self {
+    fn from(_error: NoEntropy) -> Self {
         Self::Internal
     }
 }

@@ -14,32 +14,32 @@ use crate::pipeline::claim::{IdClaim, erased};
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::exchange::{Exchange, unrecorded};
 use crate::pipeline::fault::Fault;
-use crate::pipeline::live::Live;
+use crate::pipeline::live::LiveConfig;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::sessions::{Handshake, HandshakeMessage, Made, SessionFault};
 use crate::storage::journal::JournalError;
 
 /// A refusal, and under which reason it is counted.
-pub(crate) struct Denied {
+pub(crate) struct HandshakeRejection {
     fault: SessionFault,
     refusal: Refusal,
 }
 
-impl Denied {
+impl HandshakeRejection {
     /// [SES-4] Whether the request came too often: nothing of it is looked at.
-    pub(crate) fn is_unseen(&self) -> bool {
+    pub(crate) fn is_rate_limited(&self) -> bool {
         self.fault == SessionFault::Rate
     }
 }
 
-impl From<SessionFault> for Denied {
+impl From<SessionFault> for HandshakeRejection {
     fn from(fault: SessionFault) -> Self {
         Self { fault, refusal: fault.refusal() }
     }
 }
 
-impl From<Refusal> for Denied {
+impl From<Refusal> for HandshakeRejection {
     /// One of the checks that every origin passes, or of the node's own room.
     fn from(refusal: Refusal) -> Self {
         Self { fault: SessionFault::Origin, refusal }
@@ -54,13 +54,13 @@ pub(crate) fn target_of(origin: &Layer) -> Option<SessionTarget> {
 /// [SES-1] The checks of chapter 10 that are left, by the origin alone.
 pub(crate) fn check(
     pipeline: &Pipeline,
-    live: &Live,
+    live: &LiveConfig,
     credentials: &Credentials,
     RequestHead { auth, origin }: RequestHead<'_>,
     target: SessionTarget,
-) -> Result<(), Denied> {
+) -> Result<(), HandshakeRejection> {
     let (now, address) = (clock::now(), credentials.address);
-    let addresses = &pipeline.strangers.addresses;
+    let addresses = &pipeline.unauthenticated.addresses;
     if !live.session.is_open {
         return Err(SessionFault::Closed.into());
     }
@@ -78,7 +78,7 @@ pub(crate) fn check(
         return Err(SessionFault::Malformed.into());
     }
     // [SES-4] And consents, and by themselves statements, beyond `grant-burst`: each is an entry.
-    let is_taken = match target {
+    let is_within_rate = match target {
         SessionTarget::Consent => addresses.take_consent(address, now),
         SessionTarget::Revoke => addresses.take_statement(address, now),
         // [JRN-21] A renewal then counts as a consent does.
@@ -87,40 +87,41 @@ pub(crate) fn check(
         }
         _ => true,
     };
-    if is_taken { Ok(()) } else { Err(SessionFault::Rate.into()) }
+    if is_within_rate { Ok(()) } else { Err(SessionFault::Rate.into()) }
 }
 
 /// Answers a message of the handshake, whose origin was checked.
 pub(crate) async fn respond(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
-    checked: Result<(), Denied>,
+    checked: Result<(), HandshakeRejection>,
 ) -> Result<(), Fault> {
     let (issuers, looks) = (&exchange.live.issuers, exchange.live.issuers.looks());
-    let mut made = checked.and_then(|()| take(exchange, target));
+    let mut outcome = checked.and_then(|()| process(exchange, target));
     // [ISS-16] The first token under an issuer's new key is as good as the next.
-    let is_outside = |denied: &Denied| matches!(denied.fault, SessionFault::Outside(_));
-    if made.as_ref().is_err_and(is_outside) && issuers.looked_since(looks).await {
-        made = take(exchange, target);
+    let is_outside =
+        |rejection: &HandshakeRejection| matches!(rejection.fault, SessionFault::Outside(_));
+    if outcome.as_ref().is_err_and(is_outside) && issuers.looked_since(looks).await {
+        outcome = process(exchange, target);
     }
-    match made {
-        Err(denied) => refuse(exchange, &denied).await,
-        Ok(made) if target.has_effect() => commit(exchange, target, made).await,
-        Ok(made) => {
+    match outcome {
+        Err(rejection) => reject(exchange, &rejection).await,
+        Ok(outcome) if target.has_effect() => commit(exchange, target, outcome).await,
+        Ok(outcome) => {
             admit(exchange, Ok(binding::SESSION_PATTERN))?;
-            exchange.answer.append_reply(made.reply).await?;
+            exchange.answer.append_reply(outcome.reply).await?;
             // [SES-3] And costs the node no entry.
-            exchange.answer.finish_refused(false).await
+            exchange.answer.finish_rejected(false).await
         }
     }
 }
 
-fn take(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, Denied> {
+fn process(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, HandshakeRejection> {
     let Exchange { pipeline, live, credentials, answer, .. } = exchange;
     let now = clock::now();
     check_times(answer.origin, now)?;
     let exporter = credentials.session_exporter.ok_or(SessionFault::Cookie)?;
-    let said = HandshakeMessage {
+    let message = HandshakeMessage {
         body: answer.origin.data().map_or(&[], |body| body.as_ref()),
         signature: signature_of(answer.origin),
         cookie: cookie_of(answer.origin),
@@ -129,14 +130,14 @@ fn take(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, Deni
     let (sessions, settings, issuers) = (&pipeline.iam.sessions, &live.session, &live.issuers);
     let (keys, address) = (&pipeline.iam.keys.get(), credentials.address);
     let handshake = Handshake { sessions, settings, issuers, keys, exporter, address, now };
-    Ok(handshake.take(target, said)?)
+    Ok(handshake.take(target, message)?)
 }
 
 /// Journals what has an effect, then answers it, as a write is.
 async fn commit(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
-    made: Made,
+    outcome: Made,
 ) -> Result<(), Fault> {
     let caller = exchange.answer.origin.actor;
     let taken = match target {
@@ -148,40 +149,40 @@ async fn commit(
         IdClaim::Claimed(claimed) => Some(claimed),
         IdClaim::NoWrite => None,
         IdClaim::Recorded(pieces)
-            if exchange.answer.send_recorded(&pieces, &mut exchange.share.answer).await? =>
+            if exchange.answer.send_recorded(&pieces, &mut exchange.share.response).await? =>
         {
             return Ok(());
         }
-        IdClaim::Refused(refusal) => return refuse(exchange, &refusal.into()).await,
+        IdClaim::Refused(refusal) => return reject(exchange, &refusal.into()).await,
         IdClaim::Recorded(_) | IdClaim::Erased => {
-            return refuse(exchange, &erased().into()).await;
+            return reject(exchange, &erased().into()).await;
         }
     };
     if target == SessionTarget::Revoke {
-        exchange.answer.must_not_wait();
+        exchange.answer.mark_urgent();
     }
-    if let Some(revoked) = made.revoked {
+    if let Some(revoked) = outcome.revoked {
         // [SES-17] Durable before it is answered.
         match exchange.pipeline.iam.sessions.revoke(revoked).await {
             Err(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
-                return refuse(exchange, &unrecorded(error).into()).await;
+                return reject(exchange, &unrecorded(error).into()).await;
             }
             revoked => revoked?,
         }
     }
     admit(exchange, Ok(binding::SESSION_PATTERN))?;
-    exchange.answer.append_reply(made.reply).await?;
+    exchange.answer.append_reply(outcome.reply).await?;
     exchange.answer.append_step(Step::COMMIT)?;
     // [SES-3] Journalled in mode `wal` before it is answered, whatever mode was asked for.
-    exchange.answer.journal_as(JournalMode::WAL);
+    exchange.answer.set_journal_mode(JournalMode::WAL);
     let recorded = match exchange.answer.finish(EntryType::OUTCOME, EntryFlags(0)).await {
         Err(Fault::Journal(error @ (JournalError::Full | JournalError::NoDescriptor))) => {
-            exchange.answer.back_to_origin();
-            return refuse(exchange, &unrecorded(error).into()).await;
+            exchange.answer.rewind_to_origin();
+            return reject(exchange, &unrecorded(error).into()).await;
         }
         recorded => recorded?,
     };
-    if let Some((grant, offered)) = made.grant {
+    if let Some((grant, offered)) = outcome.grant {
         let index = recorded.last().copied().unwrap_or_default();
         let offered = (offered, exchange.credentials.address);
         exchange.pipeline.iam.sessions.begin(grant, offered, index).await?;
@@ -193,11 +194,14 @@ async fn commit(
     exchange.answer.flush().await
 }
 
-async fn refuse(exchange: &mut Exchange<'_, '_>, denied: &Denied) -> Result<(), Fault> {
-    tracing::debug!(reason = %denied.fault, "handshake refused");
-    exchange.pipeline.strangers.refusals.count(Reason::Session(denied.fault));
-    admit(exchange, Err(&denied.refusal))?;
-    exchange.answer.finish_refused(false).await
+async fn reject(
+    exchange: &mut Exchange<'_, '_>,
+    rejection: &HandshakeRejection,
+) -> Result<(), Fault> {
+    tracing::debug!(reason = %rejection.fault, "handshake refused");
+    exchange.pipeline.unauthenticated.refusals.count(Reason::Session(rejection.fault));
+    admit(exchange, Err(&rejection.refusal))?;
+    exchange.answer.finish_rejected(false).await
 }
 
 fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Result<(), Fault> {

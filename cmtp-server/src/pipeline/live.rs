@@ -11,7 +11,7 @@ use crate::services::registrar::Names;
 use crate::services::routes::Routes;
 
 /// What is in force. A request keeps what was when it came.
-pub(crate) struct Live {
+pub(crate) struct LiveConfig {
     /// Whose layer key is the actor of the node's layers, and the sender on the bus.
     pub(crate) keys: Arc<NodeKeys>,
     pub(crate) names: Names,

@@ -20,23 +20,23 @@ use crate::services::iam::token::TokenError;
 /// What is counted of requests, and of those who send them. Clones count together.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestMetrics {
-    requests: Family<Request, Counter>,
+    requests: Family<RequestLabels, Counter>,
     /// Those of `requests` that were counted before, by the place of their opcode and their class: no hash and no lock.
     counters: Arc<[[OnceLock<Counter>; CLASSES.len()]]>,
     seconds: Histogram,
-    refusals: Family<Refused, Counter>,
+    refusals: Family<RejectionLabels, Counter>,
     pub(crate) connections: Gauge,
 }
 
 /// Neither names nor callers: their number is the operator's to bound, not a peer's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Request {
+struct RequestLabels {
     opcode: &'static str,
     status: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Refused {
+struct RejectionLabels {
     reason: String,
 }
 
@@ -44,7 +44,7 @@ impl Default for RequestMetrics {
     fn default() -> Self {
         let refusals = Family::default();
         for reason in ATTACKS {
-            let _none_yet = refusals.get_or_create(&Refused { reason: reason.to_string() });
+            let _none_yet = refusals.get_or_create(&RejectionLabels { reason: reason.to_string() });
         }
         Self {
             requests: Family::default(),
@@ -59,20 +59,21 @@ impl Default for RequestMetrics {
 
 impl RequestMetrics {
     /// A request was answered.
-    pub(crate) fn answered(&self, opcode: Opcode, status: Status, took: Duration) {
+    pub(crate) fn record_response(&self, opcode: Opcode, status: Status, took: Duration) {
         // By class: a service may answer with any number.
         let class = usize::from(status.0 / 100).min(CLASSES.len() - 1);
-        let place = Opcode::ALL.iter().position(|it| *it == opcode).unwrap_or(Opcode::ALL.len());
-        let labels = || Request { opcode: opcode.name().unwrap_or("none"), status: CLASSES[class] };
-        self.counters[place][class]
+        let row = Opcode::ALL.iter().position(|it| *it == opcode).unwrap_or(Opcode::ALL.len());
+        let labels =
+            || RequestLabels { opcode: opcode.name().unwrap_or("none"), status: CLASSES[class] };
+        self.counters[row][class]
             .get_or_init(|| self.requests.get_or_create_owned(&labels()))
             .inc();
         self.seconds.observe(took.as_secs_f64());
     }
 
     /// So many were refused for this reason before a token was accepted.
-    pub(crate) fn refused(&self, reason: String, count: u64) {
-        self.refusals.get_or_create(&Refused { reason }).inc_by(count);
+    pub(crate) fn record_rejections(&self, reason: String, count: u64) {
+        self.refusals.get_or_create(&RejectionLabels { reason }).inc_by(count);
     }
 
     /// With how many requests are being answered now.
@@ -146,7 +147,7 @@ mod tests {
     #[test]
     fn the_older_format_calls_a_counter_as_its_samples() {
         let metrics = RequestMetrics::default();
-        metrics.answered(Opcode::S, Status::OK, Duration::from_millis(1));
+        metrics.record_response(Opcode::S, Status::OK, Duration::from_millis(1));
         let text = plain(&super::text(|registry| metrics.register(registry, 0)));
         for lines in [
             "# TYPE cmtpd_requests_total counter\ncmtpd_requests_total{",

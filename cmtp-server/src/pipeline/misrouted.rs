@@ -18,7 +18,7 @@ pub(crate) fn stray(
     routes: &Routes,
     route: &Route,
     target: &Fqmn,
-    may: impl Fn(&Fqmn) -> bool,
+    is_permitted: impl Fn(&Fqmn) -> bool,
 ) -> Option<Refusal> {
     let Handler::State(state) = &route.service else { return None };
     let (opcode, resource) = target.target().split_once(':')?;
@@ -43,14 +43,14 @@ pub(crate) fn stray(
             return None;
         }
         // [STT-12] A node that confines State MUST reject a write to a new key outside its addresses and prefixes.
-        let hint = meant_service(routes, target, word, &may)
-            .map(|meant| format!("; did you mean {}?", meant.target()));
+        let hint = intended_service(routes, target, word, &is_permitted)
+            .map(|intended| format!("; did you mean {}?", intended.target()));
         let hint = hint.unwrap_or_else(|| {
             format!(". To store it in State, use an address such as {opcode}:0x001:{resource}, or have {word:?} added to state.prefixes")
         });
         return refusal(format!("this node has no route for {}{hint}", target.target()));
     }
-    let meant = meant_service(routes, target, word, &may)?;
+    let intended = intended_service(routes, target, word, &is_permitted)?;
     // A route for this word alone takes no other one.
     let is_meant = with(&format!("{word}~")).and_then(|other| routes.find(&other));
     if !is_meant.is_some_and(|other| std::ptr::eq(other, route)) {
@@ -59,22 +59,22 @@ pub(crate) fn stray(
     refusal(format!(
         "this node has no route for {}; did you mean {}? What it is to keep itself has an address, such as {opcode}:0x001{rest}",
         target.target(),
-        meant.target()
+        intended.target()
     ))
 }
 
 /// A service's target that is spelled almost like `target`, whose first element is `word`, and that the caller may call.
-fn meant_service(
+fn intended_service(
     routes: &Routes,
     target: &Fqmn,
     word: &str,
-    may: impl Fn(&Fqmn) -> bool,
+    is_permitted: impl Fn(&Fqmn) -> bool,
 ) -> Option<Fqmn> {
     let (opcode, resource) = target.target().split_once(':')?;
     let rest = &resource[word.len()..];
     let with = |word: String| Fqmn::parse_target(&format!("{opcode}:{word}{rest}")).ok();
-    let mut others = alike(word).into_iter().filter_map(with).chain(above(target));
-    others.find(|it| serves(routes, it) && may(it))
+    let mut others = misspellings(word).into_iter().filter_map(with).chain(ancestors(target));
+    others.find(|it| serves(routes, it) && is_permitted(it))
 }
 
 /// Whether a service other than State answers there.
@@ -83,24 +83,28 @@ fn serves(routes: &Routes, target: &Fqmn) -> bool {
 }
 
 /// The targets that this one would be below of: what a service takes has no more behind it.
-fn above(target: &Fqmn) -> impl Iterator<Item = Fqmn> {
+fn ancestors(target: &Fqmn) -> impl Iterator<Item = Fqmn> {
     let text = target.target();
     let ends = text.rmatch_indices(':').map(|(end, _)| &text[..end]);
-    ends.filter_map(|above| Fqmn::parse_target(above).ok())
+    ends.filter_map(|ancestors| Fqmn::parse_target(ancestors).ok())
 }
 
 /// What is easily written for a word: one for many, capitals, another dash.
-fn alike(word: &str) -> Vec<String> {
+fn misspellings(word: &str) -> Vec<String> {
     if word.len() as u64 >= limits::TARGET_MAX {
         return Vec::new();
     }
-    let small = word.to_ascii_lowercase();
-    let bases = [small.replace('_', "-"), small.replace('-', "_"), small];
-    let numbers = |base: String| match base.strip_suffix('s') {
+    let lowercase = word.to_ascii_lowercase();
+    let bases = [lowercase.replace('_', "-"), lowercase.replace('-', "_"), lowercase];
+    let singular_and_plural = |base: String| match base.strip_suffix('s') {
         Some(one) => [one.to_owned(), base],
         None => [format!("{base}s"), base],
     };
-    bases.into_iter().flat_map(numbers).filter(|it| it != word && !it.is_empty()).collect()
+    bases
+        .into_iter()
+        .flat_map(singular_and_plural)
+        .filter(|it| it != word && !it.is_empty())
+        .collect()
 }
 
 #[cfg(test)]
@@ -117,7 +121,7 @@ mod tests {
             ("s", vec![]),
         ];
         for (word, others) in table {
-            let mut found = alike(word);
+            let mut found = misspellings(word);
             found.sort_unstable();
             found.dedup();
             let mut others: Vec<_> = others.into_iter().map(str::to_owned).collect();

@@ -8,7 +8,7 @@ use quinn::{SendStream, VarInt};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
-use crate::pipeline::budget::Share;
+use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::refusal::Refusal;
 
@@ -18,7 +18,7 @@ pub(crate) struct Outlet<'a> {
     /// For the caller to take an answer, or a piece of a streamed one.
     pub(crate) answer_timeout: Duration,
     /// Tells the door that the request only waits from now on.
-    pub(crate) only_waits: &'a (dyn Fn() + Send + Sync),
+    pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
 }
 
 impl Outlet<'_> {
@@ -31,7 +31,7 @@ impl Outlet<'_> {
         match in_time(ends, self.stream.write_chunk(bytes)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_stopped_or_lost)) => Err(Fault::Gone),
-            Err(_elapsed) => Err(give_up(self.stream)),
+            Err(_elapsed) => Err(reset_on_timeout(self.stream)),
         }
     }
 
@@ -45,17 +45,17 @@ impl Outlet<'_> {
     }
 
     /// From now on the request waits for something that is yet to be, and takes no place from others.
-    pub(crate) fn only_wait(&self, share: &mut Share<'_>) -> Result<(), Refusal> {
-        if !share.waits {
-            share.only_wait()?;
-            (self.only_waits)();
+    pub(crate) fn start_waiting(&self, share: &mut RequestBudget<'_>) -> Result<(), Refusal> {
+        if !share.is_waiting {
+            share.start_waiting()?;
+            (self.on_wait)();
         }
         Ok(())
     }
 }
 
 /// [LIM-5] A node MUST reset the stream of an answer that its client does not take within `answer-timeout`.
-pub(crate) fn give_up(stream: &mut SendStream) -> Fault {
+pub(crate) fn reset_on_timeout(stream: &mut SendStream) -> Fault {
     // If the client closed it meanwhile there is nobody to tell.
     let _closed = stream.reset(VarInt::from(code(CloseCode::TIMEOUT)));
     Fault::Timeout

@@ -6,7 +6,7 @@ use cmtp_codec::Fqmn;
 use cmtp_spec::{Status, Step};
 
 use crate::pipeline::admit::Admitted;
-use crate::pipeline::directory::with_nearest;
+use crate::pipeline::directory::with_suggestion;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
@@ -39,11 +39,11 @@ impl Exchange<'_, '_> {
                     let iam = &self.pipeline.iam;
                     let refusal = match refusal.status {
                         Status::NOT_FOUND => {
-                            with_nearest(refusal, self.live, iam, &admitted.token, target)
+                            with_suggestion(refusal, self.live, iam, &admitted.token, target)
                         }
                         _ => refusal,
                     };
-                    self.answer.refuse(Step::RESOLVE, &refusal)?;
+                    self.answer.reject(Step::RESOLVE, &refusal)?;
                     return Ok(None);
                 }
             }

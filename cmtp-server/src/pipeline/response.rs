@@ -16,10 +16,10 @@ use cmtp_spec::{
 use crate::clock;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::live::Live;
+use crate::pipeline::live::LiveConfig;
 use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::UnrecordedEntry;
-use crate::pipeline::response::buffer::Growing;
+use crate::pipeline::response::buffer::MessageBuffer;
 use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::order::Place;
 use crate::services::service::{Dispatched, Reply};
@@ -30,14 +30,14 @@ use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;
 
 /// The answer to one request, on its way to the journal and to the caller.
-pub(crate) struct Answering<'a> {
+pub(crate) struct ResponseBuilder<'a> {
     ledger: &'a Ledger,
     pub(crate) outlet: Outlet<'a>,
     pub(crate) origin: &'a Layer,
     origin_hash: Digest,
     opcode: Opcode,
     message_id: [u8; 16],
-    message: Growing,
+    message: MessageBuffer,
     /// Whether the caller may have something of the answer already, which can't be taken back.
     pub(crate) has_sent: bool,
     /// To whom what is journalled is charged.
@@ -56,12 +56,12 @@ pub(crate) struct Answering<'a> {
     time: u64,
 }
 
-impl<'a> Answering<'a> {
-    /// An answer that has no layer before [`Answering::begin`].
+impl<'a> ResponseBuilder<'a> {
+    /// An answer that has no layer before [`ResponseBuilder::begin`].
     #[inline]
     pub(crate) fn new(
         ledger: &'a Ledger,
-        live: &Live,
+        live: &LiveConfig,
         outlet: Outlet<'a>,
         credentials: &'a Credentials,
         origin: &'a Layer,
@@ -72,11 +72,11 @@ impl<'a> Answering<'a> {
             origin_hash: Digest::ZERO,
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
-            message: Growing::new(origin),
+            message: MessageBuffer::new(origin),
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
-            mode: live.journal_mode.max(asked_mode(origin)),
+            mode: live.journal_mode.max(requested_mode(origin)),
             is_urgent: false,
             actor: live.keys.layer_key().public(),
             pieces: Vec::new(),
@@ -126,8 +126,8 @@ impl<'a> Answering<'a> {
     }
 
     /// [JRN-3] Journals in a route's mode; the caller may have asked for more, never for less.
-    pub(crate) fn journal_as(&mut self, route: JournalMode) {
-        self.mode = route.max(asked_mode(self.origin));
+    pub(crate) fn set_journal_mode(&mut self, route: JournalMode) {
+        self.mode = route.max(requested_mode(self.origin));
     }
 
     /// [STT-9] The bodies of this answer are journalled as their hashes.
@@ -136,7 +136,7 @@ impl<'a> Answering<'a> {
     }
 
     /// [JRN-20] It may take the room that is kept on the disk for what must not wait.
-    pub(crate) const fn must_not_wait(&mut self) {
+    pub(crate) const fn mark_urgent(&mut self) {
         self.is_urgent = true;
     }
 
@@ -232,25 +232,25 @@ impl<'a> Answering<'a> {
         Offload::is_for(bytes) && self.place.is_none()
     }
 
-    pub(crate) fn refuse(&mut self, step: Step, refusal: &Refusal) -> Result<(), Fault> {
+    pub(crate) fn reject(&mut self, step: Step, refusal: &Refusal) -> Result<(), Fault> {
         let layer = self.layer(step)?;
         self.append(&refusal.mark(layer))
     }
 
     /// [PRC-6] A write that stopped at or after its dispatch says whether it may have had its effect.
-    pub(crate) fn refuse_dispatched(&mut self, refusal: &Refusal) -> Result<(), Fault> {
+    pub(crate) fn reject_dispatched(&mut self, refusal: &Refusal) -> Result<(), Fault> {
         let layer = self.layer(Step::SERVE)?;
         self.append(&mark_dispatched(layer, refusal))
     }
 
     /// Forgets what came after the dispatch layer of a journalled intent; `false` where there is none.
-    pub(crate) fn back_to_dispatch(&mut self) -> bool {
-        self.message.back_to_dispatch()
+    pub(crate) fn rewind_to_dispatch(&mut self) -> bool {
+        self.message.rewind_to_dispatch()
     }
 
     /// Forgets all that the node appended.
-    pub(crate) fn back_to_origin(&mut self) {
-        self.message.back_to_origin(self.origin);
+    pub(crate) fn rewind_to_origin(&mut self) {
+        self.message.rewind_to_origin(self.origin);
     }
 
     /// Journals that the request is about to be dispatched; the entry's index is given back.
@@ -271,7 +271,7 @@ impl<'a> Answering<'a> {
     }
 
     /// Seals a refusal that came before any effect, and sends it.
-    pub(crate) async fn finish_refused(&mut self, token_accepted: bool) -> Result<(), Fault> {
+    pub(crate) async fn finish_rejected(&mut self, token_accepted: bool) -> Result<(), Fault> {
         if token_accepted {
             self.finish(EntryType::REFUSAL, EntryFlags(0)).await?;
         } else {
@@ -285,8 +285,8 @@ impl<'a> Answering<'a> {
 
     /// Seals what a read came to, and sends it.
     pub(crate) async fn finish_read(&mut self) -> Result<(), Fault> {
-        let refused = self.status() >= Status::BAD_REQUEST;
-        let entry_type = if refused { EntryType::REFUSAL } else { EntryType::EXCHANGE };
+        let is_rejected = self.status() >= Status::BAD_REQUEST;
+        let entry_type = if is_rejected { EntryType::REFUSAL } else { EntryType::EXCHANGE };
         self.finish(entry_type, EntryFlags(0)).await?;
         self.flush().await
     }
@@ -350,7 +350,7 @@ impl<'a> Answering<'a> {
     pub(crate) async fn send_recorded(
         &mut self,
         pieces: &[u64],
-        room: &mut Portion<'_>,
+        budget: &mut Portion<'_>,
     ) -> Result<bool, Fault> {
         let frames = loop {
             let frames = match self.ledger.journal.read(pieces) {
@@ -362,7 +362,7 @@ impl<'a> Answering<'a> {
                 }
             };
             // [LIM-10] A short request can fetch a large recorded response any number of times.
-            if let Some(frames) = room.keep(frames.len(), frames).await {
+            if let Some(frames) = budget.keep(frames.len(), frames).await {
                 break frames;
             }
         };
@@ -388,7 +388,7 @@ impl<'a> Answering<'a> {
         sealed_by: Option<PublicKey>,
         hidden: Hidden,
     ) -> Draft {
-        let Growing { chain, status, .. } = &self.message;
+        let MessageBuffer { chain, status, .. } = &self.message;
         // [JRN-2] An intent that was lost could not keep a write from being executed again.
         let mode = if entry_type == EntryType::INTENT { JournalMode::WAL } else { self.mode };
         Draft {
@@ -422,9 +422,9 @@ impl<'a> Answering<'a> {
             self.message.hide(&seal)?
         };
         // What came in one piece and had no effect is looked up by nobody.
-        let is_all = self.pieces.is_empty()
+        let is_single_entry = self.pieces.is_empty()
             && matches!(entry_type, EntryType::EXCHANGE | EntryType::REFUSAL);
-        let receipt = if is_all && self.place.is_none() {
+        let receipt = if is_single_entry && self.place.is_none() {
             let recording = self
                 .ledger
                 .receipt(self.payer, self.draft(entry_type, flags, seal, sealed_by, hidden));
@@ -460,7 +460,7 @@ impl<'a> Answering<'a> {
 
 /// The journal mode that the caller asks for. One that this node does not have is refused, and the refusal journalled in the
 /// highest that it has.
-fn asked_mode(origin: &Layer) -> JournalMode {
-    let asked = origin.octet(FieldIndex::JOURNAL).map_or(JournalMode::NONE, JournalMode);
-    asked.min(JournalMode::WAL)
+fn requested_mode(origin: &Layer) -> JournalMode {
+    let requested = origin.octet(FieldIndex::JOURNAL).map_or(JournalMode::NONE, JournalMode);
+    requested.min(JournalMode::WAL)
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clock::in_time;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::response::Answering;
+use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::Refusal;
 use crate::services::iam::standing::{Standing, Unauthorized};
@@ -28,27 +28,27 @@ pub(super) struct Stream<'a, 'p> {
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to send yet.
     pub(super) seals_head: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
-    pub(super) room: &'a mut Portion<'p>,
+    pub(super) budget: &'a mut Portion<'p>,
 }
 
 /// A service's bytes, cut into segments.
 ///
 /// The service may hold locks that other streams need until it yields a chunk. So it is polled until it does, even while the
 /// caller is not reading.
-struct Source {
+struct SegmentSource {
     segments: Segments,
     /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to its owner.
     rest: Bytes,
     /// The end, which follows those bytes.
-    end: Option<End>,
+    end: Option<StreamEnd>,
 }
 
 /// Why a stream ends.
-enum End {
+enum StreamEnd {
     /// The service finished.
     Complete,
     /// The service failed.
-    Refused(Refusal),
+    Failed(Refusal),
     /// The node or the caller stopped it, for this reason.
     Cut(&'static str),
 }
@@ -57,63 +57,64 @@ impl Stream<'_, '_> {
     /// Sends the stream. Each segment is journalled and sealed before the next is read.
     pub(super) async fn send(
         self,
-        answer: &mut Answering<'_>,
+        response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
     ) -> Result<(), Fault> {
-        let end = self.send_segments(answer, traffic).await?;
-        let layer = answer.layer(Step::SEGMENT)?;
+        let end = self.send_segments(response, traffic).await?;
+        let layer = response.layer(Step::SEGMENT)?;
         let (layer, flags) = match end {
-            End::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
-            End::Cut(why) => {
+            StreamEnd::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
+            StreamEnd::Cut(why) => {
                 // [QUI-26] It says why in `detail`.
                 let why = Field::bytes(FieldIndex::DETAIL, why);
                 (layer.with_flag(LayerFlags::CUT).with_public(why), EntryFlags::CUT)
             }
-            End::Refused(refusal) => {
+            StreamEnd::Failed(refusal) => {
                 (refusal.mark(layer.with_flag(LayerFlags::CUT)), EntryFlags::CUT)
             }
         };
-        answer.append(&layer)?;
-        answer.finish(EntryType::EXCHANGE, flags).await?;
-        answer.flush().await
+        response.append(&layer)?;
+        response.finish(EntryType::EXCHANGE, flags).await?;
+        response.flush().await
     }
 
     async fn send_segments(
         self,
-        answer: &mut Answering<'_>,
+        response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
-    ) -> Result<End, Fault> {
-        let Self { standing, segments, seals_head, room } = self;
-        let mut source = Source { segments, rest: Bytes::new(), end: None };
+    ) -> Result<StreamEnd, Fault> {
+        let Self { standing, segments, seals_head, budget } = self;
+        let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
         // The first bytes wait for nothing.
-        let mut sealed = Instant::now().checked_sub(GATHER).unwrap_or_else(Instant::now);
+        let mut sealed = Instant::now().checked_sub(GATHER_INTERVAL).unwrap_or_else(Instant::now);
         // The last of `segments-max` says how the stream ended.
         for count in 1..limits::SEGMENTS_MAX {
             // An address with many streams gets no more segments in all than one with a few.
-            let crowd = u32::try_from(room.account().waiting() / CROWD).unwrap_or(u32::MAX);
-            let pause = if was_full { Duration::ZERO } else { GATHER * crowd };
+            let crowd = u32::try_from(budget.account().waiting() / STREAMS_PER_INTERVAL)
+                .unwrap_or(u32::MAX);
+            let pause = if was_full { Duration::ZERO } else { GATHER_INTERVAL * crowd };
             let mut lapsed = pin!(standing.lapsed());
             tokio::select! {
                 // A service that always has more to send must not delay the end.
                 biased;
-                _stopped = answer.outlet.stopped() => return Ok(End::Cut(GONE)),
+                _stopped = response.outlet.stopped() => return Ok(StreamEnd::Cut(GONE)),
                 // [POL-12] [QUI-26] The stream MUST end with `cut` once it is no longer authorized, and when the node stops.
                 why = &mut lapsed => return Ok(why.into()),
-                () = traffic.draining() => return Ok(End::Cut(STOPPING)),
+                () = traffic.draining() => return Ok(StreamEnd::Cut(STOPPING)),
                 () = source.ready_at(sealed + pause) => {}
-                () = sleep(GATHER), if seals_head && count == 1 => {}
+                () = sleep(GATHER_INTERVAL), if seals_head && count == 1 => {}
             }
             if let Some(end) = source.take_end() {
                 return Ok(end);
             }
-            let body = source.gather(sealed + GATHER).await;
+            let body = source.gather(sealed + GATHER_INTERVAL).await;
             (sealed, was_full) = (Instant::now(), body.len() == SEGMENT);
             let is_drained = source.rest.is_empty();
-            append_segment(answer, body)?;
+            append_segment(response, body)?;
             let sent = {
                 // [QUI-25] Not more than `segment-bytes-max` bytes of segments without an INTERIM.
-                let mut sending = pin!(answer.finish_segment());
+                let mut sending = pin!(response.finish_segment());
                 tokio::select! {
                     biased;
                     sent = &mut sending => sent,
@@ -127,31 +128,33 @@ impl Stream<'_, '_> {
             };
             match sent {
                 // The journal has the sealed part, so it must also record the end.
-                Err(Fault::Gone | Fault::Timeout) => return Ok(End::Cut(GONE)),
+                Err(Fault::Gone | Fault::Timeout) => return Ok(StreamEnd::Cut(GONE)),
                 sent => sent?,
             }
             if is_drained {
-                room.clear();
+                budget.clear();
             }
             // [JRN-21] The quota also ends a stream that has begun.
-            if let Some(end) =
-                answer.over_quota().map(|_| End::Cut(OVER_QUOTA)).or_else(|| source.take_end())
+            if let Some(end) = response
+                .over_quota()
+                .map(|_| StreamEnd::Cut(OVER_QUOTA))
+                .or_else(|| source.take_end())
             {
                 return Ok(end);
             }
         }
-        Ok(End::Cut(TOO_LONG))
+        Ok(StreamEnd::Cut(TOO_LONG))
     }
 }
 
-impl Source {
+impl SegmentSource {
     /// Waits until there are bytes to send, or the end.
     async fn fill(&mut self) {
         while self.rest.is_empty() && self.end.is_none() {
             match self.segments.next().await {
                 Some(Ok(chunk)) => self.rest = chunk,
-                Some(Err(refusal)) => self.end = Some(End::Refused(refusal)),
-                None => self.end = Some(End::Complete),
+                Some(Err(refusal)) => self.end = Some(StreamEnd::Failed(refusal)),
+                None => self.end = Some(StreamEnd::Complete),
             }
         }
     }
@@ -186,17 +189,17 @@ impl Source {
     }
 
     /// The end, once all bytes before it were taken.
-    fn take_end(&mut self) -> Option<End> {
+    fn take_end(&mut self) -> Option<StreamEnd> {
         self.end.take_if(|_| self.rest.is_empty())
     }
 
     /// Drops the service's stream and its unsent bytes.
-    fn close(&mut self, end: End) {
+    fn close(&mut self, end: StreamEnd) {
         *self = Self { segments: stream::empty().boxed(), rest: Bytes::new(), end: Some(end) };
     }
 }
 
-impl From<Unauthorized> for End {
+impl From<Unauthorized> for StreamEnd {
     fn from(why: Unauthorized) -> Self {
         Self::Cut(match why {
             Unauthorized::NoToken => NO_TOKEN,
@@ -205,9 +208,9 @@ impl From<Unauthorized> for End {
     }
 }
 
-fn append_segment(answer: &mut Answering<'_>, body: Bytes) -> Result<(), Fault> {
-    let layer = answer.layer(Step::SEGMENT)?;
-    answer.append(&if body.is_empty() { layer } else { layer.with_body(entropy::salt()?, body) })
+fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(), Fault> {
+    let layer = response.layer(Step::SEGMENT)?;
+    response.append(&if body.is_empty() { layer } else { layer.with_body(entropy::salt()?, body) })
 }
 
 /// [STA-3] Which of the reasons against a token it was is not said.
@@ -219,8 +222,8 @@ const OVER_QUOTA: &str =
     "callers from your network added as much to this node's journal as they may for now";
 const GONE: &str = "the caller went away";
 /// Between two seals of a stream: people notice no delay, and a stream costs twenty syncs a second at most.
-const GATHER: Duration = Duration::from_millis(50);
+const GATHER_INTERVAL: Duration = Duration::from_millis(50);
 /// Streams of one address for which that is enough.
-const CROWD: u64 = 32;
+const STREAMS_PER_INTERVAL: u64 = 32;
 /// Bytes of a segment's body at most, so that what is not sealed yet stays small.
 const SEGMENT: usize = limits::SEGMENT_BYTES_MAX as usize;

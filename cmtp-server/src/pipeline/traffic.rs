@@ -37,11 +37,11 @@ impl Traffic {
 
     /// Takes no more requests, and waits until those that came are answered, `patience` at most; the number that were not is given
     /// back.
-    pub(crate) async fn drain(&self, patience: Duration) -> usize {
+    pub(crate) async fn drain(&self, timeout: Duration) -> usize {
         self.drain.cancel();
         self.exchanges.close();
         // What is not done by then is cut off, and counted.
-        let _elapsed = tokio::time::timeout(patience, self.exchanges.wait()).await;
+        let _elapsed = tokio::time::timeout(timeout, self.exchanges.wait()).await;
         self.exchanges.len()
     }
 

@@ -3,12 +3,12 @@
 pub(crate) mod addresses;
 pub(crate) mod refusals;
 
-use crate::pipeline::unauthenticated::addresses::Addresses;
+use crate::pipeline::unauthenticated::addresses::AddressLimits;
 use crate::pipeline::unauthenticated::refusals::Refusals;
 
 /// What is known of those who have no token.
 #[derive(Debug, Default)]
-pub(crate) struct Strangers {
-    pub(crate) addresses: Addresses,
+pub(crate) struct Unauthenticated {
+    pub(crate) addresses: AddressLimits,
     pub(crate) refusals: Refusals,
 }

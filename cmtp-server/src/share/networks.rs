@@ -20,7 +20,7 @@ impl Network {
 }
 
 /// What counts as one address: of IPv6 the first 64 bits, which is what one subscriber is given.
-pub(crate) fn share_of(address: IpAddr) -> IpAddr {
+pub(crate) fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let network = address.to_bits() & !u128::from(u64::MAX);

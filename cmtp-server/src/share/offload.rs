@@ -66,7 +66,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_has_one_large_body_does_not_wait_behind_who_has_many() {
-        let (busy, modest) = (Offload::default(), Offload::default());
+        let (busy, light) = (Offload::default(), Offload::default());
         let (done, many) = (Arc::new(Mutex::new(0)), 20 * *THREADS);
         let count = || {
             let done = Arc::clone(&done);
@@ -78,7 +78,7 @@ mod tests {
             let _held = done.lock().unwrap();
             assert!((&mut all).now_or_never().is_none());
         }
-        let worker = modest.run(LARGE, || thread::current().id()).await.unwrap();
+        let worker = light.run(LARGE, || thread::current().id()).await.unwrap();
         assert_ne!(worker, thread::current().id());
         assert!(*done.lock().unwrap() <= *THREADS);
         assert!(all.await.iter().all(Result::is_ok));

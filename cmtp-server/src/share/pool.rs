@@ -14,7 +14,7 @@ use crate::share::offload::Offload;
 
 /// A bounded number of places or bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Pot(Arc<Mutex<Contents>>);
+pub(crate) struct Pot(Arc<Mutex<PoolState>>);
 
 /// Which pot it is.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Account {
 /// What one request holds of a pot, given back when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Portion<'a> {
-    pot: Cow<'a, Pot>,
+    pool: Cow<'a, Pot>,
     account: Cow<'a, Arc<Account>>,
     size: u64,
     /// Told apart by it where it had to wait; else 0.
@@ -60,13 +60,13 @@ pub(crate) enum Exhausted {
 }
 
 #[derive(Debug)]
-struct Contents {
+struct PoolState {
     kind: Kind,
     total: u64,
     free: u64,
     /// The last number that was given to a portion.
     numbers: u64,
-    waiting: BTreeMap<IpAddr, Queue>,
+    waiting: BTreeMap<IpAddr, WaitQueue>,
     /// The address that was served last, so that the others come before it.
     served: IpAddr,
     /// Of an address the portion that goes on beyond the address's share.
@@ -76,15 +76,15 @@ struct Contents {
 }
 
 /// Those of one address that wait, the first to be served first.
-type Queue = BTreeMap<Place, Waiter>;
+type WaitQueue = BTreeMap<QueuePosition, Waiter>;
 /// Where a portion with this number stands in the queue.
-type Place = (Rank, u64);
+type QueuePosition = (Rank, u64);
 
 /// Who holds something comes before who would only add to what is held, so that something is given back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Ahead,
-    Begun,
+    Started,
     New,
 }
 
@@ -126,7 +126,7 @@ impl Account {
 
 impl Pot {
     pub(crate) fn new(kind: Kind, total: u64) -> Self {
-        Self(Arc::new(Mutex::new(Contents {
+        Self(Arc::new(Mutex::new(PoolState {
             kind,
             total,
             free: total,
@@ -140,7 +140,7 @@ impl Pot {
 
     /// Nothing yet.
     pub(crate) const fn portion<'a>(&'a self, account: &'a Arc<Account>) -> Portion<'a> {
-        Portion { pot: Cow::Borrowed(self), account: Cow::Borrowed(account), size: 0, number: 0 }
+        Portion { pool: Cow::Borrowed(self), account: Cow::Borrowed(account), size: 0, number: 0 }
     }
 
     /// Waits until the address may hold one more place, and takes it.
@@ -150,7 +150,7 @@ impl Pot {
         place
     }
 
-    fn state(&self) -> MutexGuard<'_, Contents> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         // Numbers are changed together and without a panic between, so poisoned ones are sound.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,8 +164,8 @@ impl Portion<'_> {
 
     /// An empty portion of the same pot and address, which may outlive the request.
     pub(crate) fn sibling(&self) -> Portion<'static> {
-        let pot = Cow::Owned(Pot::clone(&self.pot));
-        Portion { pot, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
+        let pool = Cow::Owned(Pot::clone(&self.pool));
+        Portion { pool, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
     }
 
     /// Charges for a value of `bytes` that can be made again.
@@ -181,14 +181,14 @@ impl Portion<'_> {
     }
 
     fn try_reserve(&mut self, bytes: usize) -> bool {
-        let total = self.pot.state().total;
+        let total = self.pool.state().total;
         let wanted = (bytes as u64).min(total).saturating_sub(self.size);
         wanted == 0 || self.take(wanted).is_ok()
     }
 
     /// Takes so many more at once, or says why not.
     pub(crate) fn take(&mut self, wanted: u64) -> Result<(), Exhausted> {
-        let mut state = self.pot.state();
+        let mut state = self.pool.state();
         if !is_fair(state.held(&self.account), wanted, state.free) {
             let is_full = wanted > state.free;
             return Err(if is_full { Exhausted::Node } else { Exhausted::Address });
@@ -202,15 +202,18 @@ impl Portion<'_> {
     ///
     /// It never waits for more than there is in all: a body is refused before it comes to that.
     pub(crate) async fn reserve(&mut self, bytes: usize) {
-        let Some((place, wanted, is_granted)) = self.take_or_queue(bytes) else { return };
-        let _waiting = Waiting { portion: self, place, wanted };
+        let Some((position, wanted, is_granted)) = self.take_or_queue(bytes) else { return };
+        let _waiting = WaitGuard { portion: self, position, wanted };
         // The sender is kept until it has sent.
         let _granted = is_granted.await;
     }
 
     /// `None` where it has them; else it is in the queue.
-    fn take_or_queue(&mut self, bytes: usize) -> Option<(Place, u64, oneshot::Receiver<()>)> {
-        let mut state = self.pot.state();
+    fn take_or_queue(
+        &mut self,
+        bytes: usize,
+    ) -> Option<(QueuePosition, u64, oneshot::Receiver<()>)> {
+        let mut state = self.pool.state();
         let wanted = (bytes as u64).min(state.total).saturating_sub(self.size);
         if wanted == 0 {
             return None;
@@ -224,13 +227,13 @@ impl Portion<'_> {
             state.numbers += 1;
             self.number = state.numbers;
         }
-        let place = (state.rank(self), self.number);
+        let position = (state.rank(self), self.number);
         let (granted, is_granted) = oneshot::channel();
         let account = Arc::clone(&self.account);
         let waiter = Waiter { account, size: self.size, wanted, granted };
-        state.waiting.entry(self.account.address).or_default().insert(place, waiter);
+        state.waiting.entry(self.account.address).or_default().insert(position, waiter);
         state.serve(self.account.address);
-        Some((place, wanted, is_granted))
+        Some((position, wanted, is_granted))
     }
 
     /// Gives all of it back.
@@ -238,7 +241,7 @@ impl Portion<'_> {
         if self.size == 0 {
             return;
         }
-        let mut state = self.pot.state();
+        let mut state = self.pool.state();
         state.free += self.size;
         state.count(&self.account, |held| held - self.size);
         self.size = 0;
@@ -256,17 +259,17 @@ impl Drop for Portion<'_> {
 }
 
 /// A portion that waits.
-struct Waiting<'w, 'a> {
+struct WaitGuard<'w, 'a> {
     portion: &'w mut Portion<'a>,
-    place: Place,
+    position: QueuePosition,
     wanted: u64,
 }
 
-impl Drop for Waiting<'_, '_> {
+impl Drop for WaitGuard<'_, '_> {
     fn drop(&mut self) {
-        let mut state = self.portion.pot.state();
+        let mut state = self.portion.pool.state();
         let address = self.portion.account.address;
-        if state.leave(address, self.place).is_some() {
+        if state.leave(address, self.position).is_some() {
             // Given up; those behind it may want less.
             state.serve(address);
         } else {
@@ -276,7 +279,7 @@ impl Drop for Waiting<'_, '_> {
     }
 }
 
-impl Contents {
+impl PoolState {
     fn held(&self, account: &Account) -> u64 {
         match account.held.get(self.kind as usize) {
             Some(held) => held.load(Ordering::Relaxed),
@@ -306,13 +309,13 @@ impl Contents {
         match portion.size {
             _ if self.is_ahead(portion) => Rank::Ahead,
             0 => Rank::New,
-            _ => Rank::Begun,
+            _ => Rank::Started,
         }
     }
 
-    fn leave(&mut self, address: IpAddr, place: Place) -> Option<Waiter> {
+    fn leave(&mut self, address: IpAddr, position: QueuePosition) -> Option<Waiter> {
         let queue = self.waiting.get_mut(&address)?;
-        let waiter = queue.remove(&place);
+        let waiter = queue.remove(&position);
         if queue.is_empty() {
             self.waiting.remove(&address);
         }
@@ -334,21 +337,21 @@ impl Contents {
 
     /// Serves those of one address that may have what they wait for.
     fn serve(&mut self, address: IpAddr) {
-        while let Some((&place, waiter)) =
+        while let Some((&position, waiter)) =
             self.waiting.get(&address).and_then(|queue| queue.first_key_value())
         {
             let (held, wanted, size) = (self.held(&waiter.account), waiter.wanted, waiter.size);
             let is_alone = self.free + size == self.total;
             // Bodies that have a part each would wait for each other, and none would end: so one of them counts by itself.
-            let may_go_ahead = match place.0 {
+            let may_go_ahead = match position.0 {
                 Rank::Ahead => true,
-                Rank::Begun => !self.ahead.contains_key(&address),
+                Rank::Started => !self.ahead.contains_key(&address),
                 Rank::New => false,
             };
             let is_served = if is_fair(held, wanted, self.free) || is_alone && wanted <= self.free {
                 true
             } else if may_go_ahead && is_fair(size, wanted, self.free) {
-                self.ahead.insert(address, place.1);
+                self.ahead.insert(address, position.1);
                 true
             } else {
                 false
@@ -357,7 +360,7 @@ impl Contents {
                 return;
             }
             self.served = address;
-            if let Some(waiter) = self.leave(address, place) {
+            if let Some(waiter) = self.leave(address, position) {
                 self.give(&waiter.account, wanted);
                 // Who does not wait any more finds that it was granted.
                 let _gone = waiter.granted.send(());

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::descriptors;
-use crate::share::networks::share_of;
+use crate::share::networks::address_key;
 
 /// What peers may use of a server.
 #[derive(Clone, Copy, Debug)]
@@ -29,80 +29,97 @@ pub(crate) struct Bounds {
     /// Connections from one address.
     by_address: usize,
     /// From the beginning, or the last answer, to the end of the next request's head; and for an answer to be taken.
-    patience: Duration,
+    idle_timeout: Duration,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
-        Self { connections: CONNECTIONS, by_address: BY_ADDRESS, patience: PATIENCE }
+        Self { connections: CONNECTIONS, by_address: BY_ADDRESS, idle_timeout: IDLE_TIMEOUT }
     }
 }
 
 /// A connection, as the one who accepts sees it.
-struct Guest {
+struct OpenConnection {
     address: IpAddr,
-    last: Last,
+    last: LastActivity,
     task: JoinHandle<()>,
 }
 
 /// When a connection began, or something was asked or answered on it last.
 #[derive(Clone)]
-struct Last(Arc<Mutex<Instant>>);
+struct LastActivity(Arc<Mutex<Instant>>);
 
 /// Answers requests until it is dropped.
 pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) -> Infallible {
-    let mut guests = Vec::<Guest>::new();
-    let mut is_in_trouble = false;
+    let mut open = Vec::<OpenConnection>::new();
+    let mut is_failing = false;
     loop {
         let accepted = listener.accept().await;
-        guests.retain(|guest| !guest.task.is_finished());
+        open.retain(|connection| !connection.task.is_finished());
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
-            Err(error) if is_of_peer(&error) => continue,
+            Err(error) if is_peer_error(&error) => continue,
             // Too many open files, as a rule: it is tried again, and said once.
             Err(error) => {
-                if !is_in_trouble {
+                if !is_failing {
                     tracing::warn!(%error, "HTTP connections can't be accepted for now");
                 }
-                is_in_trouble = true;
-                end_quietest(&mut guests, |_| true).await;
-                sleep(PAUSE).await;
+                is_failing = true;
+                evict_idlest(&mut open, |_| true).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        is_in_trouble = false;
-        let address = share_of(peer.ip());
-        if guests.iter().filter(|guest| guest.address == address).count() >= bounds.by_address {
-            end_quietest(&mut guests, |guest| guest.address == address).await;
+        is_failing = false;
+        let address = address_key(peer.ip());
+        if open.iter().filter(|connection| connection.address == address).count()
+            >= bounds.by_address
+        {
+            evict_idlest(&mut open, |connection| connection.address == address).await;
         }
-        if guests.len() >= bounds.connections || descriptors::are_scarce(&stream) {
-            end_quietest(&mut guests, |_| true).await;
+        if open.len() >= bounds.connections || descriptors::are_scarce(&stream) {
+            evict_idlest(&mut open, |_| true).await;
         }
-        let last = Last::now();
-        let task = tokio::spawn(answer(stream, pages.clone(), last.clone(), bounds.patience));
-        guests.push(Guest { address, last, task });
+        let last = LastActivity::now();
+        let task = tokio::spawn(serve_connection(
+            stream,
+            pages.clone(),
+            last.clone(),
+            bounds.idle_timeout,
+        ));
+        open.push(OpenConnection { address, last, task });
     }
 }
 
 /// Ends the connection of those that `may_go` on which nothing happened for the longest time; its descriptor is free then.
-async fn end_quietest(guests: &mut Vec<Guest>, may_go: impl Fn(&Guest) -> bool) {
-    let those = guests.iter().enumerate().filter(|(_, guest)| may_go(guest));
-    let Some((quietest, _)) = those.min_by_key(|(_, guest)| guest.last.get()) else { return };
-    let task = guests.swap_remove(quietest).task;
+async fn evict_idlest(
+    open: &mut Vec<OpenConnection>,
+    is_eligible: impl Fn(&OpenConnection) -> bool,
+) {
+    let eligible = open.iter().enumerate().filter(|(_, connection)| is_eligible(connection));
+    let Some((idlest, _)) = eligible.min_by_key(|(_, connection)| connection.last.get()) else {
+        return;
+    };
+    let task = open.swap_remove(idlest).task;
     task.abort();
     // It was told to end, or has ended.
     let _aborted = task.await;
 }
 
-async fn answer(stream: TcpStream, pages: Router, last: Last, patience: Duration) {
+async fn serve_connection(
+    stream: TcpStream,
+    pages: Router,
+    last: LastActivity,
+    idle_timeout: Duration,
+) {
     let (pages, active) = (TowerToHyperService::new(pages), last.clone());
     let pages = service_fn(move |request| {
-        active.renew();
-        let (answer, active) = (pages.call(request), active.clone());
+        active.touch();
+        let (response, active) = (pages.call(request), active.clone());
         async move {
-            let answer = answer.await;
-            active.renew();
-            answer
+            let response = response.await;
+            active.touch();
+            response
         }
     });
     let mut http = http1::Builder::new();
@@ -110,11 +127,11 @@ async fn answer(stream: TcpStream, pages: Router, last: Last, patience: Duration
     tokio::select! {
         // Nobody is left who could be told how.
         _ended = connection => {}
-        () = last.quiet_for(patience) => {}
+        () = last.idle_for(idle_timeout) => {}
     }
 }
 
-impl Last {
+impl LastActivity {
     fn now() -> Self {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
@@ -123,14 +140,14 @@ impl Last {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn renew(&self) {
+    fn touch(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
     /// Waits until nothing happened for so long.
-    async fn quiet_for(&self, patience: Duration) {
+    async fn idle_for(&self, idle_timeout: Duration) {
         loop {
-            let until = self.get() + patience;
+            let until = self.get() + idle_timeout;
             if until <= Instant::now() {
                 return;
             }
@@ -140,7 +157,7 @@ impl Last {
 }
 
 /// Whether a peer was gone before it was accepted, so that the next one is.
-fn is_of_peer(error: &io::Error) -> bool {
+fn is_peer_error(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
@@ -152,9 +169,9 @@ const CONNECTIONS: usize = 512;
 /// So that it takes more than a few addresses to send others away; a proxy in front of the server has one.
 const BY_ADDRESS: usize = 128;
 /// Twice the 15 s between two looks of most monitoring, which keeps its connection; answers have 20 kB.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two tries to accept where the system refuses.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -185,13 +202,13 @@ mod tests {
         Router::new().route("/", get(|| async { "here" }))
     }
 
-    async fn ask(stream: &mut TcpStream) -> String {
+    async fn request(stream: &mut TcpStream) -> String {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"here") {
-            assert_ne!(stream.read_buf(&mut answer).await.unwrap(), 0, "an answer");
+        let mut response = Vec::new();
+        while !response.ends_with(b"here") {
+            assert_ne!(stream.read_buf(&mut response).await.unwrap(), 0, "an answer");
         }
-        String::from_utf8(answer).unwrap()
+        String::from_utf8(response).unwrap()
     }
 
     /// Waits until the server has closed the connection.
@@ -202,14 +219,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_on_which_nothing_happens_is_closed() {
-        let bounds = Bounds { patience: SHORT, ..Bounds::default() };
+        let bounds = Bounds { idle_timeout: SHORT, ..Bounds::default() };
         let address = start(page(), bounds).await;
         closed(TcpStream::connect(address).await.unwrap()).await;
         let mut half = TcpStream::connect(address).await.unwrap();
         half.write_all(b"GET / HTTP/1.1\r\nho").await.unwrap();
         closed(half).await;
         let mut kept = TcpStream::connect(address).await.unwrap();
-        ask(&mut kept).await;
+        request(&mut kept).await;
         closed(kept).await;
     }
 
@@ -226,7 +243,7 @@ mod tests {
                 Ok::<_, Infallible>(part)
             }))
         };
-        let bounds = Bounds { patience: SHORT, ..Bounds::default() };
+        let bounds = Bounds { idle_timeout: SHORT, ..Bounds::default() };
         let address = start(Router::new().route("/", get(endless)), bounds).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
@@ -236,16 +253,16 @@ mod tests {
 
     #[tokio::test]
     async fn the_quietest_makes_room() {
-        let bounds = Bounds { connections: 3, by_address: 2, patience: LONG };
+        let bounds = Bounds { connections: 3, by_address: 2, idle_timeout: LONG };
         let address = start(page(), bounds).await;
         let mut first = TcpStream::connect(address).await.unwrap();
-        ask(&mut first).await;
+        request(&mut first).await;
         let second = TcpStream::connect(address).await.unwrap();
         // The first one is busier than the second, which never asked.
-        ask(&mut first).await;
+        request(&mut first).await;
         let mut third = TcpStream::connect(address).await.unwrap();
-        ask(&mut third).await;
+        request(&mut third).await;
         closed(second).await;
-        ask(&mut first).await;
+        request(&mut first).await;
     }
 }

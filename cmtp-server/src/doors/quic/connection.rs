@@ -19,23 +19,23 @@ use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::doors::quic::control::Control;
-use crate::doors::quic::fair_queue::Turns;
+use crate::doors::quic::fair_queue::FairQueue;
 use crate::doors::quic::request::{self, RequestStream};
-use crate::doors::quic::state::Conduct;
+use crate::doors::quic::state::ConnectionState;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 
 /// Serves a connection until it ends.
-pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns: Arc<Turns>) {
-    let conduct = Conduct::new(connection.clone(), &pipeline.limits, &pipeline.room, turns);
-    let Some(conduct) = conduct else {
+pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue: Arc<FairQueue>) {
+    let state = ConnectionState::new(connection.clone(), &pipeline.limits, &pipeline.budget, queue);
+    let Some(state) = state else {
         close(&connection, CloseCode::INTERNAL);
         return;
     };
     // The control stream stays open as long as the connection: a client that sees it end must close.
     let mut keys = pipeline.iam.keys.watch();
-    let shown = Arc::clone(&keys.borrow_and_update());
-    let mut control = match Control::open(&pipeline, &connection, &shown).await {
+    let initial_keys = Arc::clone(&keys.borrow_and_update());
+    let mut control = match Control::open(&pipeline, &connection, &initial_keys).await {
         Ok(control) => control,
         Err(error) => {
             tracing::debug!(%error, "connection ended before its control stream was written");
@@ -47,19 +47,19 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
     let unidirectional =
         tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes));
     // Boxed: most connections wait for it and for nothing else.
-    let mut checkpoint = Box::pin(checkpoint(&pipeline, &conduct, log_size));
-    let mut is_shown = false;
-    let mut streams = Streams::default();
+    let mut checkpoint = Box::pin(checkpoint(&pipeline, &state, log_size));
+    let mut is_checkpoint_sent = false;
+    let mut streams = StreamIds::default();
     let mut exchanges = FuturesUnordered::new();
     // A connection that is idle has no timer of its own.
     let mut is_busy = false;
-    let mut looks = tokio::time::interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
+    sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let first = tokio::select! {
             biased;
             () = pipeline.traffic.draining(), if !streams.are_ending() => {
-                looks.reset_immediately();
+                sweeps.reset_immediately();
                 // [QUI-24] Sent once, so no later one carries a larger id.
                 if !send_control(&mut control, Frame::Goaway(streams.end()), &mut exchanges).await {
                     break;
@@ -75,8 +75,8 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
                 }
                 continue;
             }
-            growth = &mut checkpoint, if !is_shown => {
-                is_shown = true;
+            growth = &mut checkpoint, if !is_checkpoint_sent => {
+                is_checkpoint_sent = true;
                 let Some(growth) = growth else { continue };
                 let growth = Frame::Checkpoint(Box::new(growth));
                 if !send_control(&mut control, growth, &mut exchanges).await {
@@ -85,14 +85,14 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
                 continue;
             }
             // Before more is taken: a busy client always has more.
-            _ = looks.tick(), if is_busy => {
-                is_busy = conduct.look_through(&pipeline.limits);
-                if let Some(code) = conduct.verdict(&pipeline.limits) {
+            _ = sweeps.tick(), if is_busy => {
+                is_busy = state.sweep(&pipeline.limits);
+                if let Some(code) = state.close_code(&pipeline.limits) {
                     close(&connection, code);
                 }
                 if streams.are_ending() {
                     // A node that drains waits for these.
-                    looks.reset_after(LOOK_DRAINING);
+                    sweeps.reset_after(SWEEP_INTERVAL_DRAINING);
                 }
                 continue;
             }
@@ -109,17 +109,15 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, turns
         for (send, recv) in iter::once(first).chain(more).take(left) {
             left -= 1;
             if streams.take(u64::from(VarInt::from(send.id()))) {
-                conduct.stream_began();
+                state.stream_opened();
                 let stream =
                     RequestStream { send, recv, exchange: pipeline.traffic.exchanges.token() };
                 // Its room comes first, so that it is made there and not moved.
-                let exchange = Box::write(
-                    Box::new_uninit(),
-                    exchange(&pipeline, &conduct, &connection, stream),
-                );
+                let exchange =
+                    Box::write(Box::new_uninit(), exchange(&pipeline, &state, &connection, stream));
                 exchanges.push(AssertUnwindSafe(Box::into_pin(exchange)).catch_unwind());
             } else {
-                refuse_stream(send, recv);
+                reject_stream(send, recv);
             }
         }
         if left == 0 {
@@ -164,29 +162,29 @@ async fn advance(exchanges: &mut FuturesUnordered<impl Future>) -> Infallible {
 /// Serves one request stream, and closes the connection where that was one too many of its kind.
 async fn exchange(
     pipeline: &Pipeline,
-    conduct: &Conduct,
+    state: &ConnectionState,
     connection: &Connection,
     stream: RequestStream,
 ) {
-    request::serve(pipeline, conduct, stream).await;
-    if let Some(code) = conduct.verdict(&pipeline.limits) {
+    request::serve(pipeline, state, stream).await;
+    if let Some(code) = state.close_code(&pipeline.limits) {
         close(connection, code);
     }
 }
 
 /// Which request streams of a connection are processed.
 #[derive(Default)]
-struct Streams {
+struct StreamIds {
     /// The id behind the last that was.
     next: u64,
     /// The first that is not, once the node stops.
-    first_refused: Option<u64>,
+    first_rejected: Option<u64>,
 }
 
-impl Streams {
+impl StreamIds {
     /// Whether the stream with this id is processed.
     fn take(&mut self, id: u64) -> bool {
-        if self.first_refused.is_some_and(|first| id >= first) {
+        if self.first_rejected.is_some_and(|first| id >= first) {
             return false;
         }
         // Request streams are opened by the client, both ways: their ids are four apart.
@@ -196,11 +194,11 @@ impl Streams {
 
     /// [QUI-22] Ends with the streams that came, and gives the id of the first that the node will not process.
     fn end(&mut self) -> u64 {
-        *self.first_refused.insert(self.next)
+        *self.first_rejected.insert(self.next)
     }
 
     const fn are_ending(&self) -> bool {
-        self.first_refused.is_some()
+        self.first_rejected.is_some()
     }
 }
 
@@ -208,11 +206,11 @@ impl Streams {
 /// the client says nothing.
 async fn checkpoint(
     pipeline: &Pipeline,
-    conduct: &Conduct,
+    state: &ConnectionState,
     log_size: oneshot::Receiver<u64>,
 ) -> Option<Growth> {
     let known = log_size.await.ok()?;
-    conduct.accepted().await;
+    state.accepted().await;
     let log = Arc::clone(&pipeline.log);
     let tree = log.beyond(0).await?;
     log.heard_of(known);
@@ -222,7 +220,7 @@ async fn checkpoint(
 }
 
 /// [QUI-22] Requests on streams from GOAWAY's id on were not processed and may be sent again freely.
-fn refuse_stream(mut send: SendStream, mut recv: RecvStream) {
+fn reject_stream(mut send: SendStream, mut recv: RecvStream) {
     let code = VarInt::from(code(CloseCode::NOT_PROCESSED));
     // What is closed already needs no closing.
     let _closed = send.reset(code);
@@ -270,12 +268,12 @@ async fn read_control(
     log_size: oneshot::Sender<u64>,
 ) -> Result<(), CloseCode> {
     let mut reader = FrameReader::default();
-    let (mut begun, mut log_size) = (false, Some(log_size));
+    let (mut has_settings, mut log_size) = (false, Some(log_size));
     loop {
         let frame = reader.next_frame().map_err(|error| error.kind.close_code())?;
-        match (frame, begun) {
+        match (frame, has_settings) {
             (Some(Frame::Settings(settings)), false) => {
-                begun = true;
+                has_settings = true;
                 let known = settings.into_iter().find(|(id, _)| *id == SettingId::LOG_SIZE);
                 if let (Some((_, known)), Some(log_size)) = (known, log_size.take()) {
                     // Nobody waits where the connection is over.
@@ -301,8 +299,8 @@ async fn read_control(
 }
 
 fn close(connection: &Connection, reason: CloseCode) {
-    let words = reason.name().unwrap_or_default();
-    connection.close(VarInt::from(code(reason)), words.as_bytes());
+    let phrase = reason.name().unwrap_or_default();
+    connection.close(VarInt::from(code(reason)), phrase.as_bytes());
 }
 
 /// Requests that a connection begins in one turn of its task: as many as share a signature.
@@ -311,8 +309,8 @@ const TURN: usize = 32;
 const SHARED_TURN: usize = 8;
 const CONTROL_READ_MAX: usize = 4096;
 /// How often a connection that is in use is looked through for answers that its client does not take.
-const LOOK: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The same while the node waits for them.
-const LOOK_DRAINING: Duration = Duration::from_millis(5);
+const SWEEP_INTERVAL_DRAINING: Duration = Duration::from_millis(5);
 /// RFC 9000 section 2.1: the two low bits of a stream's id are its kind, and these are 0.
 const REQUEST_ID_STEP: u64 = 4;

@@ -8,21 +8,21 @@ use crate::limits::Limits;
 
 /// By when more of a request must be there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
-    deadline: Instant,
+pub(crate) struct ReadDeadline {
+    timeout: Instant,
     /// When the body falls below its least rate, unless more of it comes.
     rate: Option<Instant>,
 }
 
-impl Pace {
+impl ReadDeadline {
     /// For a request stream that was opened at `now`.
     pub(crate) fn new(now: Instant, limits: &Limits) -> Self {
-        Self { deadline: now + limits.header_timeout, rate: None }
+        Self { timeout: now + limits.header_timeout, rate: None }
     }
 
     /// The origin's LAYER frame is whole.
-    pub(crate) fn head_ended(&mut self, now: Instant, limits: &Limits) {
-        self.deadline = now + limits.body_timeout;
+    pub(crate) fn head_received(&mut self, now: Instant, limits: &Limits) {
+        self.timeout = now + limits.body_timeout;
         if limits.body_rate_min > 0 {
             self.rate = Some(now + limits.body_rate_grace);
         }
@@ -44,10 +44,10 @@ impl Pace {
     }
 
     /// When the stream is too slow. [LIM-3] Slower than `header-timeout`, `body-timeout` or `body-rate-min`.
-    pub(crate) fn ends(&self, body_is_open: bool) -> Instant {
+    pub(crate) fn expires_at(&self, body_is_open: bool) -> Instant {
         match self.rate {
-            Some(rate) if body_is_open => self.deadline.min(rate),
-            _ => self.deadline,
+            Some(rate) if body_is_open => self.timeout.min(rate),
+            _ => self.timeout,
         }
     }
 }
@@ -61,17 +61,17 @@ mod tests {
         let limits = Limits { body_rate_min: 1000, ..Limits::default() };
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let mut pace = Pace::new(start, &limits);
-        assert_eq!(pace.ends(false), after(10));
-        pace.head_ended(after(1), &limits);
-        assert_eq!(pace.ends(true), after(6));
-        pace.received(3000, &limits);
-        assert_eq!(pace.ends(true), after(9));
-        pace.paused(Duration::from_secs(2));
-        assert_eq!(pace.ends(true), after(11));
+        let mut deadline = ReadDeadline::new(start, &limits);
+        assert_eq!(deadline.expires_at(false), after(10));
+        deadline.head_received(after(1), &limits);
+        assert_eq!(deadline.expires_at(true), after(6));
+        deadline.received(3000, &limits);
+        assert_eq!(deadline.expires_at(true), after(9));
+        deadline.paused(Duration::from_secs(2));
+        assert_eq!(deadline.expires_at(true), after(11));
         // Without a body that is open only the end of the stream is waited for.
-        assert_eq!(pace.ends(false), after(61));
-        pace.received(1_000_000, &limits);
-        assert_eq!(pace.ends(true), after(61));
+        assert_eq!(deadline.expires_at(false), after(61));
+        deadline.received(1_000_000, &limits);
+        assert_eq!(deadline.expires_at(true), after(61));
     }
 }

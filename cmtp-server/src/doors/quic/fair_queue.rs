@@ -11,13 +11,13 @@ use crate::share::pool::Account;
 
 /// The order in which requests go on once their heads are there: those of one listener, whose runtime they share.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<Queues>);
+pub(crate) struct FairQueue(Mutex<Queues>);
 
 /// Of addresses that had a turn in this round or have to wait for a later one; empty between rounds.
-type Queues = BTreeMap<IpAddr, Queue>;
+type Queues = BTreeMap<IpAddr, AddressQueue>;
 
 #[derive(Debug, Default)]
-struct Queue {
+struct AddressQueue {
     /// What its last requests cost, less what the rounds since then gave it.
     debt: usize,
     waiting: VecDeque<Waiter>,
@@ -29,15 +29,15 @@ struct Waiter {
     turn: oneshot::Sender<()>,
 }
 
-impl Turns {
+impl FairQueue {
     /// [LIM-14] Waits until it is the turn of a request whose head has so many bytes.
     pub(crate) async fn take(self: &Arc<Self>, account: &Account, bytes: usize) {
         if account.is_alone() {
             return;
         }
-        if let Some(comes) = self.go_or_queue(account.address(), bytes.max(USUAL)) {
+        if let Some(receiver) = self.go_or_queue(account.address(), bytes.max(QUANTUM)) {
             // The sender is kept until it has sent.
-            let _came = comes.await;
+            let _came = receiver.await;
         }
     }
 
@@ -49,28 +49,28 @@ impl Turns {
     ) -> Option<oneshot::Receiver<()>> {
         let mut queues = self.queues();
         if queues.is_empty() {
-            tokio::spawn(Arc::clone(self).go_round());
+            tokio::spawn(Arc::clone(self).run_rounds());
         }
         match queues.get_mut(&address) {
             None => {
-                queues.insert(address, Queue { debt: cost, waiting: VecDeque::new() });
+                queues.insert(address, AddressQueue { debt: cost, waiting: VecDeque::new() });
                 None
             }
             Some(queue) => {
-                let (turn, comes) = oneshot::channel();
+                let (turn, receiver) = oneshot::channel();
                 queue.waiting.push_back(Waiter { cost, turn });
-                Some(comes)
+                Some(receiver)
             }
         }
     }
 
     /// Gives each address its turn, and lets the runtime do what is ready between two rounds, until nobody waits.
-    async fn go_round(self: Arc<Self>) {
+    async fn run_rounds(self: Arc<Self>) {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         loop {
             yield_now().await;
             let mut queues = self.queues();
-            queues.retain(|_, queue| queue.take_turn(workers * USUAL));
+            queues.retain(|_, queue| queue.take_turn(workers * QUANTUM));
             if queues.is_empty() {
                 return;
             }
@@ -83,7 +83,7 @@ impl Turns {
     }
 }
 
-impl Queue {
+impl AddressQueue {
     /// Lets requests go on that cost so much, and says whether the address has to be remembered.
     fn take_turn(&mut self, share: usize) -> bool {
         let mut left = share.saturating_sub(self.debt);
@@ -103,7 +103,7 @@ impl Queue {
 
 /// What a request costs at least, and what an address has for each thread in a round: most heads are smaller, and those
 /// that are larger cost as much as they are long.
-const USUAL: usize = 4 * 1024;
+const QUANTUM: usize = 4 * 1024;
 
 #[cfg(test)]
 mod tests {
@@ -111,23 +111,23 @@ mod tests {
 
     use super::*;
     use crate::limits::Limits;
-    use crate::pipeline::budget::Room;
+    use crate::pipeline::budget::Budget;
 
     fn accounts() -> [Arc<Account>; 2] {
-        let room = Room::new(&Limits::default());
-        [1, 2].map(|last| room.account([192, 0, 2, last].into()))
+        let budget = Budget::new(&Limits::default());
+        [1, 2].map(|last| budget.account([192, 0, 2, last].into()))
     }
 
     /// In which order requests go on, each by its address and the length of its head.
     async fn order(requests: &[(u8, usize)]) -> Vec<u8> {
-        let (turns, accounts) = (Arc::new(Turns::default()), accounts());
-        let gone = Mutex::new(Vec::new());
-        join_all(requests.iter().map(async |&(who, bytes)| {
-            turns.take(&accounts[usize::from(who)], bytes).await;
-            gone.lock().unwrap_or_else(PoisonError::into_inner).push(who);
+        let (fair, accounts) = (Arc::new(FairQueue::default()), accounts());
+        let served = Mutex::new(Vec::new());
+        join_all(requests.iter().map(async |&(sender, bytes)| {
+            fair.take(&accounts[usize::from(sender)], bytes).await;
+            served.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
         }))
         .await;
-        gone.into_inner().unwrap_or_else(PoisonError::into_inner)
+        served.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[tokio::test]
@@ -136,31 +136,31 @@ mod tests {
         let requests = [vec![(0, 100); 50], vec![(1, 100); 5]].concat();
         let order = order(&requests).await;
         assert_eq!(order.len(), 55);
-        let last = order.iter().rposition(|&who| who == 1);
+        let last = order.iter().rposition(|&sender| sender == 1);
         assert!(last.is_some_and(|last| last < 12), "{order:?}");
     }
 
     #[tokio::test]
     async fn a_long_head_counts_as_several() {
         // [LIM-14]
-        let requests = [vec![(0, 16 * USUAL); 5], vec![(1, 100); 30]].concat();
+        let requests = [vec![(0, 16 * QUANTUM); 5], vec![(1, 100); 30]].concat();
         let order = order(&requests).await;
-        let third = order.iter().enumerate().filter(|(_, who)| **who == 0).nth(2);
+        let third = order.iter().enumerate().filter(|(_, sender)| **sender == 0).nth(2);
         assert!(third.is_some_and(|(at, _)| at >= 30), "{order:?}");
     }
 
     #[tokio::test]
     async fn who_gives_up_waiting_takes_no_turn() {
-        let (turns, [alice, bob]) = (Arc::new(Turns::default()), accounts());
-        let mut given_up: Vec<_> = (0..9).map(|_| Box::pin(turns.take(&alice, 1))).collect();
+        let (fair, [alice, bob]) = (Arc::new(FairQueue::default()), accounts());
+        let mut given_up: Vec<_> = (0..9).map(|_| Box::pin(fair.take(&alice, 1))).collect();
         for waits in &mut given_up {
             let _first_goes_on = futures::poll!(waits);
         }
         drop(given_up);
-        turns.take(&alice, 1).await;
-        turns.take(&bob, 1).await;
+        fair.take(&alice, 1).await;
+        fair.take(&bob, 1).await;
         // Nobody waits, and so nothing runs.
-        while !turns.queues().is_empty() {
+        while !fair.queues().is_empty() {
             yield_now().await;
         }
     }

@@ -11,9 +11,9 @@ use quinn::{Connecting, Incoming, ServerConfig};
 
 use crate::clock;
 use crate::limits::Limits;
-use crate::pipeline::unauthenticated::Strangers;
+use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
-use crate::share::networks::share_of;
+use crate::share::networks::address_key;
 
 /// Counts a node's connections and handshakes.
 #[derive(Debug)]
@@ -29,12 +29,12 @@ struct Counts {
     unvalidated: u64,
     by_address: HashMap<IpAddr, u64>,
     /// When it was last said that somebody was sent away, microseconds since 1970.
-    said: u64,
+    warned_at: u64,
 }
 
 /// A connection's place; given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     gate: Arc<Gate>,
     address: IpAddr,
     handshake: Option<Handshake>,
@@ -49,11 +49,11 @@ struct Handshake {
 
 /// What becomes of a connection that wants to begin.
 #[derive(Debug)]
-enum Judgement {
-    Enter(Place),
+enum GateDecision {
+    Accept(ConnectionSlot),
     Retry,
     /// For this limit.
-    Refuse(&'static str),
+    Reject(&'static str),
 }
 
 impl Gate {
@@ -62,52 +62,52 @@ impl Gate {
     }
 
     /// Lets a connection begin, or sends it away.
-    pub(crate) fn let_in(
+    pub(crate) fn admit(
         self: &Arc<Self>,
         incoming: Incoming,
         crowded: &Arc<ServerConfig>,
-        strangers: &Strangers,
-    ) -> Option<(Place, Connecting)> {
+        unauthenticated: &Unauthenticated,
+    ) -> Option<(ConnectionSlot, Connecting)> {
         let address = incoming.remote_address().ip();
         // [QUI-29] And MUST refuse new connections from there until `bad-tokens-max` may be verified again.
         let bad_max = self.limits.bad_tokens_max;
-        if !strangers.addresses.allows_bad_tokens(address, bad_max, clock::now()) {
+        if !unauthenticated.addresses.allows_bad_tokens(address, bad_max, clock::now()) {
             incoming.refuse();
-            strangers.refusals.count(Reason::BadAddress);
+            unauthenticated.refusals.count(Reason::BadAddress);
             return None;
         }
-        let reason = match self.judge(address, incoming.remote_address_validated()) {
-            Judgement::Enter(place) => {
-                let accepted = if place.is_crowded {
+        let reason = match self.evaluate(address, incoming.remote_address_validated()) {
+            GateDecision::Accept(slot) => {
+                let accepted = if slot.is_crowded {
                     incoming.accept_with(Arc::clone(crowded))
                 } else {
                     incoming.accept()
                 };
                 match accepted {
-                    Ok(connecting) => return Some((place, connecting)),
+                    Ok(connecting) => return Some((slot, connecting)),
                     Err(error) => {
                         tracing::debug!(%error, "not a handshake");
                         Reason::Handshake
                     }
                 }
             }
-            Judgement::Retry => {
+            GateDecision::Retry => {
                 // It fails for a validated address only, and then drops the attempt, which refuses it.
                 let _validated = incoming.retry();
                 Reason::AddressNotValidated
             }
-            Judgement::Refuse(limit) => {
+            GateDecision::Reject(limit) => {
                 incoming.refuse();
-                self.say(address, limit, clock::now());
+                self.warn(address, limit, clock::now());
                 Reason::NoPlace
             }
         };
-        strangers.refusals.count(reason);
+        unauthenticated.refusals.count(reason);
         None
     }
 
-    fn judge(self: &Arc<Self>, address: IpAddr, is_validated: bool) -> Judgement {
-        let address = share_of(address);
+    fn evaluate(self: &Arc<Self>, address: IpAddr, is_validated: bool) -> GateDecision {
+        let address = address_key(address);
         let mut counts = self.counts();
         let from_address = counts.by_address.get(&address).copied().unwrap_or_default();
         // [LIM-6] Not more connections, in all and from one address, nor handshakes, than their limits.
@@ -116,12 +116,12 @@ impl Gate {
             ("handshakes-max", counts.handshakes, self.limits.handshakes_max),
             (PER_ADDRESS, from_address, self.limits.connections_per_address_max),
         ];
-        if let Some((limit, ..)) = counted.into_iter().find(|(_, count, most)| count >= most) {
-            return Judgement::Refuse(limit);
+        if let Some((limit, ..)) = counted.into_iter().find(|(_, count, max)| count >= max) {
+            return GateDecision::Reject(limit);
         }
         // [LIM-7] With `handshakes-retry` unvalidated ones in progress, further ones are answered with Retry.
         if !is_validated && counts.unvalidated >= self.limits.handshakes_retry {
-            return Judgement::Retry;
+            return GateDecision::Retry;
         }
         counts.connections += 1;
         counts.handshakes += 1;
@@ -131,17 +131,22 @@ impl Gate {
         let handshake = Some(Handshake { is_validated });
         // [LIM-13]
         let is_crowded = from_address * self.limits.stranger_streams >= self.limits.request_streams;
-        Judgement::Enter(Place { gate: Arc::clone(self), address, handshake, is_crowded })
+        GateDecision::Accept(ConnectionSlot {
+            gate: Arc::clone(self),
+            address,
+            handshake,
+            is_crowded,
+        })
     }
 
     /// Says which limit sends callers away; once a minute, however many come.
-    fn say(&self, address: IpAddr, limit: &'static str, now: u64) {
+    fn warn(&self, address: IpAddr, limit: &'static str, now: u64) {
         let mut counts = self.counts();
         // A clock that was set back says it at once.
-        if now.abs_diff(counts.said) < SAY_AGAIN {
+        if now.abs_diff(counts.warned_at) < WARN_INTERVAL {
             return;
         }
-        counts.said = now;
+        counts.warned_at = now;
         drop(counts);
         tracing::warn!(%address, "connections are refused: limits.{limit} is reached");
     }
@@ -152,7 +157,7 @@ impl Gate {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// To be called when the handshake is over.
     pub(crate) fn end_handshake(&mut self) {
         if let Some(Handshake { is_validated }) = self.handshake.take() {
@@ -163,7 +168,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.end_handshake();
         let mut counts = self.gate.counts();
@@ -179,7 +184,7 @@ impl Drop for Place {
 
 const PER_ADDRESS: &str = "connections-per-address-max";
 /// Microseconds.
-const SAY_AGAIN: u64 = 60_000_000;
+const WARN_INTERVAL: u64 = 60_000_000;
 
 #[cfg(test)]
 #[expect(clippy::panic, reason = "a test fails by panicking")]
@@ -192,9 +197,9 @@ mod tests {
         Arc::new(Gate::new(limits))
     }
 
-    fn enter(gate: &Arc<Gate>, address: &str, is_validated: bool) -> Place {
-        match gate.judge(ip(address), is_validated) {
-            Judgement::Enter(place) => place,
+    fn enter(gate: &Arc<Gate>, address: &str, is_validated: bool) -> ConnectionSlot {
+        match gate.evaluate(ip(address), is_validated) {
+            GateDecision::Accept(slot) => slot,
             other => panic!("{other:?}"),
         }
     }
@@ -211,20 +216,23 @@ mod tests {
         // [LIM-6] Of IPv6 the first 64 bits count; an IPv4 address is the same in both notations.
         let first = enter(&gate, "2001:db8::1", true);
         let _second = enter(&gate, "2001:db8::ffff:1", true);
-        assert!(matches!(gate.judge(ip("2001:db8::2"), true), Judgement::Refuse(PER_ADDRESS)));
+        assert!(matches!(
+            gate.evaluate(ip("2001:db8::2"), true),
+            GateDecision::Reject(PER_ADDRESS)
+        ));
         let _third = enter(&gate, "::ffff:192.0.2.1", true);
-        assert!(matches!(gate.judge(ip("192.0.2.2"), true), Judgement::Refuse(_)));
+        assert!(matches!(gate.evaluate(ip("192.0.2.2"), true), GateDecision::Reject(_)));
         drop(first);
         let _fourth = enter(&gate, "192.0.2.1", true);
-        assert!(matches!(gate.judge(ip("192.0.2.1"), true), Judgement::Refuse(_)));
+        assert!(matches!(gate.evaluate(ip("192.0.2.1"), true), GateDecision::Reject(_)));
     }
 
     #[test]
     fn many_connections_of_an_address_begin_with_little() {
         // [LIM-13]
         let gate = gate(Limits { request_streams: 32, stranger_streams: 16, ..Limits::default() });
-        let places: Vec<_> = (0..4).map(|_| enter(&gate, "192.0.2.1", true)).collect();
-        let crowded: Vec<_> = places.iter().map(|place| place.is_crowded).collect();
+        let slots: Vec<_> = (0..4).map(|_| enter(&gate, "192.0.2.1", true)).collect();
+        let crowded: Vec<_> = slots.iter().map(|slot| slot.is_crowded).collect();
         assert_eq!(crowded, [false, false, true, true]);
         assert!(!enter(&gate, "192.0.2.2", true).is_crowded);
     }
@@ -235,10 +243,10 @@ mod tests {
         let gate = gate(limits);
         let mut first = enter(&gate, "192.0.2.1", false);
         // [LIM-7]
-        assert!(matches!(gate.judge(ip("192.0.2.2"), false), Judgement::Retry));
+        assert!(matches!(gate.evaluate(ip("192.0.2.2"), false), GateDecision::Retry));
         let _second = enter(&gate, "192.0.2.2", true);
         // [LIM-6]
-        assert!(matches!(gate.judge(ip("192.0.2.3"), true), Judgement::Refuse(_)));
+        assert!(matches!(gate.evaluate(ip("192.0.2.3"), true), GateDecision::Reject(_)));
         first.end_handshake();
         let _third = enter(&gate, "192.0.2.3", false);
         drop(first);

@@ -1,16 +1,16 @@
 //! A request as it comes in, up to its end or an early refusal. `cmtp-spec/spec/09-quic.md`.
 
-use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Layer, Link, Part, Source};
+use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Link, Part, Source};
 use cmtp_spec::{FrameType, Status};
 use quinn::RecvStream;
 use tokio::time::Instant;
 
 use crate::clock::in_time;
-use crate::doors::quic::deadline::Pace;
-use crate::doors::quic::state::Conduct;
+use crate::doors::quic::deadline::ReadDeadline;
+use crate::doors::quic::state::ConnectionState;
 use crate::limits::Limits;
 use crate::pipeline::admit::RequestHead;
-use crate::pipeline::budget::{Hold, Share};
+use crate::pipeline::budget::{MemoryPermit, RequestBudget};
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
 use crate::share::pool::Portion;
@@ -19,8 +19,8 @@ use crate::share::pool::Portion;
 pub(crate) struct Incoming<'a, 'n> {
     recv: &'a mut RecvStream,
     limits: &'n Limits,
-    conduct: &'a Conduct,
-    head_memory: Hold<'a>,
+    state: &'a ConnectionState,
+    head_memory: MemoryPermit<'a>,
     body_memory: &'a mut Portion<'n>,
     reader: FrameReader,
     assembler: Assembler,
@@ -28,7 +28,7 @@ pub(crate) struct Incoming<'a, 'n> {
     origin: Option<Box<Link>>,
     body_max: u64,
     body_length: u64,
-    pace: Pace,
+    deadline: ReadDeadline,
     has_waited: bool,
 }
 
@@ -38,14 +38,14 @@ impl<'a, 'n> Incoming<'a, 'n> {
         recv: &'a mut RecvStream,
         limits: &'n Limits,
         body_max: u64,
-        conduct: &'a Conduct,
-        share: &'a mut Share<'n>,
+        state: &'a ConnectionState,
+        share: &'a mut RequestBudget<'n>,
     ) -> Self {
         Self {
             recv,
             limits,
-            conduct,
-            head_memory: conduct.heads.hold(),
+            state,
+            head_memory: state.heads.hold(),
             body_memory: &mut share.body,
             reader: FrameReader::default(),
             assembler: Assembler::new(Source::Request, body_max),
@@ -53,7 +53,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             origin: None,
             body_max,
             body_length: 0,
-            pace: Pace::new(Instant::now(), limits),
+            deadline: ReadDeadline::new(Instant::now(), limits),
             has_waited: false,
         }
     }
@@ -68,8 +68,8 @@ impl<'a, 'n> Incoming<'a, 'n> {
         }
         let length = self.head_memory.bytes();
         self.head_memory.clear();
-        self.conduct.take_turn(length).await;
-        self.pace.head_ended(Instant::now(), self.limits);
+        self.state.take_turn(length).await;
+        self.deadline.head_received(Instant::now(), self.limits);
         self.has_waited = false;
         Ok(())
     }
@@ -94,13 +94,13 @@ impl<'a, 'n> Incoming<'a, 'n> {
     /// Reads the rest of the request, unless it is refused and its body is still to come: the origin, and a refusal that came up.
     pub(crate) async fn read_rest(
         &mut self,
-        is_refused: bool,
+        is_rejected: bool,
     ) -> Result<(Box<Link>, Option<Refusal>), Fault> {
         loop {
             if let Some(open) = self.assembler.open_layer() {
                 let too_large = self.body_length > self.body_max;
                 // [QUI-17] A node MAY refuse an origin with a body before END came.
-                if is_refused || too_large {
+                if is_rejected || too_large {
                     let mut origin = open.clone();
                     origin.close_unread();
                     // [LIM-2] A body above the node's limit MAY be refused with status 413 instead.
@@ -141,14 +141,14 @@ impl<'a, 'n> Incoming<'a, 'n> {
 
     /// Waits for more bytes; `false` at the end of the stream.
     async fn read(&mut self) -> Result<bool, Fault> {
-        self.make_room().await?;
+        self.reserve_memory().await?;
         let ends = || {
             self.has_waited = true;
-            self.pace.ends(self.assembler.open_layer().is_some())
+            self.deadline.expires_at(self.assembler.open_layer().is_some())
         };
         match in_time(ends, self.recv.read_chunk(READ_MAX, true)).await {
             Ok(Ok(Some(chunk))) => {
-                self.pace.received(chunk.bytes.len(), self.limits);
+                self.deadline.received(chunk.bytes.len(), self.limits);
                 self.reader.push_bytes(chunk.bytes);
                 Ok(true)
             }
@@ -163,17 +163,17 @@ impl<'a, 'n> Incoming<'a, 'n> {
 
     /// [LIM-10] Waits until there is room for what is kept, and for the frame that is not whole yet; meanwhile the
     /// stream is not read on, and QUIC's flow control holds its sender.
-    async fn make_room(&mut self) -> Result<(), Fault> {
+    async fn reserve_memory(&mut self) -> Result<(), Fault> {
         let frame = self.reader.next_length().unwrap_or_default();
         if frame == 0 && self.body_length == 0 {
             return Ok(());
         }
-        let mut begun = None;
+        let mut wait_start = None;
         let ends = || {
-            begun = Some(Instant::now());
-            self.pace.ends(false)
+            wait_start = Some(Instant::now());
+            self.deadline.expires_at(false)
         };
-        let room = if self.origin.is_some() || self.assembler.open_layer().is_some() {
+        let reserved = if self.origin.is_some() || self.assembler.open_layer().is_some() {
             let body = usize::try_from(self.body_length).unwrap_or(usize::MAX);
             // A body that is there waits for nobody to have its END read.
             let more = if self.reader.next_type() == Some(FrameType::END) { 0 } else { frame };
@@ -182,11 +182,11 @@ impl<'a, 'n> Incoming<'a, 'n> {
             // By the whole frame, so that no two heads wait for each other with a half of their own in hand.
             in_time(ends, self.head_memory.reserve(frame)).await
         };
-        if let Some(begun) = begun {
+        if let Some(wait_start) = wait_start {
             self.has_waited = true;
-            self.pace.paused(begun.elapsed());
+            self.deadline.paused(wait_start.elapsed());
         }
-        room.map_err(|_elapsed| Fault::Timeout)
+        reserved.map_err(|_elapsed| Fault::Timeout)
     }
 }
 

@@ -22,7 +22,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::time::timeout;
 
 use crate::doors::quic::connection;
-use crate::doors::quic::fair_queue::Turns;
+use crate::doors::quic::fair_queue::FairQueue;
 use crate::doors::quic::gate::Gate;
 use crate::doors::quic::state::window;
 use crate::limits::Limits;
@@ -36,8 +36,8 @@ pub struct Listener {
     endpoint: Endpoint,
     node: Arc<Node>,
     gate: Arc<Gate>,
-    returning: Returning,
-    turns: Arc<Turns>,
+    resumption: Resumption,
+    queue: Arc<FairQueue>,
     /// What it began with for connections of an address that has many.
     crowded: Arc<ServerConfig>,
     /// The key of the certificate that it began with.
@@ -51,7 +51,7 @@ pub struct Bound {
     socket: UdpSocket,
     node: Arc<Node>,
     gate: Arc<Gate>,
-    returning: Returning,
+    resumption: Resumption,
 }
 
 impl Bound {
@@ -66,14 +66,14 @@ impl Bound {
         count: usize,
     ) -> Result<Vec<Self>, ListenError> {
         let gate = Arc::new(Gate::new(node.pipeline().limits.clone()));
-        let returning = Returning::new()?;
+        let resumption = Resumption::new()?;
         let sockets = sockets(listen, count);
         let sockets = sockets.map_err(|source| ListenError::Bind { listen, source })?;
         let bound = |socket| Self {
             socket,
             node: Arc::clone(node),
             gate: Arc::clone(&gate),
-            returning: returning.clone(),
+            resumption: resumption.clone(),
         };
         Ok(sockets.into_iter().map(bound).collect())
     }
@@ -83,15 +83,15 @@ impl Bound {
     /// # Errors
     /// [`ListenError`] says what is wrong with the key.
     pub fn listen(self) -> Result<Listener, ListenError> {
-        let Self { socket, node, gate, returning } = self;
+        let Self { socket, node, gate, resumption } = self;
         let (keys, limits) = (node.pipeline().iam.keys.get(), &node.pipeline().limits);
-        let config = server_config(&keys, limits, &returning)?;
+        let config = server_config(&keys, limits, &resumption)?;
         let listen = socket.local_addr().map_err(ListenError::Socket)?;
         let crowded = crowded(&config, limits);
         let endpoint = endpoint(endpoint_config(&keys), config, socket);
         let endpoint = endpoint.map_err(|source| ListenError::Bind { listen, source })?;
-        let (turns, certified) = (Arc::default(), keys.tls_key());
-        Ok(Listener { endpoint, node, gate, returning, turns, crowded, certified })
+        let (queue, certified) = (Arc::default(), keys.tls_key());
+        Ok(Listener { endpoint, node, gate, resumption, queue, crowded, certified })
     }
 }
 
@@ -139,20 +139,20 @@ impl Listener {
                 incoming.refuse();
                 continue;
             }
-            let entered = self.gate.let_in(incoming, &crowded, &pipeline.strangers);
-            let Some((mut place, connecting)) = entered else { continue };
-            let (pipeline, turns) = (Arc::clone(pipeline), Arc::clone(&self.turns));
+            let entered = self.gate.admit(incoming, &crowded, &pipeline.unauthenticated);
+            let Some((mut slot, connecting)) = entered else { continue };
+            let (pipeline, queue) = (Arc::clone(pipeline), Arc::clone(&self.queue));
             tokio::spawn(async move {
                 match timeout(pipeline.limits.header_timeout, connecting).await {
                     Ok(Ok(connection)) => {
-                        place.end_handshake();
-                        connection::serve(pipeline, connection, turns).await;
+                        slot.end_handshake();
+                        connection::serve(pipeline, connection, queue).await;
                     }
                     Ok(Err(error)) => {
                         tracing::debug!(%error, "handshake failed");
-                        pipeline.strangers.refusals.count(failed(&error));
+                        pipeline.unauthenticated.refusals.count(failure_reason(&error));
                     }
-                    Err(_elapsed) => pipeline.strangers.refusals.count(Reason::Handshake),
+                    Err(_elapsed) => pipeline.unauthenticated.refusals.count(Reason::Handshake),
                 }
             });
         }
@@ -162,8 +162,8 @@ impl Listener {
     fn renew(&self, keys: &NodeKeys) -> Option<Arc<ServerConfig>> {
         // A session that is resumed shows the certificate that it began with, which is not the node's any more.
         let limits = &self.node.pipeline().limits;
-        let returning = self.returning.anew();
-        let config = returning.and_then(|returning| server_config(keys, limits, &returning));
+        let resumption = self.resumption.with_new_ticket_key();
+        let config = resumption.and_then(|resumption| server_config(keys, limits, &resumption));
         let error =
             |error: &_| tracing::error!(%error, "new connections are shown the old certificate");
         let config = config.inspect_err(error).ok()?;
@@ -174,8 +174,8 @@ impl Listener {
 
     /// Takes no more connections and requests, and waits until those that came are answered, `patience` at most; the
     /// number that were not is given back.
-    pub async fn drain(&self, patience: Duration) -> usize {
-        self.node.pipeline().traffic.drain(patience).await
+    pub async fn drain(&self, timeout: Duration) -> usize {
+        self.node.pipeline().traffic.drain(timeout).await
     }
 
     /// Ends all connections and waits until the peers were told.
@@ -252,7 +252,7 @@ fn endpoint(
 }
 
 /// How a handshake that failed is counted.
-fn failed(error: &ConnectionError) -> Reason {
+fn failure_reason(error: &ConnectionError) -> Reason {
     match error {
         ConnectionError::TransportError(error)
             if error.code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
@@ -266,7 +266,7 @@ fn failed(error: &ConnectionError) -> Reason {
 fn server_config(
     keys: &NodeKeys,
     limits: &Limits,
-    returning: &Returning,
+    resumption: &Resumption,
 ) -> Result<ServerConfig, ListenError> {
     let pkcs8 = PrivatePkcs8KeyDer::from(keys.tls_pkcs8()?);
     // [QUI-3] The certificate holds one of the node's TLS keys as an Ed25519 key; clients know it by the key.
@@ -281,10 +281,10 @@ fn server_config(
     tls.alpn_protocols = vec![binding::ALPN.as_bytes().to_vec()];
     // [QUI-2] 0-RTT data MUST NOT be accepted.
     tls.max_early_data_size = 0;
-    tls.ticketer = Arc::clone(&returning.ticketer);
+    tls.ticketer = Arc::clone(&resumption.ticketer);
     let crypto = Arc::new(QuicServerConfig::try_from(tls)?);
-    let mut config = ServerConfig::new(crypto, returning.token_key.clone());
-    config.validation_token_config(returning.address_tokens());
+    let mut config = ServerConfig::new(crypto, resumption.token_key.clone());
+    config.validation_token_config(resumption.address_tokens());
     config.transport_config(Arc::new(transport(limits)));
     // Attempts wait here only until the listener's loop takes them, which never waits for a peer.
     config.max_incoming(usize::try_from(limits.handshakes_max).unwrap_or(usize::MAX));
@@ -306,14 +306,14 @@ fn crowded(config: &ServerConfig, limits: &Limits) -> Arc<ServerConfig> {
 /// [IDY-10] A ticket and an address token hold nothing of a caller: keys of a TLS session, an IP address, a time. Neither is a
 /// sign of who calls.
 #[derive(Clone)]
-struct Returning {
+struct Resumption {
     /// Sessions stand in the tickets that clients keep, so that they take no memory here.
     ticketer: Arc<dyn ProducesTickets>,
     token_key: Arc<hkdf::Prk>,
     used: Arc<BloomTokenLog>,
 }
 
-impl Returning {
+impl Resumption {
     fn new() -> Result<Self, ListenError> {
         let mut secret = [0; 32];
         rand::fill(&mut secret).map_err(|_no_entropy| SignatureError::Mismatch)?;
@@ -326,7 +326,7 @@ impl Returning {
     }
 
     /// The same for sessions that begin from now on: none of before is resumed.
-    fn anew(&self) -> Result<Self, ListenError> {
+    fn with_new_ticket_key(&self) -> Result<Self, ListenError> {
         Ok(Self { ticketer: Ticketer::new()?, ..self.clone() })
     }
 

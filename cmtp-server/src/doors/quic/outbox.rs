@@ -7,17 +7,17 @@ use futures::FutureExt;
 use quinn::SendStream;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::pipeline::outlet::give_up;
+use crate::pipeline::outlet::reset_on_timeout;
 
 /// Finished answers of a connection that its client may not have all of yet: until then QUIC keeps the rest in memory.
 ///
 /// Nobody waits for each: they are looked through when there are twice as many as were left the last time, and at times.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox(Mutex<Waiting>);
+pub(crate) struct Outbox(Mutex<OutboxState>);
 
 #[derive(Debug, Default)]
-struct Waiting {
-    answers: Vec<Sent>,
+struct OutboxState {
+    responses: Vec<SentResponse>,
     /// So many were left when they were last looked through.
     left: usize,
     /// Exchanges that go on.
@@ -25,7 +25,7 @@ struct Waiting {
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentResponse {
     stream: SendStream,
     at: Instant,
     /// An exchange is over when the client has the answer: a node that drains waits for that, not for having sent it.
@@ -34,8 +34,8 @@ struct Sent {
 
 /// How many answers came to an end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ended {
-    pub(crate) taken: u64,
+pub(crate) struct Deliveries {
+    pub(crate) delivered: u64,
     /// Not taken: stopped, too slow, or the connection is over.
     pub(crate) lost: u64,
 }
@@ -47,66 +47,66 @@ impl Outbox {
         stream: SendStream,
         exchange: TaskTrackerToken,
         answer_timeout: Duration,
-    ) -> Ended {
+    ) -> Deliveries {
         let at = Instant::now();
-        let mut waiting = self.waiting();
-        waiting.expected = waiting.expected.saturating_sub(1);
-        waiting.answers.push(Sent { stream, at, _exchange: exchange });
-        if waiting.answers.len() < FEW.max(2 * waiting.left) {
-            return Ended::default();
+        let mut state = self.state();
+        state.expected = state.expected.saturating_sub(1);
+        state.responses.push(SentResponse { stream, at, _exchange: exchange });
+        if state.responses.len() < SWEEP_MIN.max(2 * state.left) {
+            return Deliveries::default();
         }
         // The newest are on their way, and to ask for one that is costs more than for one that is over.
-        waiting.look_through(at, answer_timeout, FEW / 2)
+        state.sweep(at, answer_timeout, SWEEP_MIN / 2)
     }
 
     /// Looks through all; whether more may come is given back, too.
-    pub(crate) fn look_through(&self, answer_timeout: Duration) -> (Ended, bool) {
-        let mut waiting = self.waiting();
-        let ended = waiting.look_through(Instant::now(), answer_timeout, 0);
-        (ended, waiting.expected > 0 || !waiting.answers.is_empty())
+    pub(crate) fn sweep(&self, answer_timeout: Duration) -> (Deliveries, bool) {
+        let mut state = self.state();
+        let deliveries = state.sweep(Instant::now(), answer_timeout, 0);
+        (deliveries, state.expected > 0 || !state.responses.is_empty())
     }
 
     /// An exchange began.
     pub(crate) fn begin(&self) {
-        self.waiting().expected += 1;
+        self.state().expected += 1;
     }
 
     /// It ended without an answer.
     pub(crate) fn end(&self) {
-        let mut waiting = self.waiting();
-        waiting.expected = waiting.expected.saturating_sub(1);
+        let mut state = self.state();
+        state.expected = state.expected.saturating_sub(1);
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn state(&self) -> MutexGuard<'_, OutboxState> {
         // Each answer is looked at by itself.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Waiting {
+impl OutboxState {
     /// Looks at all but so many of the newest.
-    fn look_through(&mut self, now: Instant, answer_timeout: Duration, spared: usize) -> Ended {
-        let mut older = 0..self.answers.len().saturating_sub(spared);
-        let mut ended = Ended::default();
-        self.answers.retain_mut(|Sent { stream, at, .. }| {
+    fn sweep(&mut self, now: Instant, answer_timeout: Duration, skip_newest: usize) -> Deliveries {
+        let mut older = 0..self.responses.len().saturating_sub(skip_newest);
+        let mut deliveries = Deliveries::default();
+        self.responses.retain_mut(|SentResponse { stream, at, .. }| {
             if older.next().is_none() {
                 return true;
             }
             match stream.stopped().now_or_never() {
-                Some(Ok(None)) => ended.taken += 1,
-                Some(Ok(Some(_)) | Err(_)) => ended.lost += 1,
+                Some(Ok(None)) => deliveries.delivered += 1,
+                Some(Ok(Some(_)) | Err(_)) => deliveries.lost += 1,
                 None if now.duration_since(*at) < answer_timeout => return true,
                 None => {
-                    give_up(stream);
-                    ended.lost += 1;
+                    reset_on_timeout(stream);
+                    deliveries.lost += 1;
                 }
             }
             false
         });
-        self.left = self.answers.len();
-        ended
+        self.left = self.responses.len();
+        deliveries
     }
 }
 
 /// So many answers are left alone: about as many as are on their way to a busy client.
-const FEW: usize = 128;
+const SWEEP_MIN: usize = 128;

@@ -8,35 +8,35 @@ use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::doors::quic::fair_queue::Turns;
-use crate::doors::quic::outbox::{Ended, Outbox};
+use crate::doors::quic::fair_queue::FairQueue;
+use crate::doors::quic::outbox::{Deliveries, Outbox};
 use crate::limits::Limits;
-use crate::pipeline::budget::{Memory, Room};
+use crate::pipeline::budget::{Budget, ConnectionMemory};
 use crate::pipeline::credentials::Credentials;
 
 /// A connection: what it proved, how many streams and how much memory it has for that, and what became of its answers.
-pub(crate) struct Conduct {
+pub(crate) struct ConnectionState {
     pub(crate) credentials: Credentials,
     connection: Connection,
     /// For requests whose head is not whole yet.
-    pub(crate) heads: Memory,
-    turns: Arc<Turns>,
+    pub(crate) heads: ConnectionMemory,
+    queue: Arc<FairQueue>,
     outbox: Outbox,
     /// Its requests that only wait.
     waiting: AtomicU64,
     /// Whether a token was accepted.
     accepted: watch::Sender<bool>,
     /// Streams without an answer taken, beyond those with one.
-    fruitless: Mutex<u64>,
+    failed_streams: Mutex<u64>,
 }
 
-impl Conduct {
+impl ConnectionState {
     /// `None` where TLS gives no exporter.
     pub(crate) fn new(
         connection: Connection,
         limits: &Limits,
-        room: &Room,
-        turns: Arc<Turns>,
+        budget: &Budget,
+        queue: Arc<FairQueue>,
     ) -> Option<Self> {
         let exporter = |label: &str| {
             let mut exporter = [0; 32];
@@ -47,16 +47,16 @@ impl Conduct {
         let session = exporter(binding::EXPORTER_LABEL_SESSION);
         // A packet from elsewhere may be forged.
         let address = connection.remote_address().ip();
-        let account = room.account(address);
+        let account = budget.account(address);
         Some(Self {
             credentials: Credentials::new(auth, session, address, account, limits.bad_tokens_max),
             connection,
-            heads: Memory::new(limits.head_memory_max),
-            turns,
+            heads: ConnectionMemory::new(limits.head_memory_max),
+            queue,
             outbox: Outbox::default(),
             waiting: AtomicU64::new(0),
             accepted: watch::Sender::new(false),
-            fruitless: Mutex::default(),
+            failed_streams: Mutex::default(),
         })
     }
 
@@ -69,25 +69,25 @@ impl Conduct {
 
     /// Waits until it is the turn of a request whose head has so many bytes.
     pub(crate) async fn take_turn(&self, bytes: usize) {
-        self.turns.take(&self.credentials.account, bytes).await;
+        self.queue.take(&self.credentials.account, bytes).await;
     }
 
     /// Why the connection is to be closed, if it is.
-    pub(crate) fn verdict(&self, limits: &Limits) -> Option<CloseCode> {
-        if *self.fruitless() > limits.stream_resets_max {
+    pub(crate) fn close_code(&self, limits: &Limits) -> Option<CloseCode> {
+        if *self.failed_streams() > limits.stream_resets_max {
             // Answers that were taken meanwhile count, too.
-            self.look_through(limits);
+            self.sweep(limits);
         }
         // [QUI-14] A node MUST close a connection that showed too many bad tokens or proofs.
-        if self.credentials.are_exhausted() {
+        if self.credentials.has_too_many_bad_tokens() {
             return Some(CloseCode::AUTH_FAILED);
         }
         // [LIM-8] Streams without an answer taken outnumber those with one by more than `stream-resets-max`.
-        (*self.fruitless() > limits.stream_resets_max).then_some(CloseCode::LIMIT_EXCEEDED)
+        (*self.failed_streams() > limits.stream_resets_max).then_some(CloseCode::LIMIT_EXCEEDED)
     }
 
-    /// A request stream was opened; it comes to [`Conduct::sent`] or [`Conduct::stream_failed`].
-    pub(crate) fn stream_began(&self) {
+    /// A request stream was opened; it comes to [`ConnectionState::sent`] or [`ConnectionState::stream_failed`].
+    pub(crate) fn stream_opened(&self) {
         self.outbox.begin();
     }
 
@@ -97,7 +97,7 @@ impl Conduct {
     /// one (HTTP/2's "rapid reset"); one that takes answers pays for what it asks.
     pub(crate) fn stream_failed(&self) {
         self.outbox.end();
-        self.count(Ended { taken: 0, lost: 1 });
+        self.count(Deliveries { delivered: 0, lost: 1 });
     }
 
     /// Keeps a stream whose answer was sent until the client has all of it, and counts those that came to their end.
@@ -108,17 +108,17 @@ impl Conduct {
     /// Looks for answers that came to their end.
     ///
     /// Whether any stream is not over yet is given back.
-    pub(crate) fn look_through(&self, limits: &Limits) -> bool {
-        self.share_streams(limits);
-        let (ended, is_busy) = self.outbox.look_through(limits.answer_timeout);
-        self.count(ended);
+    pub(crate) fn sweep(&self, limits: &Limits) -> bool {
+        self.update_stream_limit(limits);
+        let (deliveries, is_busy) = self.outbox.sweep(limits.answer_timeout);
+        self.count(deliveries);
         is_busy
     }
 
     /// A request only waits from now on, and takes none of the connection's streams from others.
     pub(crate) fn begin_wait(&self, limits: &Limits) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        self.share_streams(limits);
+        self.update_stream_limit(limits);
     }
 
     /// One that only waited is over.
@@ -127,12 +127,12 @@ impl Conduct {
     }
 
     /// Gives a connection that has a token the room that only callers get.
-    pub(crate) fn widen(&self, limits: &Limits) {
+    pub(crate) fn raise_limits(&self, limits: &Limits) {
         if *self.accepted.borrow() {
             return;
         }
         self.accepted.send_replace(true);
-        self.share_streams(limits);
+        self.update_stream_limit(limits);
         if limits.connection_window > limits.stranger_window {
             self.connection.set_receive_window(window(limits.connection_window));
             self.connection.set_send_window(limits.connection_window);
@@ -140,34 +140,35 @@ impl Conduct {
     }
 
     /// Lets the connection have as many request streams as it may now.
-    fn share_streams(&self, limits: &Limits) {
+    fn update_stream_limit(&self, limits: &Limits) {
         if *self.accepted.borrow() {
             let account = &self.credentials.account;
             // What waits for memory counts, too, for as long as it does.
             let connections = Arc::strong_count(account) as u64;
             let shares = if account.is_alone() { connections } else { 2 * connections };
             let waiting = self.waiting.load(Ordering::Relaxed);
-            let streams = streams_of(limits.request_streams, shares, waiting);
+            let streams = stream_limit(limits.request_streams, shares, waiting);
             self.connection.set_max_concurrent_bi_streams(window(streams));
         }
     }
 
-    fn count(&self, ended: Ended) {
-        if ended == Ended::default() {
+    fn count(&self, deliveries: Deliveries) {
+        if deliveries == Deliveries::default() {
             return;
         }
-        let mut fruitless = self.fruitless();
-        *fruitless = fruitless.saturating_add(ended.lost).saturating_sub(ended.taken);
+        let mut failed_streams = self.failed_streams();
+        *failed_streams =
+            failed_streams.saturating_add(deliveries.lost).saturating_sub(deliveries.delivered);
     }
 
-    fn fruitless(&self) -> MutexGuard<'_, u64> {
-        self.fruitless.lock().unwrap_or_else(PoisonError::into_inner)
+    fn failed_streams(&self) -> MutexGuard<'_, u64> {
+        self.failed_streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// [LIM-13] Connections of one address MUST share the request streams that one may have; those that only wait are beside them.
-fn streams_of(most: u64, shares: u64, waiting: u64) -> u64 {
-    ((most / shares).max(1) + waiting).min(most)
+fn stream_limit(max: u64, shares: u64, waiting: u64) -> u64 {
+    ((max / shares).max(1) + waiting).min(max)
 }
 
 /// A QUIC window; all of ours are below 2^32.
@@ -189,8 +190,8 @@ mod tests {
             ((256, 512, 3), 4),
             ((256, 2, 200), 256),
         ];
-        for ((most, shares, waiting), streams) in table {
-            assert_eq!(streams_of(most, shares, waiting), streams, "{shares}, {waiting}");
+        for ((max, shares, waiting), streams) in table {
+            assert_eq!(stream_limit(max, shares, waiting), streams, "{shares}, {waiting}");
         }
     }
 }

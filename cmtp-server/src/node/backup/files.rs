@@ -6,10 +6,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use crate::config::JOURNAL;
-use crate::node::backup::{BackupError, PRIVATE, at, is_passing};
+use crate::node::backup::{BackupError, PRIVATE, at, is_transient};
 
 /// Copies what a folder holds, links as what they lead to, without what `skip` names.
-pub(super) fn copy_folder(
+pub(super) fn copy_dir(
     from: &Path,
     to: &Path,
     skip: &dyn Fn(&str) -> bool,
@@ -17,7 +17,7 @@ pub(super) fn copy_folder(
 ) -> Result<(), BackupError> {
     let is_new = !to.exists();
     if is_new {
-        make(to)?;
+        create_private_dir(to)?;
     }
     for entry in fs::read_dir(from).map_err(at(from))? {
         let entry = entry.map_err(at(from))?;
@@ -30,9 +30,9 @@ pub(super) fn copy_folder(
             Ok(found) if found.is_file() => copy_file(&path, &target),
             // A node's data that are kept here are not this node's, nor are its other copies.
             Ok(found) if found.is_dir() && !path.join(JOURNAL).is_dir() => {
-                let is_deep = target.components().count() > DEPTH;
+                let is_deep = target.components().count() > DEPTH_MAX;
                 match fs::read_dir(&path) {
-                    Ok(_) if !is_deep => copy_folder(&path, &target, &is_passing, left_out),
+                    Ok(_) if !is_deep => copy_dir(&path, &target, &is_transient, left_out),
                     Err(source) => Err(at(&path)(source)),
                     Ok(_) => Err(at(&path)(ErrorKind::Unsupported.into())),
                 }
@@ -41,7 +41,7 @@ pub(super) fn copy_folder(
             Err(source) => Err(at(&path)(source)),
         };
         match copied {
-            Err(BackupError::Io { source, path: of }) if of == path && !is_of_the_disk(&source) => {
+            Err(BackupError::Io { source, path: of }) if of == path && !is_disk_error(&source) => {
                 // What is gone by now was to go.
                 if path.symlink_metadata().is_ok() {
                     left_out.push(path);
@@ -68,7 +68,7 @@ pub(super) fn copy_file(from: &Path, to: &Path) -> Result<(), BackupError> {
     })
 }
 
-pub(super) fn unless_gone(error: BackupError) -> Result<(), BackupError> {
+pub(super) fn ignore_missing(error: BackupError) -> Result<(), BackupError> {
     match error {
         // A root key may be kept elsewhere.
         BackupError::Io { source, .. } if source.kind() == ErrorKind::NotFound => Ok(()),
@@ -77,18 +77,18 @@ pub(super) fn unless_gone(error: BackupError) -> Result<(), BackupError> {
 }
 
 /// Gives all below `folder` to whom the node's data belong, where root makes the copy, and says how much room it takes.
-pub(super) fn hand_over(folder: &Path, data: &Path) -> Result<u64, BackupError> {
-    let (mut bytes, mut folders) = (0, vec![folder.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        give(&folder, data)?;
-        for entry in fs::read_dir(&folder).map_err(at(&folder))? {
-            let path = entry.map_err(at(&folder))?.path();
+pub(super) fn chown_tree(dir: &Path, data: &Path) -> Result<u64, BackupError> {
+    let (mut bytes, mut dirs) = (0, vec![dir.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        chown_like_data(&dir, data)?;
+        for entry in fs::read_dir(&dir).map_err(at(&dir))? {
+            let path = entry.map_err(at(&dir))?.path();
             let found = fs::symlink_metadata(&path).map_err(at(&path))?;
             bytes += found.blocks() * 512;
             if found.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else {
-                give(&path, data)?;
+                chown_like_data(&path, data)?;
             }
         }
     }
@@ -96,7 +96,7 @@ pub(super) fn hand_over(folder: &Path, data: &Path) -> Result<u64, BackupError> 
 }
 
 /// Gives one file or folder to whom the node's data belong, where root made it: the node has a user of its own.
-pub(super) fn give(path: &Path, data: &Path) -> Result<(), BackupError> {
+pub(super) fn chown_like_data(path: &Path, data: &Path) -> Result<(), BackupError> {
     let owner = fs::metadata(data).map_err(at(data))?;
     if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
         return Ok(());
@@ -104,12 +104,12 @@ pub(super) fn give(path: &Path, data: &Path) -> Result<(), BackupError> {
     chown(path, Some(owner.uid()), Some(owner.gid())).map_err(at(path))
 }
 
-pub(super) fn make(folder: &Path) -> Result<(), BackupError> {
-    DirBuilder::new().mode(PRIVATE).create(folder).map_err(at(folder))
+pub(super) fn create_private_dir(dir: &Path) -> Result<(), BackupError> {
+    DirBuilder::new().mode(PRIVATE).create(dir).map_err(at(dir))
 }
 
 /// Whether the copy's disk is at fault, which no file can be left out for.
-fn is_of_the_disk(error: &io::Error) -> bool {
+fn is_disk_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem
@@ -117,4 +117,4 @@ fn is_of_the_disk(error: &io::Error) -> bool {
 }
 
 /// A link may lead to a folder above it.
-const DEPTH: usize = 64;
+const DEPTH_MAX: usize = 64;

@@ -13,7 +13,7 @@ use cmtp_codec::journal::{Degree, Scanned, scan};
 use cmtp_codec::{Entry, PublicKey};
 
 use crate::node::backup::files::copy_file;
-use crate::node::backup::tree::Tree;
+use crate::node::backup::tree::LogCopy;
 use crate::node::backup::{BackupError, at};
 use crate::storage::journal::{EntryBytes, JournalOpenError};
 
@@ -22,7 +22,7 @@ pub(super) struct JournalCopy<'a> {
     pub(super) from: PathBuf,
     pub(super) to: PathBuf,
     pub(super) node: PublicKey,
-    pub(super) tree: &'a mut Tree,
+    pub(super) tree: &'a mut LogCopy,
     /// When a message was erased last, of those that were copied; microseconds since 1970.
     pub(super) erased: u64,
 }
@@ -57,9 +57,10 @@ impl JournalCopy<'_> {
         let mut files = BTreeSet::new();
         for entry in fs::read_dir(&self.from).map_err(at(&self.from))? {
             let path = entry.map_err(at(&self.from))?.path();
-            let is_its = path.extension().is_some_and(|ending| ending == ENTRIES || ending == WAL);
+            let is_journal_file =
+                path.extension().is_some_and(|extension| extension == ENTRIES || extension == WAL);
             let first = path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
-            files.extend(first.filter(|_| is_its));
+            files.extend(first.filter(|_| is_journal_file));
         }
         Ok(files)
     }
@@ -78,9 +79,9 @@ impl JournalCopy<'_> {
     }
 
     fn moved(&mut self, first: u64) -> Result<u64, BackupError> {
-        for ending in [RECORDS, KEYS, ENTRIES] {
-            let to = self.to.join(name(first, ending));
-            copy_file(&self.path(first, ending), &to)?;
+        for extension in [RECORDS, KEYS, ENTRIES] {
+            let to = self.to.join(name(first, extension));
+            copy_file(&self.path(first, extension), &to)?;
             File::open(&to).and_then(|file| file.sync_all()).map_err(at(&to))?;
         }
         // It may have been copied as a log before.
@@ -138,17 +139,17 @@ impl JournalCopy<'_> {
                     return Err(JournalOpenError::Damaged { path, damage }.into());
                 }
             }
-            sleep(AGAIN);
+            sleep(RETRY_DELAY);
         }
     }
 
-    fn path(&self, first: u64, ending: &str) -> PathBuf {
-        self.from.join(name(first, ending))
+    fn path(&self, first: u64, extension: &str) -> PathBuf {
+        self.from.join(name(first, extension))
     }
 }
 
-fn name(first: u64, ending: &str) -> String {
-    format!("{first:020}.{ending}")
+fn name(first: u64, extension: &str) -> String {
+    format!("{first:020}.{extension}")
 }
 
 /// Endings of a journal's files.
@@ -158,4 +159,4 @@ const RECORDS: &str = "records";
 const KEYS: &str = "keys";
 /// A node moves a log once, and writes a commit in less time than passes between two looks.
 const ATTEMPTS: usize = 8;
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);

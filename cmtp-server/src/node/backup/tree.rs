@@ -11,13 +11,13 @@ use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::{CHECKPOINT, Checkpointed, LogError, read};
 
 /// The log's tree, made anew of the entries that are copied, up to its last checkpoint.
-pub(super) struct Tree {
-    folder: PathBuf,
+pub(super) struct LogCopy {
+    dir: PathBuf,
     edge: Edge,
     signed: Option<Checkpointed>,
 }
 
-impl Tree {
+impl LogCopy {
     /// That of the log `number` of the node whose data are in `data`; its files are made below `to`.
     pub(super) fn open(
         data: &Path,
@@ -26,13 +26,13 @@ impl Tree {
         number: Option<u32>,
     ) -> Result<Self, BackupError> {
         let Some(number) = number else {
-            return Ok(Self { folder: PathBuf::new(), edge: Edge::default(), signed: None });
+            return Ok(Self { dir: PathBuf::new(), edge: Edge::default(), signed: None });
         };
-        let place = Path::new(LOG).join(number.to_string());
-        let path = data.join(&place).join(CHECKPOINT);
+        let relative = Path::new(LOG).join(number.to_string());
+        let path = data.join(&relative).join(CHECKPOINT);
         let note = fs::read_to_string(&path).map_err(at(&path))?;
         let signed = Some(read(&note, &keys.log_key(number)?)?);
-        Ok(Self { folder: to.join(place), edge: Edge::default(), signed })
+        Ok(Self { dir: to.join(relative), edge: Edge::default(), signed })
     }
 
     /// Takes entries, the first of which has the index `first`; those that it has are passed over.
@@ -57,15 +57,15 @@ impl Tree {
             return Err(LogError::Other { size: *size }.into());
         }
         self.edge.partial().iter().try_for_each(|file| self.write(file))?;
-        let path = self.folder.join(CHECKPOINT);
-        fs::create_dir_all(&self.folder).map_err(at(&self.folder))?;
+        let path = self.dir.join(CHECKPOINT);
+        fs::create_dir_all(&self.dir).map_err(at(&self.dir))?;
         fs::write(&path, note.as_bytes()).map_err(at(&path))?;
         Ok(*size)
     }
 
     fn write(&self, file: &TileFile) -> Result<(), BackupError> {
-        let path = self.folder.join(file.name.path());
-        let written = fs::create_dir_all(path.parent().unwrap_or(&self.folder))
+        let path = self.dir.join(file.name.path());
+        let written = fs::create_dir_all(path.parent().unwrap_or(&self.dir))
             .and_then(|()| fs::write(&path, &file.data));
         written.map_err(at(&path))
     }

@@ -16,7 +16,7 @@ use crate::storage::journal::hide;
 /// The layers so far.
 ///
 /// Frames are written once, and read by two: the journal, which wants the origin, too, and the caller, who has it.
-pub(super) struct Growing {
+pub(super) struct MessageBuffer {
     pub(super) chain: Chain,
     /// Of the last layer that has one.
     pub(super) status: Status,
@@ -29,27 +29,30 @@ pub(super) struct Growing {
     cores: BytesMut,
     /// What the journal gets in place of those frames, where bodies are withheld from it.
     withheld: Option<BytesMut>,
-    after_dispatch: Option<Box<Mark>>,
+    after_dispatch: Option<Box<RewindPoint>>,
 }
 
 /// A place that can be gone back to, as long as nothing that came after it was journalled.
 #[derive(Clone, Copy)]
-struct Mark {
+struct RewindPoint {
     chain: Chain,
     status: Status,
     frames: usize,
     cores: usize,
 }
 
-impl Growing {
+impl MessageBuffer {
     /// No layer yet, and room for an answer to this origin.
     #[inline]
     pub(super) fn new(origin: &Layer) -> Self {
-        Self::with_room(FRAMES.max(2 * AROUND + origin.data().map_or(0, Bytes::len)), CORES)
+        Self::with_capacity(
+            FRAMES_CAPACITY.max(2 * OVERHEAD + origin.data().map_or(0, Bytes::len)),
+            CORES_CAPACITY,
+        )
     }
 
     #[inline]
-    fn with_room(frames: usize, cores: usize) -> Self {
+    fn with_capacity(frames: usize, cores: usize) -> Self {
         Self {
             chain: Chain::EMPTY,
             status: Status::NONE,
@@ -70,7 +73,7 @@ impl Growing {
             // What is refused for its rate is not worth a look: [SES-4].
             false => self.chain.append(origin)?,
         };
-        self.keep_origin(origin);
+        self.store_origin(origin);
         Ok(hash)
     }
 
@@ -82,7 +85,7 @@ impl Growing {
         work: impl FnOnce(&mut Self) -> Result<T, Fault> + Send + 'static,
     ) -> BoxFuture<'a, Result<T, Fault>> {
         Box::pin(async move {
-            let mut message = mem::replace(self, Self::with_room(0, 0));
+            let mut message = mem::replace(self, Self::with_capacity(0, 0));
             let ran = offload.run(bytes, move || (work(&mut message), message)).await;
             let done;
             (done, *self) = ran.map_err(|error| {
@@ -96,7 +99,7 @@ impl Growing {
     /// Appends a layer of the node's own.
     pub(super) fn append(&mut self, layer: &Layer) -> Result<(), Fault> {
         self.chain.append(layer)?;
-        self.keep(layer);
+        self.store(layer);
         Ok(())
     }
 
@@ -108,7 +111,7 @@ impl Growing {
             return Err(Fault::Internal);
         }
         self.chain = chain;
-        self.keep(answer.layer());
+        self.store(answer.layer());
         Ok(())
     }
 
@@ -147,7 +150,7 @@ impl Growing {
 
     /// It has the intent of a dispatch, to which can be gone back.
     pub(super) fn intent_recorded(&mut self) {
-        self.after_dispatch = Some(Box::new(self.mark()));
+        self.after_dispatch = Some(Box::new(self.rewind_point()));
     }
 
     /// Frames to be sent, which end with a seal; they are not given again.
@@ -165,36 +168,36 @@ impl Growing {
     }
 
     /// Forgets what came after the dispatch layer of a journalled intent; `false` where there is none.
-    pub(super) fn back_to_dispatch(&mut self) -> bool {
-        let Some(mark) = self.after_dispatch.take() else { return false };
-        self.back_to(*mark);
+    pub(super) fn rewind_to_dispatch(&mut self) -> bool {
+        let Some(point) = self.after_dispatch.take() else { return false };
+        self.rewind_to(*point);
         true
     }
 
     /// Forgets all that the node appended.
-    pub(super) fn back_to_origin(&mut self, origin: &Layer) {
+    pub(super) fn rewind_to_origin(&mut self, origin: &Layer) {
         let chain = Chain::ending_with(origin.core(0, Digest::ZERO));
-        self.back_to(Mark { chain, status: Status::NONE, frames: 0, cores: 0 });
-        self.keep_origin(origin);
+        self.rewind_to(RewindPoint { chain, status: Status::NONE, frames: 0, cores: 0 });
+        self.store_origin(origin);
     }
 
     /// Nothing after the mark was sent, or the mode of the journal would not matter any more.
-    fn back_to(&mut self, mark: Mark) {
-        (self.chain, self.status) = (mark.chain, mark.status);
-        self.frames.truncate(mark.frames);
-        self.cores.truncate(mark.cores);
+    fn rewind_to(&mut self, point: RewindPoint) {
+        (self.chain, self.status) = (point.chain, point.status);
+        self.frames.truncate(point.frames);
+        self.cores.truncate(point.cores);
         self.withheld = None;
     }
 
-    fn keep_origin(&mut self, origin: &Layer) {
-        self.keep(origin);
+    fn store_origin(&mut self, origin: &Layer) {
+        self.store(origin);
         self.unsent = self.frames.len();
     }
 
     /// Keeps frames and core of the layer that the chain took last.
-    fn keep(&mut self, layer: &Layer) {
+    fn store(&mut self, layer: &Layer) {
         // Once, for a body and for the seal behind it.
-        self.frames.reserve(layer.data().map_or(0, |data| data.len() + AROUND));
+        self.frames.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
         layer.encode(&mut self.frames);
         if let Some(core) = self.chain.core() {
             let redacted = RedactedLayer { core: *core, signature: layer.signature };
@@ -214,16 +217,16 @@ impl Growing {
 
     /// A large origin is not kept for as long as service and caller take.
     fn drop_origin(&mut self) {
-        if self.unsent > FRAMES {
+        if self.unsent > FRAMES_CAPACITY {
             let unsent = &self.frames[mem::take(&mut self.unsent)..];
-            let mut frames = BytesMut::with_capacity(unsent.len() + AROUND);
+            let mut frames = BytesMut::with_capacity(unsent.len() + OVERHEAD);
             frames.extend_from_slice(unsent);
             self.frames = frames;
         }
     }
 
-    fn mark(&self) -> Mark {
-        Mark {
+    fn rewind_point(&self) -> RewindPoint {
+        RewindPoint {
             chain: self.chain,
             status: self.status,
             frames: self.frames.len(),
@@ -233,8 +236,8 @@ impl Growing {
 }
 
 /// Bytes of the frames of an answer that is short: what most need is set aside once.
-const FRAMES: usize = 2048;
+const FRAMES_CAPACITY: usize = 2048;
 /// Bytes of the cores of four layers, two of them signed.
-const CORES: usize = 768;
+const CORES_CAPACITY: usize = 768;
 /// Bytes of a short layer without its body, and of a seal.
-const AROUND: usize = 704;
+const OVERHEAD: usize = 704;

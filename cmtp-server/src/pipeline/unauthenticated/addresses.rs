@@ -12,9 +12,9 @@ use crate::storage::lock;
 
 /// What each address has left. Bounded; an address that has all left is not kept.
 #[derive(Debug)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressLimits {
     requests: Mutex<Buckets>,
-    consents: Mutex<Consents>,
+    consents: Mutex<ConsentBuckets>,
     statements: Mutex<Buckets>,
     bad_tokens: Mutex<Buckets>,
 }
@@ -22,13 +22,13 @@ pub(crate) struct Addresses {
 /// Buckets of one kind.
 #[derive(Debug)]
 struct Buckets {
-    size: Size,
+    size: BucketSize,
     /// When the bucket of a network will be full again, microseconds since 1970: the fuller the sooner.
     full_at: HashMap<Network, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Size {
+struct BucketSize {
     /// What a bucket holds.
     burst: u64,
     /// Microseconds in which one comes back.
@@ -37,22 +37,22 @@ struct Size {
 
 /// Consents that may be taken, from wider and wider networks, and by the node in all.
 #[derive(Debug)]
-struct Consents {
+struct ConsentBuckets {
     /// The narrowest first.
     networks: [Buckets; 3],
-    all: Size,
+    all: BucketSize,
     /// When the node's own bucket will be full again.
     full_at: u64,
     /// What each network took lately, which counts where the node has few left.
-    lately: Buckets,
+    recent: Buckets,
 }
 
-impl Default for Addresses {
+impl Default for AddressLimits {
     fn default() -> Self {
-        let buckets = |burst, refill| Mutex::new(Buckets::new(Size { burst, refill }));
+        let buckets = |burst, refill| Mutex::new(Buckets::new(BucketSize { burst, refill }));
         Self {
             requests: buckets(limits::SESSION_BURST, SECOND / limits::SESSION_RATE),
-            consents: Mutex::new(Consents::new(Size {
+            consents: Mutex::new(ConsentBuckets::new(BucketSize {
                 burst: limits::NODE_GRANT_BURST,
                 refill: SECOND * limits::NODE_GRANT_INTERVAL,
             })),
@@ -62,10 +62,10 @@ impl Default for Addresses {
     }
 }
 
-impl Addresses {
+impl AddressLimits {
     /// Takes one request of the handshake; `false` where the address has none left.
     pub(crate) fn take_request(&self, address: IpAddr, now: u64) -> bool {
-        lock(&self.requests).take_of(address, now)
+        lock(&self.requests).take_for_address(address, now)
     }
 
     /// Takes one consent.
@@ -75,12 +75,12 @@ impl Addresses {
 
     /// Takes one recovery statement: whoever used up the consents of an address keeps nobody from revoking.
     pub(crate) fn take_statement(&self, address: IpAddr, now: u64) -> bool {
-        lock(&self.statements).take_of(address, now)
+        lock(&self.statements).take_for_address(address, now)
     }
 
     /// Counts a bad token or proof.
     pub(crate) fn note_bad_token(&self, address: IpAddr, now: u64) {
-        lock(&self.bad_tokens).take_of(address, now);
+        lock(&self.bad_tokens).take_for_address(address, now);
     }
 
     /// Whether so many bad tokens of the address may still be verified.
@@ -91,7 +91,7 @@ impl Addresses {
 }
 
 impl Buckets {
-    fn new(size: Size) -> Self {
+    fn new(size: BucketSize) -> Self {
         Self { size, full_at: HashMap::new() }
     }
 
@@ -100,30 +100,30 @@ impl Buckets {
     }
 
     /// Takes one of the address itself.
-    fn take_of(&mut self, address: IpAddr, now: u64) -> bool {
+    fn take_for_address(&mut self, address: IpAddr, now: u64) -> bool {
         Network::of(address).next().is_some_and(|address| self.take(address, now))
     }
 
     fn take(&mut self, network: Network, now: u64) -> bool {
-        let is_there = self.has(network, 1, now) && self.has_room(network, now);
-        if is_there {
+        let is_available = self.has(network, 1, now) && self.has_capacity(network, now);
+        if is_available {
             let full_at = self.full_at.entry(network).or_default();
             *full_at = self.size.take(*full_at, now);
         }
-        is_there
+        is_available
     }
 
-    fn has_room(&mut self, network: Network, now: u64) -> bool {
-        let has_room = |all: &HashMap<_, _>| (all.len() as u64) < limits::SESSION_ADDRESSES_MAX;
-        if !self.full_at.contains_key(&network) && !has_room(&self.full_at) {
+    fn has_capacity(&mut self, network: Network, now: u64) -> bool {
+        let has_capacity = |all: &HashMap<_, _>| (all.len() as u64) < limits::SESSION_ADDRESSES_MAX;
+        if !self.full_at.contains_key(&network) && !has_capacity(&self.full_at) {
             self.full_at.retain(|_, full_at| *full_at > now);
-            return has_room(&self.full_at);
+            return has_capacity(&self.full_at);
         }
         true
     }
 }
 
-impl Size {
+impl BucketSize {
     /// What a bucket holds at `now` that will be full at `full_at`.
     fn left(self, full_at: u64, now: u64) -> u64 {
         self.burst.saturating_sub(self.taken(full_at, now))
@@ -142,34 +142,34 @@ impl Size {
     }
 }
 
-impl Consents {
-    fn new(all: Size) -> Self {
+impl ConsentBuckets {
+    fn new(all: BucketSize) -> Self {
         // [SES-20] A wider network has more, but not as much as all that is in it.
         let network = |wider: u32| {
             let more = limits::WIDER_NETWORK.pow(wider);
             let refill = SECOND * limits::GRANT_INTERVAL / more;
-            Buckets::new(Size { burst: limits::GRANT_BURST * more, refill })
+            Buckets::new(BucketSize { burst: limits::GRANT_BURST * more, refill })
         };
-        let lately = Size { burst: u64::MAX, refill: SECOND * limits::GRANT_COUNTS };
-        let lately = Buckets::new(lately);
-        Self { networks: [0, 1, 2].map(network), all, full_at: 0, lately }
+        let recent = BucketSize { burst: u64::MAX, refill: SECOND * limits::GRANT_COUNTS };
+        let recent = Buckets::new(recent);
+        Self { networks: [0, 1, 2].map(network), all, full_at: 0, recent }
     }
 
     fn take(&mut self, address: IpAddr, now: u64) -> bool {
         let left = self.all.left(self.full_at, now);
-        let lately = |network| {
-            let full_at = self.lately.full_at.get(&network).copied().unwrap_or_default();
-            self.lately.size.taken(full_at, now)
+        let recent = |network| {
+            let full_at = self.recent.full_at.get(&network).copied().unwrap_or_default();
+            self.recent.size.taken(full_at, now)
         };
         let mut networks = self.networks.iter().zip(Network::of(address));
         // [SES-20] Where the node has few left, networks go first that took few.
         if !networks
-            .all(|(it, network)| it.has(network, 1, now) && is_fair(lately(network), 1, left))
+            .all(|(it, network)| it.has(network, 1, now) && is_fair(recent(network), 1, left))
         {
             return false;
         }
         for (buckets, network) in self.networks.iter_mut().zip(Network::of(address)) {
-            if !(buckets.take(network, now) && self.lately.take(network, now)) {
+            if !(buckets.take(network, now) && self.recent.take(network, now)) {
                 return false;
             }
         }
@@ -192,29 +192,33 @@ mod tests {
     #[test]
     fn an_address_has_a_burst_and_gets_it_back() {
         // [SES-4] [QUI-29]
-        let mut buckets = Buckets::new(Size { burst: 3, refill: 10 });
+        let mut buckets = Buckets::new(BucketSize { burst: 3, refill: 10 });
         let (here, there) = (ip("192.0.2.1"), ip("192.0.2.2"));
         let has = |buckets: &Buckets, address, count, now| {
             buckets.has(Network::of(address).next().unwrap(), count, now)
         };
-        let taken =
-            |buckets: &mut Buckets, now| (0..5).filter(|_| buckets.take_of(here, now)).count();
+        let taken = |buckets: &mut Buckets, now| {
+            (0..5).filter(|_| buckets.take_for_address(here, now)).count()
+        };
         assert_eq!(taken(&mut buckets, 1_000), 3);
         assert_eq!(taken(&mut buckets, 1_009), 0);
         assert!(has(&buckets, here, 2, 1_020) && !has(&buckets, here, 3, 1_020));
         assert_eq!(taken(&mut buckets, 1_020), 2);
         assert!(has(&buckets, there, 3, 1_020));
-        assert!(buckets.take_of(there, 1_020));
+        assert!(buckets.take_for_address(there, 1_020));
         assert_eq!(taken(&mut buckets, 9_000), 3);
         // Of IPv6 the first 64 bits count.
         let neighbours = ["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8::4"];
-        assert_eq!(neighbours.iter().filter(|it| buckets.take_of(ip(it), 9_000)).count(), 3);
+        assert_eq!(
+            neighbours.iter().filter(|it| buckets.take_for_address(ip(it), 9_000)).count(),
+            3
+        );
     }
 
     #[test]
     fn a_clock_that_is_set_back_keeps_nobody_waiting() {
         // [SES-4]
-        let (addresses, here) = (Addresses::default(), ip("192.0.2.1"));
+        let (addresses, here) = (AddressLimits::default(), ip("192.0.2.1"));
         let hour = 3_600 * SECOND;
         for now in [2 * hour, hour, hour + 1] {
             assert!(addresses.take_request(here, now) && addresses.take_consent(here, now));
@@ -226,9 +230,9 @@ mod tests {
     }
 
     /// How many consents are taken, one for each address in turn, until none is.
-    fn take(consents: &mut Consents, now: u64, addresses: impl Fn(u64) -> String) -> u64 {
+    fn take(consents: &mut ConsentBuckets, now: u64, addresses: impl Fn(u64) -> String) -> u64 {
         let all: Vec<_> = (0..2_000).map(|host| ip(&addresses(host))).collect();
-        let round = |consents: &mut Consents| {
+        let round = |consents: &mut ConsentBuckets| {
             all.iter().filter(|address| consents.take(**address, now)).count() as u64
         };
         std::iter::from_fn(|| Some(round(consents)).filter(|taken| *taken > 0)).sum()
@@ -237,8 +241,12 @@ mod tests {
     #[test]
     fn a_wider_network_has_more_consents_and_not_all_of_its_addresses() {
         // [SES-4] [SES-20]
-        let consents =
-            || Consents::new(Size { burst: 1 << 40, refill: SECOND * limits::NODE_GRANT_INTERVAL });
+        let consents = || {
+            ConsentBuckets::new(BucketSize {
+                burst: 1 << 40,
+                refill: SECOND * limits::NODE_GRANT_INTERVAL,
+            })
+        };
         let (one, more) = (limits::GRANT_BURST, limits::WIDER_NETWORK);
         assert_eq!(take(&mut consents(), 0, |_| "192.0.2.1".to_owned()), one);
         assert_eq!(take(&mut consents(), 0, |it| format!("192.0.2.{}", it % 256)), one * more);
@@ -250,7 +258,7 @@ mod tests {
     #[test]
     fn whoever_used_up_the_consents_of_an_address_keeps_nobody_there_from_revoking() {
         // [SES-4]
-        let (addresses, here) = (Addresses::default(), ip("192.0.2.1"));
+        let (addresses, here) = (AddressLimits::default(), ip("192.0.2.1"));
         let taken = (0..100).filter(|_| addresses.take_consent(here, 0)).count() as u64;
         assert_eq!(taken, limits::GRANT_BURST);
         assert!(addresses.take_statement(here, 0));
@@ -260,7 +268,7 @@ mod tests {
     fn where_a_node_takes_few_consents_those_go_first_who_had_none() {
         // [SES-20]
         let refill = SECOND * limits::NODE_GRANT_INTERVAL;
-        let mut consents = Consents::new(Size { burst: 256, refill });
+        let mut consents = ConsentBuckets::new(BucketSize { burst: 256, refill });
         let many = |it: u64| format!("198.{}.{}.1", 18 + it % 100 / 50, it % 50);
         assert_eq!(take(&mut consents, 0, many), 253, "a hundred networks");
         // They wait for each other, and leave something to who comes for the first time.
