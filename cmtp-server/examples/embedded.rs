@@ -1,8 +1,8 @@
-//! A node in a program of one's own, with a service of one's own in it: no second process, no bus.
+//! Embeds a node and a custom service in one program, without a second process or NATS.
 //!
 //!     cargo run -p cmtp-server --example embedded -- /tmp/embedded $(cmtp id show)
 //!
-//! It prints where it listens and a token for that identity; then, in another terminal,
+//! The program prints its address and a token for that identity. In another terminal, run:
 //!
 //!     cmtp call cmtp://127.0.0.1:PORT/0xS:words --data 'how many words' --token TOKEN
 
@@ -63,13 +63,13 @@ async fn main() -> anyhow::Result<()> {
         let listener = Arc::clone(&listener);
         async move { listener.run().await }
     });
-    // Takes over keys and policies that are changed on the disk.
+    // Reloads keys and policies when they change on disk.
     let keeping = tokio::spawn({
         let node = Arc::clone(&node);
         async move { node.keep().await }
     });
     tokio::signal::ctrl_c().await?;
-    // What was begun is answered first.
+    // Finish the requests in flight first.
     listener.drain(Duration::from_secs(10)).await;
     listener.close().await;
     keeping.abort();

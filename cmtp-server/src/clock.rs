@@ -1,4 +1,4 @@
-//! The wall clock, read in one place, and waiting for no longer than until a time.
+//! The wall clock, time conversions and deadlines.
 
 pub(crate) mod steady;
 
@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
-/// Microseconds since 1970-01-01 00:00 UTC, as `cmtp-spec/spec/01-conventions.md` counts time.
+/// Returns microseconds since 1970-01-01 00:00 UTC: `cmtp-spec/spec/01-conventions.md`.
 pub(crate) fn now() -> u64 {
     micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
@@ -21,17 +21,19 @@ pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A time on the calendar; `None` where that ends before.
+/// Converts microseconds since 1970 to a timestamp, or `None` if out of range.
 pub(crate) fn on_calendar(micros: u64) -> Option<Timestamp> {
     Timestamp::from_microsecond(i64::try_from(micros).ok()?).ok()
 }
 
-/// A time in RFC 3339, UTC; `None` where the calendar ends before.
+/// Formats microseconds since 1970 as RFC 3339 in UTC, or returns `None` if out of range.
 pub(crate) fn text_of(micros: u64) -> Option<String> {
     on_calendar(micros).map(|time| time.to_string())
 }
 
-/// What `future` comes to until `ends`. Most often that is there already: then no clock is read, and no timer made.
+/// Awaits `future` until the deadline that `ends` returns.
+///
+/// Most futures are ready at once. In that case no clock is read and no timer is created.
 pub(crate) async fn in_time<F: Future>(
     ends: impl FnOnce() -> Instant,
     future: F,

@@ -1,4 +1,4 @@
-//! The node's configuration: one TOML file, checked before anything starts.
+//! The node's configuration: one TOML file, validated before anything starts.
 
 mod audit;
 mod error;
@@ -51,7 +51,7 @@ use crate::config::session::SessionTable;
 pub use crate::config::state::StateSettings;
 use crate::limits::Limits;
 
-/// What a node is told.
+/// A node's configuration.
 ///
 /// ```
 /// let config = cmtp_server::Config::from_toml(r#"
@@ -67,58 +67,62 @@ use crate::limits::Limits;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// UDP address to listen on; port 0 takes a free one.
+    /// UDP address to listen on. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// Threads that serve connections, each connection on one of them; at least 1.
+    /// Number of threads that serve connections, at least 1. Each connection stays on one thread.
     pub threads: usize,
-    /// Where the node's key is kept.
+    /// The data directory, which holds the node's keys, journal and log.
     pub data: PathBuf,
-    /// How services outside of the process are reached.
+    /// The transport to services outside the process.
     pub bus: Bus,
-    /// Whether routes may have layered services without authentication. Never said by a file, which may be copied: the
-    /// operator asks for it at each start, by a flag.
+    /// Whether routes may lead to layered services without authentication.
+    ///
+    /// A file cannot set this, because files get copied. The operator must pass a flag at each
+    /// start.
     pub insecure_bus: bool,
-    /// Largest body that is taken from a caller or a service, bytes.
+    /// Maximum size of a body from a caller or a service, in bytes.
     pub body_max: u64,
-    /// TCP address of `/healthz` and `/metrics`; none where they are not served.
+    /// TCP address of the HTTP endpoints, such as `/healthz` and `/metrics`. `None` disables them.
     pub http: Option<SocketAddr>,
-    /// Names beside `localhost` under which these may be asked for on a loopback address.
+    /// Host names besides `localhost` that `/healthz` and `/metrics` accept on a loopback address.
     pub http_hosts: Vec<String>,
-    /// How exchanges are journalled.
+    /// Journal settings.
     pub journal: JournalSettings,
-    /// When they expire.
+    /// Expiry of journalled messages.
     pub retention: RetentionSettings,
     /// How long the clock must run steadily before retention follows a forward jump.
     pub retention_clock_wait: std::time::Duration,
     /// The keys that State accepts.
     pub state: StateSettings,
-    /// How the transparency log is kept.
+    /// Transparency log settings.
     pub log: LogSettings,
-    /// Where the journal's entries go, too.
+    /// Audit stream settings.
     pub audit: AuditSettings,
-    /// How sessions are opened.
+    /// Session settings.
     pub session: SessionSettings,
-    /// Whose word is taken for groups and attributes of personas.
+    /// The identity providers that are trusted for the groups and attributes of personas.
     pub issuers: Vec<IssuerSettings>,
-    /// Whether a log that the journal does not continue is followed by a new one. Never said by a file: the operator asks
-    /// for it once, by a flag, when a backup was restored.
+    /// Whether to start a new log because the journal no longer continues the old one.
+    ///
+    /// A file cannot set this. The operator passes a flag once, after restoring a backup.
     pub follow_log: bool,
-    /// The argument with which this program compiles a contract, as `cmtp_contract::native::load` says; without one they are interpreted.
+    /// The argument that makes this program compile a contract: see `cmtp_contract::native::load`.
+    /// Without one, contracts are interpreted.
     pub compiler: Option<&'static str>,
-    /// The folder of policies, where it is not the folder `policies` in the data directory.
+    /// The policy directory. Defaults to `policies` in the data directory.
     pub policy: Option<PathBuf>,
-    /// What peers may use.
+    /// Limits on peers.
     pub limits: Limits,
-    /// What names stand for.
+    /// Names, and the targets that they resolve to.
     pub names: BTreeMap<String, Fqmn>,
-    /// Where targets lead; the first that covers a target counts.
+    /// The routes. The first that covers a target is used.
     pub routes: Vec<RouteConfig>,
-    /// What the file says and nobody has anything of, in words for the operator.
+    /// Warnings for the operator about settings that have no effect.
     pub remarks: Vec<String>,
 }
 
 impl Config {
-    /// The defaults, with a data directory.
+    /// Creates the default configuration for the data directory `data`.
     pub fn new(data: impl Into<PathBuf>) -> Self {
         Self {
             listen: (Ipv4Addr::LOCALHOST, binding::DEFAULT_PORT).into(),
@@ -147,10 +151,10 @@ impl Config {
         }
     }
 
-    /// Reads a file, and logs the remarks.
+    /// Reads a configuration file, and logs its remarks.
     ///
     /// # Errors
-    /// [`ConfigError`] names the file, the key and the cure.
+    /// [`ConfigError`] names the file, the key and the fix.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
         let found = text::path(path)?;
         let text = text::read(&found, FILE_MAX)?;
@@ -162,10 +166,10 @@ impl Config {
         Ok(config)
     }
 
-    /// Reads the text of a file.
+    /// Parses a configuration from TOML.
     ///
     /// # Errors
-    /// [`ConfigError`] names the line, the key and the cure.
+    /// [`ConfigError`] names the line, the key and the fix.
     pub fn from_toml(text: &str) -> Result<Self, ConfigError> {
         let file: File =
             toml::from_str(text).map_err(|error| ConfigError::from_parser(error, text))?;
@@ -239,7 +243,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Looks in `folder` for each file with a relative path that the working directory does not have.
+    /// Resolves relative paths against `folder` if they do not exist in the working directory.
     fn find_files_in(&mut self, folder: &Path) {
         let of_routes = self.routes.iter_mut().filter_map(|route| match &mut route.to {
             Destination::Http(http) => Some(http.files()),
@@ -257,9 +261,9 @@ impl Config {
         }
     }
 
-    /// Sets the largest body: what was asked for, or as much as the limits let.
+    /// Sets `body_max` to the requested size, capped by the limits.
     fn limit_body(&mut self, requested: Option<u64>) {
-        // One that never fits into memory would be waited for in vain.
+        // A body that cannot fit in memory would wait until it times out.
         let most = self.limits.body_max.min(self.limits.body_memory_max);
         self.body_max = requested.unwrap_or(most).min(most);
         if let Some(requested) = requested.filter(|requested| *requested > most) {
@@ -273,15 +277,15 @@ impl Config {
 }
 
 impl Config {
-    /// Checks what flags may have changed, and what the operator has to have asked for.
+    /// Validates the settings that flags can change, and those that need an explicit opt-in.
     ///
     /// # Errors
-    /// [`ConfigError`] names the culprit and the cure.
+    /// [`ConfigError`] names the setting and the fix.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(1..=THREADS_MAX).contains(&self.threads) {
             return Err(ConfigError::Threads { threads: self.threads });
         }
-        // [NAT-9] Scheme `none` MUST be refused unless the operator asked for it.
+        // [NAT-9] Scheme `none` MUST be rejected unless the operator opted in.
         let insecure = |route: &&RouteConfig| route.bus_auth == BusAuth::NONE;
         match self.routes.iter().find(insecure) {
             Some(route) if !self.insecure_bus => {
@@ -291,12 +295,12 @@ impl Config {
         }
     }
 
-    /// The folder of policies.
+    /// Returns the policy directory.
     pub fn policy_folder(&self) -> PathBuf {
         self.policy.clone().unwrap_or_else(|| self.data.join(POLICIES))
     }
 
-    /// The configuration as a file would say it, defaults included.
+    /// Serializes the configuration as TOML, including defaults.
     pub fn to_toml(&self) -> String {
         let names =
             self.names.iter().map(|(name, target)| (name.clone(), spanned(target.to_string())));
@@ -326,7 +330,7 @@ impl Config {
             names: names.collect(),
             route: self.routes.iter().map(RouteConfig::to_entry).map(spanned).collect(),
         };
-        // Text, numbers and tables of them, in this order, are always TOML.
+        // Strings, numbers and tables of them, in this order, always serialize.
         toml::to_string_pretty(&file).unwrap_or_default()
     }
 }
@@ -337,13 +341,13 @@ impl Default for Config {
     }
 }
 
-/// How services outside of the process are reached.
+/// The transport to services outside the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Bus {
-    /// Not at all: only services in the process.
+    /// No NATS connection.
     Local,
-    /// Over the NATS server at this URL.
+    /// The NATS server at this URL.
     Nats(BusUrl),
 }
 
@@ -362,12 +366,13 @@ impl FromStr for Bus {
     }
 }
 
-/// How exchanges are journalled.
+/// Journal settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalSettings {
-    /// The mode where neither a route nor the caller asks for another.
+    /// The default mode, used unless a route or the caller requests another.
     pub mode: JournalMode,
-    /// Bytes of a log file: what is set aside on the disk, and moved to segments at a time.
+    /// Size of a write-ahead log file in bytes. It is preallocated, and moved to a segment as a
+    /// whole.
     pub segment_bytes: u64,
 }
 
@@ -392,17 +397,17 @@ fn journal_mode(name: &str) -> Result<JournalMode, ConfigError> {
         .ok_or_else(|| ConfigError::JournalMode { mode: name.to_owned() })
 }
 
-/// Whether a caller can spell this name.
+/// Whether `name` can be written in a target.
 fn is_name(name: &str) -> bool {
     let target = Fqmn::parse_target(&format!("{}:{name}", Opcode::R));
     target.is_ok_and(|target| target.elements().skip(1).eq([Element::Segment(name)]))
 }
 
 fn default_data() -> PathBuf {
-    // `CMTPD_DATA= cmtpd …` is how a shell goes without the one that it exported.
+    // Treat empty as unset, so that `CMTPD_DATA= cmtpd …` overrides an exported value.
     let home =
         |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
-    // One that can't be found without a shell is named by its own name, and so told of where it is not there.
+    // A path that only a shell could expand is used as typed, so that a later error names it.
     let found = |typed: PathBuf| text::path(&typed).unwrap_or(typed);
     home("CMTPD_DATA")
         .map(found)
@@ -439,7 +444,7 @@ struct File {
     route: Vec<Spanned<RouteEntry>>,
 }
 
-/// A value that stands in no text yet.
+/// Wraps a value that has no position in a source text.
 fn spanned<T>(value: T) -> Spanned<T> {
     Spanned::new(0..0, value)
 }
@@ -507,13 +512,13 @@ impl JournalTable {
 }
 
 const NAME_RULES: &str = "a name has no blank, quote, colon, bracket, * or %, and is no opcode such as 0xS: choose another";
-/// Bytes of a file with half a million names.
+/// Maximum size of a configuration file in bytes, enough for half a million names.
 const FILE_MAX: u64 = 64 << 20;
-/// 64 MiB: some ten thousand exchanges, a tenth of a second to move.
+/// 64 MiB holds tens of thousands of exchanges, and takes a tenth of a second to move.
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// Sockets that share one address, each with a thread of its own.
+/// Maximum number of threads. Each has its own socket on the same address.
 const THREADS_MAX: usize = 256;
-/// Room for a few commits.
+/// Enough for a few commits.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 #[cfg(test)]
@@ -578,7 +583,7 @@ mod tests {
         let two = |key, value| table(&[]) + &table(&[(key, value)]);
         let many =
             |count| (0..count).map(|i| format!("a{i} = \"x\"")).collect::<Vec<_>>().join(",");
-        // [ISS-5] [ISS-9] and what else there is to get wrong.
+        // [ISS-5] [ISS-9], and other mistakes.
         let rows = [
             (table(&[("name", "\"Corp\"")]), 1, "issuer \"Corp\": a name is 1 to 32"),
             (table(&[("name", "\"\"")]), 1, "a name is 1 to 32"),
@@ -779,7 +784,7 @@ mod tests {
     fn what_nobody_has_anything_of_is_remarked() {
         let text = "body-max = 100000000\n[names]\n\" a\" = \"0xS:b\"\n\"a:b\" = \"0xS:b\"\n\"0xS\" = \"0xS:b\"\n\"a.b\" = \"0xS:b\"";
         let config = Config::from_toml(text).unwrap();
-        // What is shown is what is in force.
+        // The printed value is the effective one.
         assert_eq!(config.body_max, limits::BODY_MAX);
         assert!(config.to_toml().contains(&format!("body-max = {}\n", limits::BODY_MAX)));
         let [body, names @ ..] = &config.remarks[..] else { unreachable!("there are remarks") };

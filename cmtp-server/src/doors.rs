@@ -1,4 +1,4 @@
-//! Where requests come in, a folder for each way.
+//! The node's network interfaces, one module per protocol.
 
 pub(crate) mod http;
 pub(crate) mod quic;

@@ -1,14 +1,16 @@
-//! The CMTP node: terminates QUIC, admits, resolves, dispatches, seals, answers.
+//! The CMTP node: terminates QUIC, then admits, resolves, dispatches and seals each request.
 //!
 //! ```text
-//! QUIC stream → codec → admit → resolve → dispatch → service → seal → journal → answer
+//! QUIC stream → codec → admit → resolve → dispatch → service → seal → journal → response
 //! ```
 //!
-//! Each arrow goes one way. What an answer promises is in the journal before the answer leaves. The node never changes a
-//! layer that somebody else made, and never executes a write twice.
+//! Data flows in one direction only. The journal has everything that a response attests before the
+//! response is sent. The node never changes a layer made by another party, and never executes a
+//! write twice.
 //!
-//! Start from [`Config`], [`Node`] and [`Listener`]; a [`Service`] is what a route leads to, and [`Services`] are those of the
-//! program that has the node in it: `cargo run -p cmtp-server --example embedded`.
+//! Start with [`Config`], [`Node`] and [`Listener`]. A route leads to a [`Service`], and a program
+//! that embeds the node registers its own in [`Services`]. For an example, run
+//! `cargo run -p cmtp-server --example embedded`.
 
 mod clock;
 mod config;
@@ -26,7 +28,7 @@ mod storage;
 mod weak_map;
 mod witness;
 
-/// What a service is: the interface, and what passes through it.
+/// The service interface, and its request and reply types.
 pub mod service {
     pub use crate::services::Services;
     pub use crate::services::service::*;

@@ -1,16 +1,20 @@
-//! What a node allows its peers: `cmtp-spec/spec/15-limits.md`. Set in the configuration file under `[limits]`.
+//! Limits on peers, set in the `[limits]` table: `cmtp-spec/spec/15-limits.md`.
 
 use std::time::Duration;
 
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
-/// Makes [`Limits`], its defaults and its form in the file from one row each: field, how its value is made of the
-/// file's number, key, least and greatest number in the file.
+/// Defines [`Limits`], its defaults and its TOML form.
+///
+/// Each row gives the field, the conversion from the number in the file, the key, the range from
+/// minimum to default, and an optional ceiling.
 macro_rules! limits {
     ($($(#[$doc:meta])+ $field:ident: $type:ty = $make:path, $key:literal, $least:literal..=$usual:expr $(=> $ceiling:expr)?;)+) => {
-        /// What peers may use of a node. The registry's values are the defaults, and the most that each can be set to, but for
-        /// those that have a ceiling.
+        /// Limits on the resources that peers may use.
+        ///
+        /// The defaults come from the registry. A limit can only be lowered, unless it has a
+        /// ceiling.
         ///
         /// ```
         /// let config = cmtp_server::Config::from_toml("[limits]\nheader-timeout-ms = 2000")?;
@@ -63,63 +67,65 @@ macro_rules! limits {
 }
 
 limits! {
-    /// From the opening of a request stream to its origin's LAYER frame; a handshake, too.
+    /// Time from the opening of a request stream to its origin's LAYER frame. Also limits a
+    /// handshake.
     header_timeout: Duration = Duration::from_millis, "header-timeout-ms", 1..=limits::HEADER_TIMEOUT * 1000;
-    /// From the origin's LAYER frame to its END and FIN.
+    /// Time from the origin's LAYER frame to its END and FIN.
     body_timeout: Duration = Duration::from_millis, "body-timeout-ms", 1..=limits::BODY_TIMEOUT * 1000;
-    /// From the origin's LAYER frame until `body_rate_min` is asked for.
+    /// Time after the origin's LAYER frame before `body_rate_min` is enforced.
     body_rate_grace: Duration = Duration::from_millis, "body-rate-grace-ms", 1..=limits::BODY_RATE_GRACE * 1000;
-    /// Least mean rate of a body after its grace, bytes a second; 0 asks for none.
+    /// Minimum average rate of a body after the grace period, in bytes per second. 0 disables it.
     body_rate_min: u64 = u64::from, "body-rate-min", 0..=limits::BODY_RATE_MIN;
-    /// For a client to take an answer, for each write of a streamed one.
+    /// Time for a client to read a response, or each write of a streamed response.
     answer_timeout: Duration = Duration::from_millis, "answer-timeout-ms", 1..=limits::ANSWER_TIMEOUT * 1000;
-    /// A connection without packets.
+    /// Time after which a connection without packets is closed.
     idle_timeout: Duration = Duration::from_millis, "idle-timeout-ms", 1..=limits::IDLE_TIMEOUT * 1000;
-    /// Request streams that a client may have open at a time.
+    /// Maximum number of request streams that a client may have open.
     request_streams: u64 = u64::from, "request-streams", 1..=limits::REQUEST_STREAMS;
-    /// Request streams that a client may have open at a time before a token was accepted.
+    /// Maximum number of open request streams before a token is accepted.
     stranger_streams: u64 = u64::from, "stranger-streams", 1..=limits::STRANGER_STREAMS;
-    /// Streams of one connection that ended without an answer taken, beyond those with one.
+    /// Maximum excess of a connection's failed streams over those that delivered a response.
     stream_resets_max: u64 = u64::from, "stream-resets-max", 0..=limits::STREAM_RESETS_MAX;
-    /// Connections of the node.
+    /// Maximum number of connections to the node.
     connections_max: u64 = u64::from, "connections-max", 1..=limits::CONNECTIONS_MAX;
-    /// Connections from one IPv4 address or IPv6 /64.
+    /// Maximum number of connections from one IPv4 address or IPv6 /64.
     connections_per_address_max: u64 = u64::from, "connections-per-address-max", 1..=limits::CONNECTIONS_PER_ADDRESS_MAX => limits::CONNECTIONS_PER_ADDRESS_CEILING;
-    /// Handshakes in progress with addresses not validated, from which on Retry is asked for; 0: always.
+    /// Number of unvalidated handshakes in progress at which the node sends Retry. 0 means always.
     handshakes_retry: u64 = u64::from, "handshakes-retry", 0..=limits::HANDSHAKES_RETRY;
-    /// Handshakes in progress in all.
+    /// Maximum number of handshakes in progress.
     handshakes_max: u64 = u64::from, "handshakes-max", 1..=limits::HANDSHAKES_MAX;
-    /// Requests that are dispatched and whose answer is not taken yet.
+    /// Maximum number of dispatched requests whose response has not been read yet.
     in_flight_max: u64 = u64::from, "in-flight-max", 1..=limits::IN_FLIGHT_MAX;
-    /// Requests that only wait, for a service's next bytes or for the log's next checkpoint.
+    /// Maximum number of requests that wait for a service's next bytes or the next checkpoint.
     waiting_max: u64 = u64::from, "waiting-max", 1..=limits::WAITING_MAX;
-    /// Request bodies held in memory, bytes.
+    /// Maximum bytes of request bodies in memory.
     body_memory_max: u64 = u64::from, "body-memory-max", 1..=limits::BODY_MEMORY_MAX;
-    /// Bodies of answers that are made ready or under way, bytes.
+    /// Maximum bytes of response bodies that are being prepared or sent.
     answer_memory_max: u64 = u64::from, "answer-memory-max", 1..=limits::ANSWER_MEMORY_MAX;
-    /// Unfinished request heads of one connection held in memory, bytes; AUTH and LAYER at their largest must fit.
+    /// Maximum bytes of incomplete request heads per connection. The largest AUTH and LAYER frames
+    /// must fit.
     head_memory_max: u64 = u64::from, "head-memory-max", 131_072..=limits::HEAD_MEMORY_MAX;
-    /// Writes that are under way.
+    /// Maximum number of writes in flight.
     writes_max: u64 = u64::from, "writes-max", 1..=limits::WRITES_MAX => limits::WRITES_CEILING;
-    /// Sessions that last.
+    /// Maximum number of active sessions.
     grants_max: u64 = u64::from, "grants-max", 1..=limits::GRANTS_MAX;
-    /// Personas whose commitments to a recovery key are found again.
+    /// Maximum number of personas whose commitment to a recovery key is remembered.
     personas_max: u64 = u64::from, "personas-max", 1..=limits::PERSONAS_MAX;
-    /// Bytes that callers of one address add to the journal in a day.
+    /// Maximum bytes that callers from one address may add to the journal per day.
     address_journal_max: u64 = u64::from, "address-journal-max", 1..=limits::ADDRESS_JOURNAL_MAX;
-    /// Largest body taken from a caller or a service, bytes.
+    /// Maximum size of a body from a caller or a service, in bytes.
     body_max: u64 = u64::from, "body-max", 0..=limits::BODY_MAX => limits::BODY_CEILING;
-    /// Bad tokens or proofs on one connection.
+    /// Maximum number of bad tokens or proofs on one connection.
     bad_tokens_max: u64 = u64::from, "bad-tokens-max", 0..=limits::BAD_TOKENS_MAX;
-    /// QUIC receive window of a stream, bytes.
+    /// QUIC receive window of a stream, in bytes.
     stream_window: u64 = u64::from, "stream-window", 16_384..=limits::STREAM_WINDOW;
-    /// QUIC receive and send window of a connection that proved a token, bytes.
+    /// QUIC receive and send window of a connection with an accepted token, in bytes.
     connection_window: u64 = u64::from, "connection-window", 16_384..=limits::CONNECTION_WINDOW;
-    /// The same before a token was accepted, bytes.
+    /// QUIC receive and send window of a connection before a token is accepted, in bytes.
     stranger_window: u64 = u64::from, "stranger-window", 16_384..=limits::STRANGER_WINDOW;
 }
 
-/// What a limit is in the file.
+/// Conversion of a limit to its number in the configuration file.
 trait FileValue {
     fn number(self) -> u64;
 }
@@ -136,18 +142,18 @@ impl FileValue for Duration {
     }
 }
 
-/// A limit that is set above what the registry allows, or below what makes sense.
+/// A limit outside its allowed range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("limits.{key} is {value}: choose {least} to {most}; cmtp-spec allows no more")]
 #[non_exhaustive]
 pub struct LimitError {
     /// The key in the file.
     pub key: &'static str,
-    /// What was set.
+    /// The configured value.
     pub value: u64,
-    /// The least that makes sense.
+    /// The minimum.
     pub least: u64,
-    /// The most that the registry allows, in the key's unit.
+    /// The maximum that the registry allows, in the key's unit.
     pub most: u64,
 }
 

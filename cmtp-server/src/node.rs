@@ -1,4 +1,4 @@
-//! The node: what all connections share.
+//! The node: startup, reload, background tasks and monitoring.
 
 pub(crate) mod backup;
 pub(crate) mod erase_closed;
@@ -30,13 +30,14 @@ use crate::storage::journal::JournalReport;
 
 pub use error::NodeError;
 
-/// What a node is and knows: keys, journal, names, routes. All connections share it.
+/// A running node with its keys, journal, names and routes. All connections share it.
 pub struct Node {
     pipeline: Arc<Pipeline>,
-    /// Held by whoever changes what is in force: the digest of the configuration that the journal noted last.
+    /// The digest of the last journalled configuration. The lock also serializes reloads and key
+    /// changes.
     changing: tokio::sync::Mutex<Option<Digest>>,
     backends: Backends,
-    /// Where entries go to JetStream.
+    /// The task that publishes journal entries to JetStream.
     _publishing: Option<AbortOnDropHandle<()>>,
     monitor: Arc<Monitor>,
     data: PathBuf,
@@ -44,70 +45,72 @@ pub struct Node {
 }
 
 impl Node {
-    /// What a door hands its requests to.
+    /// Returns the pipeline that the doors pass requests to.
     pub(crate) const fn pipeline(&self) -> &Arc<Pipeline> {
         &self.pipeline
     }
 
-    /// How the node is, for who runs it.
+    /// Returns the source of health and metrics reports.
     pub(crate) fn monitor(&self) -> &Monitor {
         &self.monitor
     }
 
-    /// The outside issuers that are trusted now.
+    /// Returns the identity providers that are currently trusted.
     pub fn issuers(&self) -> Arc<Issuers> {
         Arc::clone(&self.pipeline.live().issuers)
     }
 
-    /// Keeps all services back but IAM: sessions can be opened, and whatever else is asked for gets 503.
+    /// Disables all services except IAM. Sessions can be opened, and other requests get 503.
     pub fn hold_services(&self) {
         self.pipeline.traffic.serve(false);
     }
 
-    /// Starts the services that [`Node::hold_services`] kept back.
+    /// Enables the services that [`Node::hold_services`] disabled.
     pub fn start_services(&self) {
         self.pipeline.traffic.serve(true);
     }
 
-    /// Who the node is where it calls, itself or others.
+    /// Returns the identity with which the node calls itself or other nodes.
     ///
     /// # Errors
-    /// [`NodeError::Key`]; no seed is known that is refused.
+    /// Returns [`NodeError::Key`] if the key's seed is rejected. No such seed is known.
     pub fn identity(&self) -> Result<Identity, NodeError> {
         Ok(self.pipeline.iam.keys.get().identity()?)
     }
 
-    /// [HTP-11] The keys by which services that speak HTTP know who calls, as a JWK Set.
+    /// [HTP-11] Returns the JWK Set with which HTTP services verify the caller's identity.
     pub(crate) fn jwk_set(&self) -> Result<serde_json::Value, SignatureError> {
         Ok(self.pipeline.iam.keys.get().http_key()?.jwk_set())
     }
 
-    /// What was refused before a token was accepted.
+    /// Returns the counts of rejections before a token was accepted.
     pub fn refusals(&self) -> &Refusals {
         &self.pipeline.unauthenticated.refusals
     }
 
-    /// The folder that has a folder for each log.
+    /// Returns the directory that has one subdirectory per log.
     pub(crate) fn log_root(&self) -> PathBuf {
         self.data.join(LOG)
     }
 
-    /// Who the node is.
+    /// Returns the node's DID.
     pub fn did(&self) -> PublicKey {
         self.pipeline.iam.keys.did()
     }
 
-    /// What the journal held when the node was opened.
+    /// Returns the report on the journal as it was when the node opened.
     pub const fn journal_report(&self) -> &JournalReport {
         &self.report
     }
 
-    /// Waits until the journal fails, which is when the node must end: it can't acknowledge anything any more.
+    /// Waits until the journal fails, and returns the reason.
+    ///
+    /// The node must then exit, because it can no longer acknowledge anything.
     pub async fn failed(&self) -> String {
         self.pipeline.ledger.journal.failed().await
     }
 
-    /// Journals, once a minute, how many were refused before a token was accepted, and why; ends never.
+    /// Calls [`Node::summarize`] once a minute. Never returns.
     pub async fn keep_summaries(&self) {
         let mut every = tokio::time::interval(SUMMARY_INTERVAL);
         loop {
@@ -116,7 +119,7 @@ impl Node {
         }
     }
 
-    /// [JRN-9] Journals the refusals that were counted since the last time: one entry for all, and none for none.
+    /// [JRN-9] Journals the rejection counts since the last call as one entry, if there are any.
     pub async fn summarize(&self) {
         let counts = self.refusals().take();
         if counts.is_empty() {
@@ -132,14 +135,16 @@ impl Node {
         }
     }
 
-    /// Makes the journal durable, signs a checkpoint over all of it, and ends both; nothing is answered afterwards.
+    /// Flushes the journal, signs a final checkpoint, and closes the journal and the log. The node
+    /// serves no requests afterwards.
     pub fn close(&self) {
         self.pipeline.ledger.journal.close();
         self.pipeline.log.close();
     }
 
-    /// Keeps the node up to date as long as it runs: [`Node::keep_keys`], [`Node::keep_policies`], [`Node::keep_summaries`],
-    /// [`Node::keep_outcomes`] and [`Node::keep_retention`]; ends never.
+    /// Runs all background tasks: [`Node::keep_keys`], [`Node::keep_policies`],
+    /// [`Node::keep_summaries`], [`Node::keep_outcomes`] and [`Node::keep_retention`]. Never
+    /// returns.
     pub async fn keep(&self) {
         tokio::join!(
             self.keep_keys(),
@@ -150,7 +155,7 @@ impl Node {
         );
     }
 
-    /// Has messages expire as the configuration says, at once and then each hour; ends never.
+    /// Expires messages as configured, at once and then every hour. Never returns.
     pub async fn keep_retention(&self) {
         let Pipeline { ledger, log, .. } = &*self.pipeline;
         let log = (Arc::clone(log), self.pipeline.live().config.log.interval);
@@ -163,10 +168,13 @@ impl Node {
         retention.keep(rules, |warning| self.set_warning(WarningSubject::Retention, warning)).await;
     }
 
-    /// Records that the outcome of a write is unknown, where the journal could not take what came of it: once it can again. And
-    /// forgets writes whose ids nobody may send any more. Looks each second, and ends never.
+    /// Maintains the table of writes once a second. Never returns.
     ///
-    /// A node without it records such an outcome when the write is sent again, or at its next start, and forgets no write.
+    /// If the journal could not accept a write's outcome, this records the outcome as unknown once
+    /// the journal recovers. It also forgets writes whose ids have expired.
+    ///
+    /// Without this task, such an outcome is recorded when the write is retried or the node
+    /// restarts, and no write is forgotten.
     pub async fn keep_outcomes(&self) {
         let mut every = tokio::time::interval(OUTCOME_INTERVAL);
         loop {
@@ -176,21 +184,21 @@ impl Node {
         }
     }
 
-    /// Looks at the policy folder twice a second, and puts what was changed into force; ends never.
+    /// Polls the policy directory twice a second, and applies changes. Never returns.
     ///
-    /// A node without it keeps the policies that it began with, or that [`Node::reload_policies`] read.
+    /// Without this task, the policies change only through [`Node::reload_policies`].
     pub async fn keep_policies(&self) {
         self.pipeline.iam.policies.keep(&self.pipeline.ledger).await;
     }
 
-    /// Reads the policy folder now. What is wrong with it is logged, and changes nothing.
+    /// Reloads the policy directory now. An error is logged, and leaves the policies unchanged.
     pub async fn reload_policies(&self) {
         self.pipeline.iam.policies.reload(&self.pipeline.ledger).await;
     }
 }
 
 const OUTCOME_INTERVAL: Duration = Duration::from_secs(1);
-/// How often refusals are summed up: at most 1,440 entries a day, whoever floods the node.
+/// Interval between rejection summaries: at most 1,440 entries a day, even under a flood.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What becomes of a request, step by step: judged by its head, and answered when it is whole.
+//! The request pipeline: evaluates a request's head, then responds once the request is complete.
 
 pub(crate) mod admit;
 mod assemble;
@@ -51,7 +51,7 @@ use crate::services::order::Order;
 use crate::storage::ledger::Ledger;
 use crate::storage::log::Log;
 
-/// What the requests of all doors share.
+/// The state that requests from all doors share.
 pub(crate) struct Pipeline {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,
@@ -61,7 +61,7 @@ pub(crate) struct Pipeline {
     pub(crate) budget: Budget,
     pub(crate) limits: Limits,
     pub(crate) metrics: RequestMetrics,
-    /// Shown to whoever connects.
+    /// The transparency log, whose checkpoint is sent to connecting clients.
     pub(crate) log: Arc<Log>,
     live: RwLock<Arc<LiveConfig>>,
 }
@@ -76,27 +76,27 @@ pub(crate) struct Subsystems {
 
 /// The result of evaluating a request's head.
 pub(crate) enum Verdict {
-    /// It is a message of the session handshake, which needs no token.
+    /// A session handshake message, which needs no token.
     Handshake { target: SessionTarget, checked: Result<(), HandshakeRejection> },
     Request {
         admission: Admission,
-        /// The refusal of what would be journalled, where its caller's network added as much as it may.
+        /// The rejection, if the caller's network has used up its journal quota.
         over_quota: Option<Refusal>,
     },
 }
 
-/// A request that is whole, or of which no more is wanted.
+/// A request that was read completely, or up to an early rejection.
 pub(crate) struct ReceivedRequest<'a> {
     pub(crate) verdict: Verdict,
     pub(crate) origin: &'a Layer,
-    /// A refusal that came up since its head was judged.
+    /// A rejection that arose after the head was evaluated.
     pub(crate) late_refusal: Option<Refusal>,
-    /// Whether any of it was waited for since.
+    /// Whether reading had to wait after the head was evaluated.
     pub(crate) has_waited: bool,
 }
 
 impl Verdict {
-    /// Whether it is refused already: its body is not wanted.
+    /// Whether the request is already rejected, so that its body need not be read.
     pub(crate) const fn is_rejected(&self) -> bool {
         match self {
             Self::Handshake { checked, .. } => checked.is_err(),
@@ -106,7 +106,7 @@ impl Verdict {
         }
     }
 
-    /// Whether it came with a token that was accepted.
+    /// Whether the request's token was accepted.
     pub(crate) const fn has_token(&self) -> bool {
         matches!(self, Self::Request { admission: Admission { token_accepted: true, .. }, .. })
     }
@@ -129,17 +129,17 @@ impl Pipeline {
         }
     }
 
-    /// What is in force now.
+    /// Returns the current configuration.
     pub(crate) fn live(&self) -> Arc<LiveConfig> {
         Arc::clone(&self.live.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Puts something else into force, for requests that come from now on.
+    /// Replaces the configuration for new requests.
     pub(crate) fn set_live(&self, live: LiveConfig) {
         *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(live);
     }
 
-    /// Judges a request by its head.
+    /// Evaluates a request's head.
     pub(crate) fn evaluate(
         &self,
         live: &LiveConfig,
@@ -157,7 +157,7 @@ impl Pipeline {
         Verdict::Request { admission, over_quota }
     }
 
-    /// Answers a request that was judged, once it is whole or refused.
+    /// Responds to an evaluated request, once it is complete or rejected.
     pub(crate) async fn respond<'a, 'n>(
         &'a self,
         live: &'a LiveConfig,
@@ -176,13 +176,13 @@ impl Pipeline {
         };
         match verdict {
             Verdict::Handshake { target, checked } => {
-                // [SES-6] A message that is longer is refused with 400.
+                // [SES-6] An oversized message is rejected with 400.
                 let too_long = late_refusal.map(|_too_large| SessionFault::Malformed.into());
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
                 let is_rate_limited =
                     checked.as_ref().is_err_and(HandshakeRejection::is_rate_limited);
                 exchange.answer.begin(!is_rate_limited).await?;
-                // What is rare has a place of its own, so that the others have less to carry.
+                // Boxed, so that this rare path does not enlarge every request's future.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
             Verdict::Request { mut admission, over_quota } => {
@@ -191,7 +191,7 @@ impl Pipeline {
                 }
                 let was_offloaded = exchange.answer.begin(true).await?;
                 if has_waited || was_offloaded {
-                    // The body took its time: what held when the head came has to hold now.
+                    // Time has passed since the head was evaluated, so the result may have changed.
                     admission.reevaluate(
                         &self.iam,
                         &self.unauthenticated,
@@ -207,8 +207,9 @@ impl Pipeline {
         }
     }
 
-    /// [JRN-21] The refusal of what would be journalled, where the caller's network added as much as it may; never of what must
-    /// not wait.
+    /// [JRN-21] Returns a rejection if the caller's network has used up its journal quota.
+    ///
+    /// Urgent requests are exempt, and so are those that would not be journalled.
     fn over_quota(
         &self,
         live: &LiveConfig,
@@ -222,7 +223,7 @@ impl Pipeline {
             if admitted.target.is_write() {
                 return route.service.is_repeatable();
             }
-            // [NKY-15] Its operator is told what is wrong.
+            // [NKY-15] The operator can always read the node's status.
             route.service.is_for_operator() && self.iam.keys.are_of(&admitted.caller)
         });
         (admission.token_accepted && !is_exempt).then_some(refusal)

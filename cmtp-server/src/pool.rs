@@ -1,23 +1,23 @@
-//! Threads for one kind of work that would hold up those that serve connections.
+//! Thread pools for blocking work that would stall the threads that serve connections.
 
 use std::io;
 use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// Threads come when they are needed, and go.
+/// A pool for one kind of work. Threads start on demand and exit when idle.
 pub(crate) struct Pool {
     configure: fn(&mut Builder) -> &mut Builder,
     runtime: OnceLock<io::Result<Runtime>>,
 }
 
 impl Pool {
-    /// `configure` gives the threads their name, and their number as `max_blocking_threads`.
+    /// Creates a pool. `configure` sets the thread name and `max_blocking_threads`.
     pub(crate) const fn new(configure: fn(&mut Builder) -> &mut Builder) -> Self {
         Self { configure, runtime: OnceLock::new() }
     }
 
-    /// Waits for a thread to do it. Once queued it is done, also where nobody waits any more.
+    /// Runs `work` on the pool. Once queued, it runs even if the future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

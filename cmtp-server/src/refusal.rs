@@ -1,27 +1,29 @@
-//! What a peer sees of anything that goes wrong: `cmtp-spec/spec/08-statuses.md`.
+//! Errors as a peer sees them: `cmtp-spec/spec/08-statuses.md`.
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Layer, Salt, refusal_fields};
 use cmtp_spec::{FieldClass, FieldIndex, Remedy, Status, limits, remedies};
 
-/// A status of 400 or more, what to do about it, and a sentence for a person. Nothing else of a failure leaves the node.
+/// An error response: a status of 400 or above, a remedy and a message.
+///
+/// No other information about a failure leaves the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The status.
     pub status: Status,
-    /// What a program does next.
+    /// The action that a client program should take next.
     pub remedy: Option<Remedy>,
-    /// A sentence for a person.
+    /// A human-readable message.
     pub detail: String,
     /// Seconds to wait before the same bytes may be sent again.
     pub retry_after: Option<u64>,
-    /// A write certainly had no effect; said where a dispatch layer stands.
+    /// Whether a write certainly had no effect. Reported if the message has a dispatch layer.
     pub no_effect: bool,
-    /// What the service says with it.
+    /// The service's own error response, if any.
     pub(crate) said: Option<Box<Said>>,
 }
 
-/// Headers and body of a service's refusal, each with the salt that it is hashed with.
+/// The headers and body of a service's error response, each with its hash salt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) fields: Vec<(Salt, Field)>,
@@ -29,7 +31,7 @@ pub(crate) struct Said {
 }
 
 impl Refusal {
-    /// A refusal with the status's own remedy.
+    /// Creates an error with the default remedy of `status`.
     pub fn new(status: Status, detail: impl Into<String>) -> Self {
         Self {
             status,
@@ -48,21 +50,21 @@ impl Refusal {
         self
     }
 
-    /// Says that a write certainly had no effect.
+    /// Marks a write as certainly having had no effect.
     #[must_use]
     pub const fn without_effect(mut self) -> Self {
         self.no_effect = true;
         self
     }
 
-    /// Says how long to wait.
+    /// Sets the number of seconds to wait before a retry.
     #[must_use]
     pub const fn after(mut self, seconds: u64) -> Self {
         self.retry_after = Some(seconds);
         self
     }
 
-    /// Makes `layer` the refusing step's own layer.
+    /// Adds this error to `layer`, the layer of the step that rejects the request.
     pub fn mark(&self, layer: Layer) -> Layer {
         let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
         let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
@@ -88,7 +90,7 @@ impl Said {
     }
 }
 
-/// Makes `layer` the end of a write that stopped at its dispatch or later, and was not committed.
+/// Marks `layer` as the last of a write that failed at or after dispatch and was not committed.
 pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     if refusal.no_effect {
         return refusal.mark(layer).with_public(Field::flag(FieldIndex::NO_EFFECT));
@@ -97,7 +99,9 @@ pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     refusal.mark(layer).with_public(Field::flag(FieldIndex::OUTCOME_UNKNOWN))
 }
 
-/// [ADM-11] Cuts the middle out of a detail that is too long for its field. A detail may quote the caller, and ends with the cause.
+/// [ADM-11] Removes the middle of a detail that is too long for its field.
+///
+/// A detail may quote the caller, and its last words give the cause.
 fn shortened(detail: &str) -> String {
     if detail.len() as u64 <= limits::FIELD_VALUE_MAX {
         return detail.to_owned();

@@ -1,4 +1,4 @@
-//! How much of something bounded one of those who share it may hold.
+//! Fair sharing of bounded resources.
 
 pub(crate) mod holders;
 pub(crate) mod networks;
@@ -7,8 +7,10 @@ pub(crate) mod pool;
 
 pub(crate) use self::pool as pot;
 
-/// Whether who holds `held` may take `wanted` more where `free` are left: as much as stays free for others, and whatever fits
-/// where it holds nothing. However many are greedy, something is always left for the next.
+/// Whether a holder of `held` units may acquire `wanted` more of the `free` ones.
+///
+/// A holder may have at most as much as remains free for others, so greedy holders always leave
+/// something for the next. A holder of nothing may have whatever fits.
 pub(crate) const fn is_fair(held: u64, wanted: u64, free: u64) -> bool {
     wanted <= free && (held == 0 || held + wanted <= free - wanted)
 }

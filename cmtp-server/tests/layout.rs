@@ -1,11 +1,11 @@
-//! The node's folders import one way: each what stands below it here, and nothing above it or beside it.
+//! Checks that the node's modules import only from lower layers.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each row may be in need of those that follow it.
+/// The layers, from the top. Each row may import only from later rows.
 const ORDER: &[&[&str]] = &[
     &["witness"],
     &["doors"],
@@ -26,7 +26,7 @@ fn no_import_points_upwards() {
         let relative = file.strip_prefix(&sources).expect("a file of the folder").to_owned();
         let part = relative.iter().next().and_then(|part| part.to_str()).expect("a name");
         let part = part.trim_end_matches(".rs");
-        // They stand above all: programs, and the list of what is public.
+        // The binaries, the re-exports and the tests may import anything.
         if part == "bin" || part == "lib" || relative.ends_with("tests.rs") {
             continue;
         }
@@ -56,7 +56,7 @@ fn quic_stays_in_its_door() {
         .filter(|relative| !relative.starts_with("doors/quic") && !relative.starts_with("bin"))
         .collect();
     elsewhere.sort();
-    // The way of an answer to its caller: a second door makes a trait of it.
+    // The response's path to the caller. A second door would turn it into a trait.
     assert_eq!(elsewhere, [PathBuf::from("pipeline/outlet.rs")]);
 }
 
@@ -64,7 +64,7 @@ fn row(part: &str) -> Option<usize> {
     ORDER.iter().position(|row| row.contains(&part))
 }
 
-/// The parts of the node that a source names.
+/// Returns the top-level modules that a source file refers to.
 fn imported(text: &str) -> Vec<String> {
     let after = |line: &str| {
         let paths = line.split("crate::").skip(1);
@@ -76,7 +76,7 @@ fn imported(text: &str) -> Vec<String> {
     live(text).flat_map(after).collect()
 }
 
-/// Its lines without comments and tests.
+/// Returns the lines of a source file, without comments and tests.
 fn live(text: &str) -> impl Iterator<Item = &str> {
     let lines =
         text.lines().take_while(|line| !(line.starts_with("#[cfg(") && line.contains("test")));

@@ -1,4 +1,4 @@
-//! What programs that have a node in them may name. A name that is lost does not compile.
+//! The public names that embedding programs may use. Removing one breaks this file's build.
 
 pub use cmtp_server::service::{
     BoxFuture, BusAuth, Call, Dispatched, Effect, Refusal, Reply, Segments, Served,

@@ -1,17 +1,17 @@
-//! The table `[audit]`.
+//! The `[audit]` table.
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
 
-/// Where the journal's entries go beside the journal: `cmtp-spec/spec/19-audit-stream.md`.
+/// Settings of the audit stream: `cmtp-spec/spec/19-audit-stream.md`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditSettings {
-    /// Whether they are published to JetStream, on the node's bus.
+    /// Whether journal entries are published to JetStream, over the node's NATS connection.
     pub stream: bool,
-    /// Bytes that a stream keeps which the node makes; without a limit where `None`.
+    /// Maximum size in bytes of a stream that the node creates. `None` means no limit.
     pub stream_max_bytes: Option<u64>,
-    /// Days for which it keeps a message; without a limit where `None`.
+    /// Maximum age in days of a message in that stream. `None` means no limit.
     pub stream_max_days: Option<u64>,
 }
 
@@ -46,5 +46,5 @@ impl AuditTable {
     }
 }
 
-/// Room for 30 of the largest messages.
+/// Enough for 30 of the largest messages.
 const STREAM_BYTES_MIN: u64 = 1 << 20;

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, and what to do about it.
+//! Configuration errors.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,49 +12,49 @@ use cmtp_codec::{DidError, FqmnError, PatternError, SubjectError};
 
 use super::{HttpRouteError, IssuerSettingsError, SEGMENT_BYTES, SEGMENT_BYTES_MIN, THREADS_MAX};
 
-/// Why a configuration is refused.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The file can't be read, or is no text.
+    /// The file cannot be read, or is not text.
     #[error("the configuration: {0}")]
     File(#[from] TextError),
-    /// The file's path.
+    /// The file's path is invalid.
     #[error("the configuration {0}")]
     FilePath(#[from] BadPath),
-    /// A path that only a shell could read.
+    /// A path that only a shell could expand.
     #[error("{key} {error}")]
     Path {
         /// The key.
         key: &'static str,
-        /// What is wrong with it.
+        /// The cause.
         error: BadPath,
     },
-    /// It is no TOML, or has a key that there is not, or a value of another type or out of range.
+    /// Invalid TOML, an unknown key, or a value of the wrong type or out of range.
     #[error("{message}")]
     Toml {
-        /// What the parser says.
+        /// The parser's message.
         message: String,
     },
-    /// What is wrong, and the line of the text on which it is, or on which its table begins.
+    /// An error with its line, or with the first line of its table.
     #[error("line {line}, {shown}: {source}")]
     OnLine {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What stands there.
+        /// The text of the line.
         shown: String,
-        /// What is wrong.
+        /// The error.
         source: Box<ConfigError>,
     },
-    /// What is wrong, and the file in which it is.
+    /// An error with its file.
     #[error("{}: {source}", path.display())]
     InFile {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The error.
         source: Box<ConfigError>,
     },
-    /// No time to answer.
+    /// A route's timeout is 0.
     #[error(
         "route target {target:?}: with timeout-ms = 0 no service could answer; give at least 1"
     )]
@@ -62,35 +62,36 @@ pub enum ConfigError {
         /// The pattern.
         target: String,
     },
-    /// Unknown bus.
+    /// `bus` is neither `local` nor a list of NATS servers.
     #[error("bus {bus:?}: expected \"local\", or servers such as nats://127.0.0.1:4222")]
     Bus {
-        /// What was given.
+        /// The configured value.
         bus: String,
     },
-    /// What stands behind a bus's servers.
+    /// The part of the `bus` URL after the servers is invalid.
     #[error("bus: {error}")]
     BusUrl {
-        /// What is wrong with it.
+        /// The cause.
         error: BusUrlError,
     },
-    /// A name leads to something that is no target.
+    /// A name maps to an invalid target.
     #[error("names.{name:?}: {error}")]
     Name {
         /// The name.
         name: String,
-        /// What is wrong with its target.
+        /// The error in its target.
         error: FqmnError,
     },
-    /// A route's pattern.
+    /// A route's pattern is invalid.
     #[error("route target {target:?}: {error}")]
     Target {
         /// The pattern.
         target: String,
-        /// What is wrong with it.
+        /// The cause.
         error: PatternError,
     },
-    /// State under another opcode than its own, from which it could not be rebuilt.
+    /// A route leads to State under another opcode than State's own, so its writes could not be
+    /// replayed.
     #[error(
         "route target {target:?}: local:state keeps what is written by 0xSW and read by 0xS only"
     )]
@@ -108,119 +109,119 @@ pub enum ConfigError {
         /// The opcode that the route must have.
         opcode: cmtp_spec::Opcode,
     },
-    /// A route's subject.
+    /// A route's NATS subject is invalid.
     #[error("route subject {subject:?}: {error}")]
     Subject {
         /// The subject.
         subject: String,
-        /// What is wrong with it.
+        /// The cause.
         error: SubjectError,
     },
-    /// A route's destination.
+    /// A route's destination is invalid.
     #[error(
         "route to {to:?}: expected \"local:SERVICE\", \"nats\", \"nats:SUBJECT\", \"http://…\", \"https://…\" or \"unix:/…\""
     )]
     Destination {
-        /// What was given.
+        /// The configured value.
         to: String,
     },
-    /// Health and metrics for the whole network.
+    /// The HTTP endpoints would be exposed to the network without `http.allow-remote`.
     #[error(
         "http.listen {listen}: anybody could read it; use a loopback address, or set http.allow-remote = true"
     )]
     Remote {
-        /// What was given.
+        /// The configured address.
         listen: SocketAddr,
     },
-    /// No name of a host.
+    /// An entry of `http.hosts` is not a host name.
     #[error(
         "http.hosts {host:?}: expected a name such as \"node.example\", without scheme and port"
     )]
     HttpHost {
-        /// What was given.
+        /// The configured value.
         host: String,
     },
-    /// A journal mode that there is not.
+    /// An unknown journal mode.
     #[error("journal mode {mode:?}: expected \"wal\" (durable before the answer) or \"async\"")]
     JournalMode {
-        /// What was given.
+        /// The configured value.
         mode: String,
     },
-    /// No thread, or more than any machine has use for.
+    /// The number of threads is out of range.
     #[error(
         "threads = {threads}: choose 1 to {THREADS_MAX}; one serves some ten thousand requests a second"
     )]
     Threads {
-        /// What was given.
+        /// The configured value.
         threads: usize,
     },
-    /// Too small a log file.
+    /// `journal.segment-bytes` is too small.
     #[error(
         "journal.segment-bytes {bytes}: a log file has at least {SEGMENT_BYTES_MIN} bytes; leave it out for {SEGMENT_BYTES}"
     )]
     SegmentBytes {
-        /// What was given.
+        /// The configured value.
         bytes: u64,
     },
-    /// A promise that can't be kept.
+    /// `log.merge-delay` is too short for the checkpoint interval, or the interval is 0.
     #[error(
         "log.merge-delay {merge_delay}: it is a promise, in seconds, and has to be at least {least}, twice log.interval-ms, which is not 0"
     )]
     MergeDelay {
-        /// What was given, seconds.
+        /// The configured value, in seconds.
         merge_delay: u16,
-        /// The least that goes with the interval, seconds.
+        /// The minimum for the configured interval, in seconds.
         least: u64,
     },
-    /// A scope of sessions that is none.
+    /// The session scope is invalid.
     #[error("session.read or session.write: {error}")]
     SessionScope {
-        /// What is wrong with a pattern, or with their number.
+        /// The error in a pattern, or in the number of patterns.
         error: ScopeError,
     },
-    /// A time that sessions can't have.
+    /// A session lifetime is out of range.
     #[error("session.{key} {value}: choose 1 to {most} seconds")]
     SessionTime {
         /// The key.
         key: &'static str,
-        /// What was given.
+        /// The configured value.
         value: u64,
-        /// The most.
+        /// The maximum.
         most: u64,
     },
-    /// A limit of the audit stream with which it would keep nothing.
+    /// A limit of the audit stream is too low to store anything.
     #[error("audit.{key} {value}: choose {least} at least, or leave it out for no limit")]
     AuditLimit {
         /// The key.
         key: &'static str,
-        /// What was given.
+        /// The configured value.
         value: u64,
-        /// The least.
+        /// The minimum.
         least: u64,
     },
-    /// An age that is none, or too short.
+    /// `retention.age` is invalid or too short.
     #[error(
         "retention.age {age:?}: expected hours or days, such as \"36h\" or \"30d\"; \"2h\" at least, since a write may be sent again for so long"
     )]
     RetentionAge {
-        /// What was given.
+        /// The configured value.
         age: String,
     },
-    /// No version would be kept.
+    /// `retention.versions` is 0.
     #[error(
         "retention.versions 0: choose 1 at least, which keeps the value that a key has, or leave it out for no limit"
     )]
     RetentionVersions,
-    /// A waiting time that is not a duration.
+    /// `retention.clock-wait` is not a duration.
     #[error("retention.clock-wait: {0}")]
     RetentionClockWait(cmtp_client::text::BadDuration),
-    /// A witness's key that is none.
+    /// A witness's key is invalid.
     #[error("log.witness, key: {error}; it is the line of: cmtpd witness --vkey")]
     WitnessKey {
-        /// What is wrong with it.
+        /// The cause.
         error: VerifierKeyError,
     },
-    /// A witness's key that is a log's.
+    /// A log's key was given instead of a witness's.
     #[error(
         "log.witness, key: that of {name} is of a log, not of a witness (type 0x04); a witness's is the line of: cmtpd witness --vkey"
     )]
@@ -228,26 +229,26 @@ pub enum ConfigError {
         /// The key's name.
         name: String,
     },
-    /// Where no witness can be.
+    /// A witness's URL is invalid.
     #[error(
         "log.witness, url {url:?}: expected http://ADDRESS:PORT or https://HOST, without a password, and what stands before /add-checkpoint"
     )]
     WitnessUrl {
-        /// What stands there.
+        /// The configured value, without any password.
         url: String,
     },
-    /// More than a checkpoint has room for.
+    /// More witnesses than a checkpoint can hold.
     #[error("log.witness: {max} at most")]
     Witnesses {
-        /// How many there may be.
+        /// The maximum.
         max: usize,
     },
-    /// An outside issuer.
+    /// An identity provider's settings are invalid.
     #[error("issuer {name:?}: {error}")]
     Issuer {
-        /// Its name.
+        /// The provider's name.
         name: String,
-        /// What is wrong with it.
+        /// The cause.
         error: IssuerSettingsError,
     },
     /// A prefix of State that is not one element of a target.
@@ -258,25 +259,25 @@ pub enum ConfigError {
         /// The prefix.
         prefix: String,
     },
-    /// A route to a service that speaks HTTP.
+    /// A route to an HTTP service is invalid.
     #[error("route target {target:?}: {error}")]
     Http {
         /// The pattern.
         target: String,
-        /// What is wrong with it.
+        /// The cause.
         error: HttpRouteError,
     },
-    /// A route's actor.
+    /// A route's actor is not a DID.
     #[error(
         "route actor {actor:?}: {error}; an actor is the DID of a service, such as did:key:z6Mk…"
     )]
     Actor {
-        /// What was given.
+        /// The configured value.
         actor: String,
-        /// What is wrong with it.
+        /// The cause.
         error: DidError,
     },
-    /// A route that nobody may answer.
+    /// A route's `actors` is empty.
     #[error(
         "route target {target:?}: `actors` names nobody; name who may answer, or leave it away for a plain service"
     )]
@@ -284,25 +285,25 @@ pub enum ConfigError {
         /// The pattern.
         target: String,
     },
-    /// Keys that only routes to layered services have.
+    /// A route has a key that only routes to layered services may have.
     #[error(
         "route target {target:?}: {key} is for a layered service, whose route has `to = \"nats…\"`, `actors`, and no `headers`"
     )]
     NotLayered {
         /// The pattern.
         target: String,
-        /// The key that has no place.
+        /// The misplaced key.
         key: &'static str,
     },
-    /// A bus scheme that there is not.
+    /// An unknown `bus-auth` scheme.
     #[error(
         "route bus-auth {auth:?}: expected \"mac\", \"signature\" (evidence by the service's own key) or \"none\""
     )]
     BusAuth {
-        /// What was given.
+        /// The configured value.
         auth: String,
     },
-    /// A layered service without authentication that nobody asked for.
+    /// A route to a layered service has no authentication, and the operator did not opt in.
     #[error(
         "route target {target:?}: bus-auth = \"none\" lets whoever is on the bus forge callers and answers; use \"mac\", or start cmtpd serve with --insecure-bus"
     )]
@@ -310,13 +311,13 @@ pub enum ConfigError {
         /// The pattern.
         target: String,
     },
-    /// What a route says of itself is no line.
+    /// A route's `about` is not a single short line.
     #[error("route target {target:?}: about is one line of at most 200 characters")]
     About {
         /// The pattern.
         target: String,
     },
-    /// A header that must not pass.
+    /// A header that may not be forwarded.
     #[error("route header {header:?}: names are lower case, and nats-* and cmtp-* never pass")]
     Header {
         /// The name.
@@ -325,7 +326,7 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// The parser's error shows a piece of the text over several lines; this has one, as all others.
+    /// Converts a parser error, which spans several lines, to a one-line error like all others.
     pub(super) fn from_parser(error: toml::de::Error, text: &str) -> Self {
         let mut message = plain_message(error.message());
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -344,7 +345,7 @@ impl ConfigError {
         let before = text.get(..at).unwrap_or(text);
         let number = before.matches('\n').count();
         let line = text.lines().nth(number).unwrap_or_default().trim();
-        // The line with the bus, of a witness, of an issuer: people put passwords into URLs.
+        // URLs of NATS servers, witnesses and identity providers may contain passwords.
         let shown = match line.split_once('=') {
             Some((key, value)) if key.trim_end() == "bus" || value.contains("://") => {
                 format!("{key}={}", without_password(value))
@@ -388,7 +389,7 @@ impl ConfigError {
     }
 }
 
-/// What the parser says, for people who know none of its types.
+/// Rewrites a parser message without Rust's type names.
 fn plain_message(message: &str) -> String {
     let message = message.replace('\n', ", ");
     let found =

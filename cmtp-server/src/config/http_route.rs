@@ -1,4 +1,4 @@
-//! What a route says of a service that speaks HTTP.
+//! The settings of a route to an HTTP service.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,44 +12,44 @@ use serde::{Deserialize, Serialize};
 
 use super::route::{RouteEntry, is_passable};
 
-/// A service that speaks HTTP, and how its route asks it.
+/// An HTTP service, and the settings for calling it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpRoute {
-    /// Where it is, as the file says it.
+    /// The service's URL, as configured.
     pub to: String,
-    /// The same, read.
+    /// The server part of the URL.
     pub(crate) server: HttpServer,
-    /// The path of that, to which a target's elements are appended.
+    /// The path part of the URL, to which a target's elements are appended.
     pub(crate) path: String,
-    /// The methods that the route takes.
+    /// The methods that the route accepts.
     pub methods: Vec<String>,
-    /// Whether HTTP may cross a network in the clear.
+    /// Whether unencrypted HTTP may cross a network.
     pub plain: bool,
-    /// Whether a refused write had no effect, by the operator's word.
+    /// Whether the operator asserts that a rejected write had no effect.
     pub refusals_have_no_effect: bool,
-    /// The file with the secret by which the node signs who calls.
+    /// The file with the shared secret that the node uses to sign the caller's identity.
     pub secret: Option<PathBuf>,
-    /// The service's own credentials: headers, and the file with the value of each.
+    /// Credentials for the service: header names, and the file with each value.
     pub send: BTreeMap<String, PathBuf>,
 }
 
-/// How a server is reached.
+/// The address of an HTTP server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HttpServer {
-    /// Over TCP; an IPv6 address stands here without its brackets.
+    /// A TCP address. An IPv6 `host` has no brackets.
     Tcp { host: String, port: u16, is_tls: bool, authority: String },
-    /// By a socket of this machine.
+    /// A Unix socket.
     Unix(PathBuf),
 }
 
-/// What the files of a route hold.
+/// The contents of a route's secret files.
 pub(crate) struct HttpSecrets {
     pub(crate) secret: Option<String>,
     pub(crate) send: Vec<(String, String)>,
 }
 
-/// A value that stands in a file of its own.
+/// A value that is stored in a separate file.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct InFile {
@@ -103,7 +103,7 @@ impl HttpRoute {
         Ok(route)
     }
 
-    /// What the evidence says of the way to it.
+    /// Returns the transport security that the evidence records for this route.
     pub(crate) fn bus_auth(&self) -> BusAuth {
         match &self.server {
             HttpServer::Tcp { is_tls: true, .. } => BusAuth::HTTPS,
@@ -112,7 +112,7 @@ impl HttpRoute {
         }
     }
 
-    /// Reads the files that the route names.
+    /// Checks that the route's secret files are readable and valid.
     ///
     /// # Errors
     /// [`HttpRouteError`] names the file.
@@ -146,11 +146,11 @@ impl HttpRoute {
     }
 }
 
-/// What is wrong with a route to a service that speaks HTTP.
+/// An error in a route to an HTTP service.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpRouteError {
-    /// No URL of a service.
+    /// `to` is not a valid service URL.
     #[error(
         "`to` is such as http://127.0.0.1:8080/orders/, https://HOST/ or unix:/run/orders.sock:/orders/, without query"
     )]
@@ -160,65 +160,65 @@ pub enum HttpRouteError {
         "a password does not stand in `to`, which is journalled; put the header into a file: send = {{ authorization = {{ file = \"…\" }} }}"
     )]
     Password,
-    /// HTTP to another machine.
+    /// Unencrypted HTTP to another machine, without `plain = true`.
     #[error(
         "http to another machine can be read and changed on the way; use https, or say plain = true, and the evidence says so"
     )]
     Plain,
-    /// No methods, or those of the other form.
+    /// `methods` is empty, or does not match whether the route reads or writes.
     #[error("methods of a route for {}", if *serves_writes { "writes are such as POST, PUT, PATCH and DELETE" } else { "reads are GET and HEAD; others are writes, whose target is spelled 0xSW" })]
     Methods {
         /// Whether the route is for writes.
         serves_writes: bool,
     },
-    /// A header that must not pass.
+    /// A header that may not be forwarded.
     #[error(
         "header {header:?} never passes: names are lower case, and the node or the connection has this one for itself"
     )]
     Header {
-        /// Its name.
+        /// The header's name.
         header: String,
     },
-    /// An unknown word for refusals.
+    /// An unknown value of `refusals`.
     #[error(
         "refusals is \"no-effect\", where an answer of 400 to 499 means that the service did nothing, or left out"
     )]
     Refusals,
-    /// A path that only a shell could read.
+    /// A path that only a shell could expand.
     #[error("{key}: {error}")]
     Path {
         /// The key.
         key: String,
-        /// What is wrong with it.
+        /// The cause.
         error: BadPath,
     },
-    /// A file that can't be read.
+    /// A file cannot be read.
     #[error("{0}")]
     File(#[from] TextError),
-    /// A file whose text is no value of a header.
+    /// A file's content is not a valid header value.
     #[error("{}: expected one line of text, and not an empty one", path.display())]
     NoLine {
         /// The file.
         path: PathBuf,
     },
-    /// A secret that can be guessed.
+    /// A secret is short enough to be guessed.
     #[error("{}: a secret has at least 32 characters; make one with: openssl rand -hex 32", path.display())]
     Short {
         /// The file.
         path: PathBuf,
     },
-    /// A secret beside the node's own key.
+    /// Both `secret` and `sign = true` are set.
     #[error(
         "the node signs by `secret`, which the service has, too, or by its own key (sign = true), not by both"
     )]
     TwoKeys,
-    /// A key that can't be had.
+    /// The node's signing key cannot be created.
     #[error("the node's key: {0}")]
     Key(#[from] SignatureError),
-    /// TLS that can't be had.
+    /// TLS cannot be set up.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// A key that only routes to such services have.
+    /// A key for HTTP services is set on another kind of route.
     #[error(
         "{key} is for a service that speaks HTTP, whose route has `to = \"http…\"` or \"unix:…\""
     )]
@@ -228,7 +228,7 @@ pub enum HttpRouteError {
     },
 }
 
-/// The first key of an entry that says something of HTTP.
+/// Returns the first key of `entry` that applies only to HTTP services.
 pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
         ("methods", entry.methods.is_some()),
@@ -268,7 +268,7 @@ fn read_url(to: &str) -> Result<(HttpServer, String), HttpRouteError> {
                 80
             }
         }
-        // A port that is none, or too large, is no port to the parser either.
+        // The parser reports an invalid or oversized port as absent.
         _ => authority.port_u16().filter(|port| *port != 0).ok_or(HttpRouteError::Url)?,
     };
     let host = authority.host().trim_matches(['[', ']']).to_owned();
@@ -295,9 +295,10 @@ pub(crate) fn is_read(method: &str) -> bool {
     READS.contains(&method)
 }
 
-/// Whether a header may be the caller's, the service's or the operator's, and is not the node's or the connection's.
+/// Whether the caller, the service or the operator may set a header. The others belong to the node
+/// or the connection.
 pub(crate) fn is_for_others(name: &str) -> bool {
-    // [HTP-5] In neither direction a node MUST pass these, with `_` for `-` either.
+    // [HTP-5] A node MUST NOT forward these in either direction, even with `_` for `-`.
     let name = name.replace('_', "-");
     !RESERVED_HEADERS.contains(&name.as_str())
         && !RESERVED_PREFIXES.iter().any(|family| name.starts_with(family))
@@ -332,9 +333,9 @@ const RESERVED_HEADERS: [&str; 14] = [
     "upgrade",
 ];
 const NO_EFFECT: &str = "no-effect";
-/// Bytes, so that with a target behind it a path fits into a field.
+/// Maximum bytes of a URL, so that its path plus a target fits in a field.
 const URL_MAX: usize = 1024;
-/// Bytes of a file with a secret: more than any server takes as a header.
+/// Maximum bytes of a secret file: more than any server accepts in a header.
 const SECRET_MAX: u64 = 16 * 1024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The outside issuers that the node trusts, as the configuration file has them.
+//! The `[[issuer]]` tables: the identity providers that the node trusts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,50 +14,50 @@ use ureq::http::Uri;
 
 use super::ConfigError;
 
-/// An outside issuer that the node trusts: `cmtp-spec/spec/24-issuers.md`.
+/// A trusted identity provider: `cmtp-spec/spec/24-issuers.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuerSettings {
-    /// What its groups are called by: `NAME/group`.
+    /// The prefix of its groups in policies: `NAME/group`.
     pub name: String,
-    /// What its tokens have as `iss`.
+    /// The required `iss` claim.
     pub iss: String,
-    /// What its tokens have as, or in, `aud`.
+    /// The value that the `aud` claim must equal or contain.
     pub audience: String,
-    /// What its tokens may be signed with; never empty.
+    /// The accepted signature algorithms. Never empty.
     pub algorithms: Vec<IssuerAlgorithm>,
-    /// Where its keys are.
+    /// The location of its key set.
     pub jwks: KeySource,
     /// The claim that lists groups, as a path such as `realm_access.roles`.
     pub groups: Option<String>,
-    /// Attributes of the grant, and the claim that each is.
+    /// The grant's attributes, each with the claim that supplies it.
     pub attributes: BTreeMap<String, String>,
-    /// What ties a token to a persona.
+    /// The binding between a token and a persona.
     pub bind: Binding,
-    /// How old a token may be, seconds since its `iat`.
+    /// Maximum age of a token, in seconds since its `iat`.
     pub max_age: u64,
 }
 
-/// Where an issuer's keys are.
+/// The location of an identity provider's key set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeySource {
-    /// In this file.
+    /// A file.
     File(PathBuf),
-    /// At this URL: `https://`, or `http://` to a loopback address.
+    /// A URL: `https://`, or `http://` to a loopback address.
     Url(String),
 }
 
-/// What ties an outside token to a persona.
+/// The binding between an identity provider's token and a persona.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Binding {
-    /// Its `nonce`, which is made of the persona's key.
+    /// The token's `nonce` is derived from the persona's key.
     Nonce,
-    /// Nothing: whoever has the token may show it.
+    /// No binding: any holder of the token may present it.
     None,
 }
 
-/// An algorithm that an outside issuer's token may be signed with; none is that signs with a shared secret.
+/// A signature algorithm for an identity provider's tokens. Shared-secret algorithms are excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IssuerAlgorithm(Algorithm);
 
@@ -71,7 +71,7 @@ impl FromStr for IssuerAlgorithm {
     type Err = IssuerSettingsError;
 
     fn from_str(text: &str) -> Result<Self, IssuerSettingsError> {
-        // [ISS-5] `none`, and what signs with a secret that the node shares, MUST NOT be among these.
+        // [ISS-5] `none` and shared-secret algorithms MUST NOT be accepted.
         let known = ALGORITHMS.into_iter().find(|known| Self(*known).to_string() == text);
         known.map(Self).ok_or_else(|| IssuerSettingsError::Algorithm { algorithm: text.to_owned() })
     }
@@ -100,7 +100,7 @@ pub(super) struct IssuerTable {
 }
 
 impl IssuerTable {
-    /// The settings, beside those of the issuers that stand before.
+    /// Validates the table, given the providers that precede it in the file.
     pub(super) fn settings(self, before: &[IssuerSettings]) -> Result<IssuerSettings, ConfigError> {
         let name = self.name.clone();
         self.checked(before).map_err(|error| ConfigError::Issuer { name, error })
@@ -183,7 +183,7 @@ impl FromStr for KeySource {
             return Ok(Self::File(PathBuf::from(text)));
         }
         let url: Uri = text.parse().map_err(|_no_url| bad())?;
-        // What the configuration says is journalled, and nobody's password with it.
+        // The configuration is journalled, so it must not contain a password.
         let is_plain = url.authority().is_some_and(|authority| !authority.as_str().contains('@'));
         let host = url.host().unwrap_or_default();
         // [ISS-9] A key set by URL MUST come over TLS … unless the URL names a loopback address.
@@ -226,78 +226,78 @@ impl fmt::Display for Binding {
     }
 }
 
-/// What is wrong with an issuer's settings.
+/// An error in an identity provider's settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IssuerSettingsError {
-    /// More than anybody has.
+    /// Too many identity providers.
     #[error("there are {ISSUERS_MAX} issuers at most")]
     TooMany,
-    /// A name that would not read well before a group.
+    /// The name is not valid as a prefix for groups.
     #[error(
         "a name is 1 to {NAME_MAX} of a-z, 0-9 and -, such as \"corp\"; groups become corp/GROUP"
     )]
     Name,
-    /// Two that could not be told apart.
+    /// Two providers have the same `name` or `iss`.
     #[error("there is another issuer with this {key}; each has its own")]
     Twice {
-        /// What they share.
+        /// The duplicated key.
         key: &'static str,
     },
-    /// No text, or a very long one.
+    /// A value is empty or too long.
     #[error("{key} is a text of 1 to {TEXT_MAX} bytes, as the issuer's tokens have it")]
     Text {
         /// The key.
         key: &'static str,
     },
-    /// Nothing that a token may be signed with.
+    /// `algorithms` is empty.
     #[error("algorithms names none; name what the issuer signs with, such as [\"RS256\"]")]
     NoAlgorithms,
-    /// An algorithm that is not taken.
+    /// An unsupported algorithm.
     #[error(
         "algorithm {algorithm:?}: expected RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; with \"none\" \
          anybody could make tokens, and with HS256 and its like whoever checks them"
     )]
     Algorithm {
-        /// What was given.
+        /// The configured value.
         algorithm: String,
     },
-    /// Where no keys can be had safely.
+    /// The key set's location is invalid or insecure.
     #[error(
         "jwks {jwks:?}: expected a file, or https://HOST/PATH without a password; http:// to a loopback address only"
     )]
     Jwks {
-        /// What was given.
+        /// The configured value, without any password.
         jwks: String,
     },
-    /// No claim has such a name.
+    /// A claim name is empty or too long.
     #[error(
         "a claim's name has 1 to {TEXT_MAX} bytes, such as \"groups\" or \"realm_access.roles\""
     )]
     Claim,
-    /// An attribute that policies could not name.
+    /// An attribute name that policies could not refer to.
     #[error(
         "attribute {attribute:?}: expected 1 to {NAME_MAX} of a-z, 0-9, - and _, such as department"
     )]
     Attribute {
-        /// What was given.
+        /// The configured name.
         attribute: String,
     },
-    /// More than a grant may have.
+    /// More attributes than a grant may have.
     #[error("there are {} attributes at most", limits::ATTRIBUTES_MAX)]
     Attributes,
-    /// A binding that there is not.
+    /// An unknown binding.
     #[error(
         "bind {bind:?}: expected \"nonce\" (a token is for one persona), or \"none\" (whoever has it may show it)"
     )]
     Bind {
-        /// What was given.
+        /// The configured value.
         bind: String,
     },
-    /// No age, or an age at which a token says nothing any more.
+    /// `max-age` is out of range.
     #[error("max-age {max_age}: choose 1 to {AGE_MAX} seconds")]
     MaxAge {
-        /// What was given.
+        /// The configured value.
         max_age: u64,
     },
 }
@@ -331,11 +331,11 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES384,
     Algorithm::EdDSA,
 ];
-/// A thread each, where their keys have a URL.
+/// Each provider with a key URL needs a thread.
 const ISSUERS_MAX: usize = 16;
-/// Characters of a name: chapter 24.
+/// Maximum characters in a name: chapter 24.
 const NAME_MAX: usize = 32;
-/// Far longer than any URL that is an issuer's name.
+/// Far longer than any real issuer URL.
 const TEXT_MAX: usize = 1024;
-/// A day: groups change.
+/// One day, because group memberships change.
 const AGE_MAX: u64 = 86_400;

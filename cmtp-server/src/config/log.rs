@@ -1,4 +1,4 @@
-//! How the transparency log is kept, as the configuration file has it.
+//! The `[log]` table.
 
 use std::time::Duration;
 
@@ -8,23 +8,23 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 
-/// How the transparency log is kept.
+/// Settings of the transparency log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSettings {
-    /// Time between two checkpoints, at least; where nothing comes, there is none.
+    /// Minimum time between checkpoints. No checkpoint is signed without new entries.
     pub interval: Duration,
-    /// Seconds within which the node promises, in each R0, to have the entry under a checkpoint.
+    /// Seconds within which a checkpoint must cover an entry. Each R0 commits the node to this.
     pub merge_delay: u16,
-    /// Who is asked to cosign each checkpoint.
+    /// The witnesses that cosign each checkpoint.
     pub witnesses: Vec<WitnessSettings>,
 }
 
-/// A witness that is asked to cosign.
+/// A witness that cosigns the node's checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WitnessSettings {
-    /// Its key, of type 0x04.
+    /// The witness's key, of type 0x04.
     pub key: VerifierKey,
-    /// What its `/add-checkpoint` stands behind, without a slash at the end.
+    /// The URL prefix of its `/add-checkpoint`, without a trailing slash.
     pub url: String,
 }
 
@@ -59,7 +59,7 @@ impl WitnessTable {
         if key.kind() != NoteKind::Cosignature {
             return Err(ConfigError::WitnessKind { name: key.name().to_owned() });
         }
-        // What the configuration says is journalled, and nobody's password with it.
+        // The configuration is journalled, so it must not contain a password.
         let is_bad = |host: &str| host.is_empty() || host.starts_with('/') || host.contains('@');
         if host.is_none_or(is_bad) {
             return Err(ConfigError::WitnessUrl { url: without_password(url) });
@@ -76,7 +76,7 @@ impl LogTable {
         }
         settings.merge_delay = self.merge_delay.unwrap_or(settings.merge_delay);
         let LogSettings { interval, merge_delay, .. } = &settings;
-        // A promise that the interval alone breaks is none.
+        // The checkpoint interval alone must not be able to exceed the merge delay.
         let least = interval.as_secs().saturating_mul(2).max(1);
         if interval.is_zero() || u64::from(*merge_delay) < least {
             return Err(ConfigError::MergeDelay { merge_delay: *merge_delay, least });
@@ -106,9 +106,10 @@ impl From<&WitnessSettings> for WitnessTable {
     }
 }
 
-/// A thread each while a checkpoint is cosigned, and a line of up to 375 bytes in it: far below `checkpoint-max`.
+/// Each witness needs a thread while cosigning, and up to 375 bytes in a checkpoint: far below
+/// `checkpoint-max`.
 const WITNESSES_MAX: usize = 16;
-/// A caller that waits for a proof waits half of it on average; a checkpoint costs a dozen syncs.
+/// A caller waits half of this for a proof on average. A checkpoint costs about a dozen syncs.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A minute: a disk or a witness may be slow for so long without making the node a liar.
+/// A disk or a witness can be slow for a minute before the node breaks its commitment.
 const MERGE_DELAY: u16 = 60;

@@ -1,4 +1,4 @@
-//! The table `[retention]`.
+//! The `[retention]` table.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
 
-/// When messages expire: `cmtp-spec/spec/17-journal.md`, section Retention. By default none does.
+/// Expiry of messages: `cmtp-spec/spec/17-journal.md`, section Retention. By default none expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionSettings {
-    /// The age from which a message expires that nothing rests on; two hours at least.
+    /// The age at which a message expires if nothing depends on it. At least two hours.
     pub age: Option<Duration>,
-    /// How many versions of a key are kept at most, the newest included; 1 at least.
+    /// Maximum number of versions stored per key, including the newest. At least 1.
     pub versions: Option<u64>,
 }
 
 impl RetentionSettings {
-    /// [RET-2] What is younger may be asked for again.
+    /// [RET-2] A younger request may still be retried.
     pub(crate) const AGE_MIN: Duration = Duration::from_secs(2 * limits::ID_WINDOW);
 }
 

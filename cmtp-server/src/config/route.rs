@@ -1,4 +1,4 @@
-//! One route of the configuration file.
+//! The `[[route]]` tables.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,32 +10,32 @@ use serde::{Deserialize, Serialize};
 use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
 use super::{ConfigError, journal_mode};
 
-/// Where targets lead that a pattern covers.
+/// A route from a pattern of targets to a service.
 #[derive(Clone, Debug)]
 pub struct RouteConfig {
     /// The targets, spelled with read opcodes.
     pub target: Pattern,
-    /// Whether it serves writes: its target was spelled with a write opcode.
+    /// Whether the route serves writes, that is, its target has a write opcode.
     pub serves_writes: bool,
-    /// How its exchanges are journalled, if not as the node's others.
+    /// The journal mode, if it overrides the node's default.
     pub journal: Option<JournalMode>,
-    /// Where they lead.
+    /// The service.
     pub to: Destination,
-    /// How long the service has to answer.
+    /// Time for the service to reply.
     pub timeout: Duration,
-    /// Names of fields that pass to a plain service, or one that speaks HTTP, as headers, and back.
+    /// Fields that are passed as headers to and from a plain NATS service or an HTTP service.
     pub headers: Vec<String>,
-    /// Whether the node signs what it tells a plain service, or one that speaks HTTP, of who calls.
+    /// Whether the node signs the caller's identity for a plain NATS service or an HTTP service.
     pub signs: bool,
-    /// The actors that may answer, where the service is layered; empty where it is plain, or local.
+    /// The actors that may reply for a layered service. Empty for other services.
     pub actors: Vec<PublicKey>,
-    /// How requests and answers are authenticated.
+    /// The authentication of requests and replies.
     pub bus_auth: BusAuth,
-    /// A sentence for who asks what there is to call, in place of the service's own.
+    /// A description for the list of callable targets, which replaces the service's own.
     pub about: Option<String>,
 }
 
-/// What answers.
+/// The service that a route leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Destination {
@@ -43,12 +43,12 @@ pub enum Destination {
     Local(String),
     /// A NATS service: on this subject, or on the one that the target maps to.
     Nats(Option<String>),
-    /// A service that speaks HTTP.
+    /// An HTTP service.
     Http(Box<HttpRoute>),
 }
 
 impl Destination {
-    /// Whether the node signs who calls, unless the route says something else.
+    /// Whether the node signs the caller's identity if the route has no `sign` key.
     const fn signs_by_default(&self) -> bool {
         !matches!(self, Self::Http(_))
     }
@@ -119,7 +119,8 @@ impl RouteConfig {
         })
     }
 
-    /// The subject that all its requests go to; none where it is made from the target.
+    /// Returns the route's fixed NATS subject, or `None` if it has none or derives it from the
+    /// target.
     pub(crate) fn subject(&self) -> Option<&str> {
         match &self.to {
             Destination::Nats(subject) => subject.as_deref(),
@@ -140,7 +141,7 @@ impl RouteConfig {
             timeout_ms: u64::try_from(self.timeout.as_millis()).ok(),
             journal: self.journal.and_then(JournalMode::name).map(str::to_owned),
             headers: self.headers.clone(),
-            // As most have it, so that their configurations are what they were.
+            // Omit the default, so that existing configurations keep their digest.
             sign: (self.signs != self.to.signs_by_default()).then_some(self.signs),
             actors: is_layered.then(|| self.actors.iter().map(PublicKey::to_string).collect()),
             bus_auth: self.bus_auth.name().filter(|_| is_layered).map(str::to_owned),
@@ -183,7 +184,7 @@ impl RouteEntry {
         ConfigError::Http { target: self.target.clone(), error }
     }
 
-    /// Whether a service gets a signature.
+    /// Whether the node signs the caller's identity for this service.
     fn signs(&self, to: &Destination, bus_auth: BusAuth) -> Result<bool, ConfigError> {
         let has_choice = match to {
             Destination::Http(_) => true,
@@ -200,7 +201,7 @@ impl RouteEntry {
         Ok(self.sign.unwrap_or_else(|| to.signs_by_default()))
     }
 
-    /// Who may answer, and how that is known.
+    /// Returns the actors that may reply, and the scheme that authenticates them.
     fn auth(&self, to: &Destination) -> Result<(Vec<PublicKey>, BusAuth), ConfigError> {
         let misplaced = |key| Err(ConfigError::NotLayered { target: self.target.clone(), key });
         let Some(actors) = &self.actors else {
@@ -230,7 +231,7 @@ impl RouteEntry {
     }
 }
 
-/// `0xSW:x` is the write form of `0xS:x`: patterns are spelled with read opcodes.
+/// Converts `0xSW:x` to `0xS:x`, and returns whether it was a write. Patterns use read opcodes.
 pub(crate) fn read_spelling(target: &str) -> (String, bool) {
     match target.split_once(':') {
         Some((opcode, rest)) if opcode.starts_with("0x") && opcode.ends_with('W') => {
@@ -240,7 +241,7 @@ pub(crate) fn read_spelling(target: &str) -> (String, bool) {
     }
 }
 
-/// What [`read_spelling`] reads: a pattern with the opcode that its targets are called with.
+/// Formats a pattern with the opcode that callers use. The inverse of [`read_spelling`].
 pub(crate) fn spelled(pattern: &Pattern, is_write: bool) -> String {
     let text = pattern.to_string();
     match text.split_once(':') {
@@ -249,14 +250,15 @@ pub(crate) fn spelled(pattern: &Pattern, is_write: bool) -> String {
     }
 }
 
-/// Whether a text is a line of a table.
+/// Whether `text` fits on one line of a table.
 fn is_line(text: &str) -> bool {
     text.chars().count() <= ABOUT_MAX && !text.chars().any(char::is_control)
 }
 
-/// Whether a field of this name may pass between caller and plain service at all.
+/// Whether a field with this name may ever pass between a caller and a plain service.
 pub(crate) fn is_passable(name: &str) -> bool {
-    // [NAT-3] A name that begins with `nats-` or `cmtp-`, with `_` for `-`, too, MUST NOT be passed in either direction.
+    // [NAT-3] Names that start with `nats-` or `cmtp-`, even with `_` for `-`, MUST NOT be passed
+    // in either direction.
     let reserved = ["nats", "cmtp"]
         .iter()
         .any(|prefix| name.strip_prefix(prefix).is_some_and(|rest| rest.starts_with(['-', '_'])));
@@ -265,7 +267,7 @@ pub(crate) fn is_passable(name: &str) -> bool {
 }
 
 const DEFAULT_TIMEOUT_MS: u64 = limits::SERVICE_DEADLINE * 1000;
-/// Characters that a route may say of itself.
+/// Maximum characters in a route's `about`.
 const ABOUT_MAX: usize = 200;
 
 #[cfg(test)]
@@ -302,7 +304,7 @@ mod tests {
         assert!(signs("to = \"nats\"") && !signs("to = \"nats\"\nsign = false"));
         let again = config("to = \"nats\"\nsign = false").unwrap().to_toml();
         assert!(!Config::from_toml(&again).unwrap().routes[0].signs, "{again}");
-        // [HTP-7] One that speaks HTTP gets one where it says so.
+        // [HTP-7] An HTTP service gets a signature only if the route sets `sign`.
         let http = "to = \"http://127.0.0.1\"";
         assert!(!signs(http) && signs(&format!("{http}\nsign = true")));
         let again = config(&format!("{http}\nsign = true")).unwrap().to_toml();

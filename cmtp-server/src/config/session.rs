@@ -1,4 +1,4 @@
-//! How sessions are opened, as the configuration file has it.
+//! The `[session]` table.
 
 use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_codec::Scope;
@@ -8,30 +8,32 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 
-/// How sessions are opened.
+/// Session settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionSettings {
-    /// Whether there is a handshake at all.
+    /// Whether the session handshake is enabled.
     pub is_open: bool,
-    /// What a grant covers at most; policies decide within it.
+    /// The maximum scope of a grant. Policies decide within it.
     pub scope: ScopeTexts,
-    /// How long a grant lasts, in seconds.
+    /// Lifetime of a grant, in seconds.
     pub grant_seconds: u64,
-    /// How long each of its tokens lives, in seconds.
+    /// Lifetime of each of a grant's tokens, in seconds.
     pub token_seconds: u64,
     /// Whether a persona has to commit to a recovery key.
     pub require_recovery: bool,
 }
 
 impl SessionSettings {
-    /// What a grant covers at most.
+    /// Returns the maximum scope of a grant.
     pub(crate) fn scope(&self) -> Scope {
         // It was parsed when the file was read.
         self.scope.parse().unwrap_or_default()
     }
 
-    /// What a grant covers at most where the operator does not say: all that there is where policies decide within it, and
-    /// what harms nobody where everybody who opens a session has it.
+    /// Returns the default maximum scope.
+    ///
+    /// With policies it covers everything. Without them every session gets the whole scope, so it
+    /// covers only harmless targets.
     fn offered(has_policies: bool) -> ScopeTexts {
         let texts = |patterns: &[&str]| patterns.iter().map(|&it| it.to_owned()).collect();
         if has_policies {
@@ -103,11 +105,11 @@ impl From<&SessionSettings> for SessionTable {
     }
 }
 
-/// All that a node has but other nodes: policies say what of it.
+/// All targets except those on other nodes. Policies restrict them further.
 const ALL_LOCAL: [&str; 6] = ["0xI:**", "0xS:**", "0xE:**", "0xA:**", "0xC:**", "0xR:**"];
-/// What the first policies permit everybody.
+/// The targets that the default policies permit to every caller.
 const HARMLESS: [&str; 2] = ["0xS:echo", "0xS:time"];
-/// A month: a person consents a dozen times a year.
+/// One month, so a user consents about twelve times a year.
 const GRANT_SECONDS: u64 = 30 * 24 * 3600;
 
 #[cfg(test)]
@@ -136,9 +138,9 @@ mod tests {
             assert_eq!(covers(false, text), is_harmless, "{text}");
             assert!(covers(true, text), "{text}");
         }
-        // This build's own.
+        // The default depends on this build's features.
         assert_eq!(SessionSettings::default().scope, SessionSettings::offered(IS_BUILT_IN));
-        // What the operator sets is what he gets, whoever judges.
+        // An explicit scope applies with or without policies.
         let table = SessionTable { write: Some(vec!["0xS:**".to_owned()]), ..Default::default() };
         assert_eq!(table.settings().unwrap().scope.write, ["0xS:**"]);
     }

@@ -1,5 +1,5 @@
-//! `/healthz` and `/metrics`, over HTTP, for who runs the node; `/log`, for who audits it; and the key by which services know
-//! who calls.
+//! The HTTP endpoints: `/healthz` and `/metrics` for operators, `/log` for auditors, and the JWK
+//! Set with which services verify callers.
 
 pub(crate) mod server;
 
@@ -26,7 +26,7 @@ use crate::node::Node;
 use crate::pipeline::metrics::plain;
 use crate::storage::log::CHECKPOINT;
 
-/// Serves the pages until it is dropped.
+/// The node's HTTP server. It serves until it is dropped.
 pub struct Http {
     listener: TcpListener,
     node: Arc<Node>,
@@ -37,29 +37,30 @@ impl Http {
     /// Binds the TCP address.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns the system's error if the address cannot be bound.
     pub async fn bind(node: Arc<Node>, listen: SocketAddr) -> io::Result<Self> {
         Ok(Self { listener: TcpListener::bind(listen).await?, node, hosts: Arc::default() })
     }
 
-    /// Lets `/healthz` and `/metrics` on a loopback address be asked for under these names, too: those that a proxy passes on.
+    /// Allows these `Host` names for `/healthz` and `/metrics` on a loopback address, for use with
+    /// a reverse proxy.
     #[must_use]
     pub fn with_hosts(self, hosts: &[String]) -> Self {
         Self { hosts: hosts.into(), ..self }
     }
 
-    /// The address that was bound.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns the system's error if the address cannot be read.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Serves until the process ends.
+    /// Serves until the process exits.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns the system's error if the bound address cannot be read.
     pub async fn run(self) -> io::Result<Infallible> {
         let mut own = Router::new().route("/healthz", get(health)).route("/metrics", get(metrics));
         if self.address()?.ip().to_canonical().is_loopback() {
@@ -71,8 +72,9 @@ impl Http {
     }
 }
 
-/// Answers who asks for this machine only. A web page can have its own name lead to a loopback address, and would read there what
-/// is served to nobody outside.
+/// Rejects requests for an unknown host name, to prevent DNS rebinding.
+///
+/// A web page can point its own name at a loopback address, and could then read these endpoints.
 async fn reject_foreign_host(
     State(hosts): State<Arc<[String]>>,
     request: Request,
@@ -85,7 +87,7 @@ async fn reject_foreign_host(
     (StatusCode::MISDIRECTED_REQUEST, FOREIGN_HOST).into_response()
 }
 
-/// Whether a `host` field is an address, which no page can have lead elsewhere, or one of these names.
+/// Whether `host` is an IP address, which cannot be rebound, or `localhost` or one of `hosts`.
 fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     let Ok(host) = host.parse::<Authority>() else { return false };
     let name = host.host();
@@ -99,12 +101,13 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
         None => (StatusCode::OK, "ok".to_owned()),
         Some(trouble) => (StatusCode::SERVICE_UNAVAILABLE, trouble),
     };
-    // What is wrong and keeps it from nothing else; a restart would mend none of it.
+    // Warnings do not change the status: the node still serves, and a restart would fix none of
+    // them.
     let warnings = node.warnings().into_iter().map(|it| format!("warning: {it}\n"));
     (status, format!("{first}\n{}", warnings.collect::<String>())).into_response()
 }
 
-/// In the format that is asked for; who asks for none reads the older one.
+/// Serves OpenMetrics if the client accepts it, and otherwise the older text format.
 async fn metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let text = node.monitor().metrics_text();
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
@@ -116,9 +119,9 @@ async fn metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response 
     ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
-/// [HTP-11] The key by which the node signs for services that speak HTTP.
+/// [HTP-11] Serves the key with which the node signs requests to HTTP services.
 async fn jwk_set(State(node): State<Arc<Node>>) -> Response {
-    // One that was replaced because it is in other hands is not to be kept.
+    // A key that was rotated after a compromise must not stay in caches.
     let headers =
         [(header::CONTENT_TYPE, "application/jwk-set+json"), (header::CACHE_CONTROL, "no-cache")];
     node.jwk_set().map_or_else(
@@ -127,7 +130,8 @@ async fn jwk_set(State(node): State<Arc<Node>>) -> Response {
     )
 }
 
-/// [LOG-6] A checkpoint is text, and always the newest; what else is in the log never changes.
+/// [LOG-6] Sets content and cache headers. A checkpoint is text and changes, and tiles are
+/// immutable.
 async fn set_log_headers(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let (is_checkpoint, is_tile) = (path.ends_with(CHECKPOINT), path.contains("/tile/"));
@@ -143,7 +147,8 @@ async fn set_log_headers(request: Request, next: Next) -> Response {
     response
 }
 
-/// [LOG-6] The log's files, as they are on the disk. They have no endings, so that they are `application/octet-stream`.
+/// [LOG-6] Serves the log's files from disk. Having no extension, they are
+/// `application/octet-stream`.
 fn log(root: &Path) -> Router<Arc<Node>> {
     let compression = CompressionLayer::new().gzip(true).compress_when(SizeAbove::new(COMPRESS));
     let files = ServeDir::new(root).append_index_html_on_directories(false);
@@ -156,7 +161,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 const JWK_SET: &str = "/.well-known/jwks.json";
-/// Bytes below which compressing saves nothing.
+/// Size in bytes below which compression saves nothing.
 const COMPRESS: u64 = 256;
 
 #[cfg(test)]

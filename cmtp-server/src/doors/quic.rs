@@ -1,4 +1,4 @@
-//! QUIC: `cmtp-spec/spec/09-quic.md`.
+//! The QUIC transport: `cmtp-spec/spec/09-quic.md`.
 
 pub(crate) mod connection;
 pub(crate) mod control;

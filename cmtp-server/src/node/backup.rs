@@ -1,9 +1,13 @@
-//! A whole copy of a node's data directory, whether the node runs or not.
+//! Consistent backups of a data directory, whether or not the node is running.
 //!
-//! It is whole by its order. The last checkpoint is read before the journal, so that the copy's log is never ahead of its
-//! journal; its tiles are made anew of the entries that were copied, which proves that they are those that were signed. The
-//! journal is read until nothing stands behind what was read: whatever was erased in a file that was copied before, a later one
-//! notes. Keys come last, because a journal may be older than its keys and never newer.
+//! The order of copying makes the backup consistent:
+//!
+//! 1. The last checkpoint is read before the journal, so the copy's log is never ahead of its
+//!    journal. The tiles are rebuilt from the copied entries, which proves that these are the
+//!    signed ones.
+//! 2. The journal is read until no newer file remains. If something was erased in a file that was
+//!    already copied, a later file records the erasure.
+//! 3. The keys are copied last, because a journal may be older than its keys but never newer.
 
 mod files;
 mod journal;
@@ -30,31 +34,32 @@ use crate::services::evidence::erase::EraseError;
 use crate::storage::journal::{JournalOpenError, is_in_use};
 use crate::storage::log::{LogError, newest_checkpoint};
 
-/// What was copied.
+/// The summary of a finished backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackedUp {
-    /// Whose data they are.
+    /// The node's DID.
     pub node: PublicKey,
-    /// Entries of the journal.
+    /// Number of journal entries.
     pub entries: u64,
-    /// Entries under the checkpoint of the log; 0 where there is none.
+    /// Number of entries that the log's checkpoint covers, or 0 if there is no checkpoint.
     pub logged: u64,
-    /// Bytes that the copy takes on its disk.
+    /// Disk usage of the copy, in bytes.
     pub bytes: u64,
-    /// Whether the node ran meanwhile, so that it may have gone on since.
+    /// Whether the node was running during the backup, and so may have newer data.
     pub is_running: bool,
-    /// Files that are none of the node's, and can't be copied: sockets, links that lead nowhere, what can't be read.
+    /// Files that are not the node's and could not be copied: sockets, dangling links, unreadable
+    /// files.
     pub left_out: Vec<PathBuf>,
 }
 
-/// Copies the node whose data are in `data` to `to`, a folder that is empty or not there yet.
+/// Copies the data directory `data` to `to`, which must be empty or not exist.
 ///
-/// All is durable once this returns. Until it is whole it stands in a folder of its own below `to`, which is removed where
-/// something fails. A node that starts on the copy of one that ran begins a new log.
+/// The copy is durable when this returns. It is built in a subdirectory of `to`, which is removed
+/// on failure. A node that starts from the backup of a running node starts a new log.
 ///
 /// # Errors
-/// [`BackupError`] names the file; nothing is left of the copy then.
+/// [`BackupError`] names the file. No partial copy is left.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
     let _held = cmtp_client::hold_records(&data.join(JOURNAL));
@@ -70,7 +75,7 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
         },
     );
     if copied.is_err() {
-        // What is not whole takes room, and nobody should take it for a copy.
+        // A partial copy wastes space and could be mistaken for a backup.
         let _gone = fs::remove_dir_all(&staging);
         if is_new {
             let _gone = fs::remove_dir(to);
@@ -79,13 +84,14 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     copied
 }
 
-/// Whether a data directory is the copy of a node that ran, and no node was started on it yet: what the node did since is not
-/// known here.
+/// Whether `data` is a backup of a running node that has not been started yet.
+///
+/// Such a backup lacks whatever the node did after it was made.
 pub(crate) fn is_copy(data: &Path) -> bool {
     data.join(COPIED).exists()
 }
 
-/// The new log is there: from now on the directory is the node's.
+/// Removes the backup marker once the new log exists, which makes `data` a normal data directory.
 pub(crate) fn settle(data: &Path) -> io::Result<()> {
     match fs::remove_file(data.join(COPIED)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -93,7 +99,7 @@ pub(crate) fn settle(data: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the folder was made; one that is there has to be empty.
+/// Creates `to`, or checks that it is empty. Returns whether it was created.
 fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
     let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let own = fs::canonicalize(data).map_err(at(data))?;
@@ -101,7 +107,7 @@ fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
         Ok(folder) if folder.starts_with(own) => {
             return Err(BackupError::Inside { path: to.to_owned() });
         }
-        // It is not made: the disk that is meant may not be mounted.
+        // Do not create the parent: the intended disk may not be mounted.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(BackupError::NoFolder { path: folder.to_owned() });
         }
@@ -117,7 +123,7 @@ fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
         if name == UNFINISHED {
             return Err(BackupError::Cut { path: to.join(name) });
         }
-        // Each disk has one.
+        // The root of a file system has one.
         if name != LOST_AND_FOUND {
             return Err(BackupError::NotEmpty { path: to.to_owned() });
         }
@@ -140,7 +146,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     let mut copying = JournalCopy { from, to: journal.clone(), node, tree: &mut tree, erased: 0 };
     let entries = copying.all()?;
     if copying.erased.saturating_add(ERASURE_TIME_MAX) >= started {
-        // Its note may be in the copy, and its keys, too.
+        // The copy may have both the record of an erasure and the keys that it should destroy.
         finish_in_copy(&journal, keys)?;
     }
     let logged = tree.finish(entries)?;
@@ -149,7 +155,7 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         is_newest || is_transient(name)
     };
     if data.join(LOG).is_dir() {
-        // Logs that were followed by another: nobody writes to them any more.
+        // Earlier logs are no longer written to.
         copy_dir(&data.join(LOG), &to.join(LOG), &skips_log, &mut left_out)?;
     }
     let is_copied = |name: &str| EXCLUDED.contains(&name) || name == MINED || is_transient(name);
@@ -164,12 +170,12 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
     }
     let bytes = chown_tree(to, data)?;
     let folder = File::open(to).map_err(at(to))?;
-    // Tiles are many, and one sync for all takes a second where one for each takes minutes.
+    // There are many tiles. One `syncfs` takes a second, and one sync per file takes minutes.
     rustix::fs::syncfs(&folder).map_err(|error| at(to)(error.into()))?;
     Ok(BackedUp { node, entries, logged, bytes, is_running, left_out })
 }
 
-/// Gives what is whole its place, the keys last: without them no node starts.
+/// Moves the finished copy into place. The keys go last, because no node starts without them.
 fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
     let mut names = Vec::new();
     for entry in fs::read_dir(staging).map_err(at(staging))? {
@@ -185,13 +191,13 @@ fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
     synced.map_err(at(to))
 }
 
-/// Whether a node runs on a data directory.
+/// Whether a node is running on the data directory.
 fn is_node_running(data: &Path) -> Result<bool, BackupError> {
     let journal = data.join(JOURNAL);
     is_in_use(&journal).map_err(at(&journal))
 }
 
-/// What belongs to a process and not to the node: locks, and files that are being written.
+/// Whether `name` is not node data: a lock, a temporary file or `lost+found`.
 fn is_transient(name: &str) -> bool {
     name == "lock"
         || name == LOST_AND_FOUND
@@ -213,71 +219,72 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |source| BackupError::Io { path, source }
 }
 
-/// Why there is no copy.
+/// The reason why a backup failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// A file can't be read or written.
+    /// A file cannot be read or written.
     #[error("{}: {source}; nothing is left of the copy", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The system's error.
         source: io::Error,
     },
-    /// There is something where the copy is to be.
+    /// The destination is not empty.
     #[error("{}: the folder is not empty, and nothing in it is written over; name one that is not there yet", path.display())]
     NotEmpty {
-        /// The folder.
+        /// The destination.
         path: PathBuf,
     },
-    /// Nowhere to put it.
+    /// The destination's parent directory does not exist.
     #[error("{}: there is no such folder; make it first, or mount its disk", path.display())]
     NoFolder {
-        /// The folder above the copy.
+        /// The parent directory.
         path: PathBuf,
     },
-    /// A copy that was not finished.
+    /// The destination contains an unfinished backup.
     #[error(
         "{}: another backup is being made there, or was cut off; if it was, remove this folder, or name another", path.display()
     )]
     Cut {
-        /// What is left of it.
+        /// The unfinished backup.
         path: PathBuf,
     },
-    /// A copy in what is copied.
+    /// The destination is inside the data directory.
     #[error("{}: this is in the node's data directory, which would hold its own copies; name a folder elsewhere, best on another disk", path.display())]
     Inside {
-        /// The folder.
+        /// The destination.
         path: PathBuf,
     },
-    /// The journal is not whole.
+    /// The journal is incomplete or damaged.
     #[error(transparent)]
     Journal(#[from] JournalOpenError),
-    /// The log is not that of the journal.
+    /// The log does not match the journal.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// A message was erased meanwhile.
+    /// A message was erased during the backup, and erasing it in the copy failed.
     #[error(
         "a message was erased while the copy was made, and stands in it: {0}; make another copy"
     )]
     Erasure(#[from] EraseError),
-    /// There are no keys.
+    /// The node's keys cannot be loaded.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
 }
 
-/// Says that a data directory is the copy of a node that ran.
+/// The marker file in a backup of a running node.
 const COPIED: &str = "copied-while-running";
-/// Where a copy stands until it is whole.
+/// The subdirectory that holds a backup until it is complete.
 const UNFINISHED: &str = "unfinished";
-/// Whoever has the keys is the node: a copy without them is none.
+/// The key files. They are the node's identity, so a backup is useless without them.
 const KEYS: [&str; 2] = ["node.key", "online.keys"];
-/// What is not copied with the rest: it has its turn, is of the process, or has in clear what the journal hides.
+/// Names that the general copy skips: they are copied separately, belong to the process, or hold in
+/// plain text what the journal encrypts.
 const EXCLUDED: [&str; 6] = [JOURNAL, LOG, KEYS[0], KEYS[1], "address", INDEX];
 const LOST_AND_FOUND: &str = "lost+found";
 const TEMPORARY_PREFIX: &str = ".cmtp-";
-/// Between the note of an erasure and its end, at most; microseconds.
+/// Maximum time from the record of an erasure to its completion, in microseconds.
 const ERASURE_TIME_MAX: u64 = 60_000_000;
-/// For the owner alone.
+/// Directory mode that allows only the owner.
 const PRIVATE: u32 = 0o700;

@@ -1,4 +1,4 @@
-//! Erasure where no node runs: in the data directory of one that is stopped, and in a copy.
+//! Offline erasure, in the data directory of a stopped node or in a backup.
 
 use std::fs;
 use std::path::Path;
@@ -19,12 +19,14 @@ use crate::storage::journal::{
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes::Writes;
 
-/// Erases messages in the journal of a node that does not run: as a node that runs does when it is asked. Each has its own result.
+/// Erases messages from a stopped node's journal, as a running node would. Returns one result per
+/// message.
 ///
-/// `degree` is `redact` or `forget`; `named` is F in hexadecimal, the index of an entry, or a message id.
+/// `degree` is `redact` or `forget`. Each of `named` is a seal hash F in hexadecimal, an entry
+/// index or a message id.
 ///
 /// # Errors
-/// [`EraseError`]; [`EraseError::is_in_use`] where the node runs.
+/// Returns [`EraseError`], for which [`EraseError::is_in_use`] is true if the node is running.
 pub async fn erase_closed(
     data: &Path,
     degree: &str,
@@ -36,7 +38,7 @@ pub async fn erase_closed(
     let keys = Arc::new(NodeKeys::load_or_create(data)?);
     let folder = data.join(JOURNAL);
     let segment_bytes = log_size(&folder);
-    // Nobody is given these receipts.
+    // These receipts are never sent to a caller.
     let merge_delay = LogSettings::default().merge_delay;
     let index = Arc::new(Index::default());
     let config = JournalConfig {
@@ -51,7 +53,7 @@ pub async fn erase_closed(
     let rows = state::Rows::of_node(&index, &keys);
     let known = Known::read(&found, &rows, clock::now())?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
-    // They may have been replaced while no node ran.
+    // The keys may have been rotated while the node was stopped.
     journal.begin(Arc::clone(&keys), known.notes.missing(&keys)?);
     let secret = keys.derived("erased writes");
     let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
@@ -70,9 +72,10 @@ pub async fn erase_closed(
     erased
 }
 
-/// [ERA-2] Destroys in the journal of a copy what was noted as erased while it was made; on the copy no node runs.
+/// [ERA-2] Completes, in a backup's journal, the erasures that were recorded while it was made.
 ///
-/// To be called outside of a runtime. All that it needs beside the journal's files is removed.
+/// Must be called outside a runtime, and with no node running on the backup. Removes its working
+/// files afterwards.
 pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), EraseError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = runtime.map_err(|_no_thread| EraseError::Journal(JournalError::Failed))?;
@@ -105,7 +108,7 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
     Ok(())
 }
 
-/// Bytes that the node sets aside for a log: what its newest has.
+/// Returns the node's write-ahead log size in bytes, going by the newest such file.
 fn log_size(folder: &Path) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let logs = files.filter(|file| file.path().extension().is_some_and(|it| it == "wal"));
@@ -113,7 +116,7 @@ fn log_size(folder: &Path) -> u64 {
     newest.and_then(|file| Some(file.metadata().ok()?.len())).unwrap_or(LOG_SIZE)
 }
 
-/// As a configuration without `journal.segment-bytes` has it.
+/// The default of `journal.segment-bytes`.
 const LOG_SIZE: u64 = 64 << 20;
-/// Nothing is written to the log of a copy.
+/// Small, because nothing is written to a backup's write-ahead log.
 const COPY_LOG: u64 = 64 << 10;

@@ -1,4 +1,4 @@
-//! Why a node can't open, or go on as it was told.
+//! Errors in opening or reloading a node.
 
 use async_nats::{ConnectError, SubscribeError};
 use cmtp_client::entropy::NoEntropy;
@@ -13,45 +13,45 @@ use crate::storage::journal::JournalOpenError;
 use crate::storage::ledger::RebuildError;
 use crate::storage::log::LogError;
 
-/// Why a node can't open, or does not take over what it should.
+/// An error in opening a node, or in applying a new configuration or new keys.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// Its keys.
+    /// The node's keys cannot be loaded or used.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
-    /// Its policies.
+    /// The policies cannot be loaded.
     #[error(transparent)]
     Policy(#[from] PolicyError),
-    /// Its journal.
+    /// The journal cannot be opened.
     #[error(transparent)]
     Journal(#[from] JournalOpenError),
-    /// Its transparency log.
+    /// The transparency log cannot be opened.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// What its journal holds.
+    /// The state cannot be rebuilt from the journal, or recorded in it.
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
-    /// The bus.
+    /// The connection to NATS failed.
     #[error("bus {url}: {source}; is a nats-server running there?")]
     Bus {
-        /// Where it should be.
+        /// The NATS URL.
         url: String,
-        /// What went wrong.
+        /// The cause.
         source: ConnectError,
     },
-    /// No replies can be had from the bus.
+    /// The subscription for replies from NATS failed.
     #[error("bus {url}: {source}")]
     Inbox {
-        /// Where it is.
+        /// The NATS URL.
         url: String,
-        /// What went wrong.
+        /// The cause.
         source: SubscribeError,
     },
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("no random numbers from the system")]
     NoEntropy,
-    /// A route to a bus that there is not.
+    /// A route leads to NATS, but `bus` is not set.
     #[error(
         "route {target} leads to NATS and the node has no bus: start it with --bus nats://HOST:4222, or give the file bus = \"nats://HOST:4222\""
     )]
@@ -59,31 +59,31 @@ pub enum NodeError {
         /// The route's target.
         target: String,
     },
-    /// An audit stream without a bus.
+    /// The audit stream is enabled, but `bus` is not set.
     #[error(
         "audit.stream = true and the node has no bus: start it with --bus nats://HOST:4222, or give the file bus = \"nats://HOST:4222\""
     )]
     NoBusForAudit,
-    /// What the file says can't be in force.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An issuer's keys.
+    /// An identity provider's keys cannot be loaded.
     #[error(transparent)]
     Issuer(#[from] IssuerOpenError),
-    /// A route to a service that there is not.
+    /// A route leads to an unknown local service.
     #[error(
         "a route leads to local:{name}, and there is no such service in this node: there are {known}"
     )]
     NoService {
-        /// The name.
+        /// The unknown name.
         name: String,
-        /// The names that there are.
+        /// The names of the available services.
         known: String,
     },
 }
 
 impl NodeError {
-    /// A route to a service that there is not.
+    /// Creates the error for a route to an unknown local service.
     pub fn no_service(name: &str, services: &Services) -> Self {
         RouteError::no_service(name, services).into()
     }

@@ -1,6 +1,7 @@
-//! The keys of a data directory: its first, and those that replace them. `cmtp-spec/spec/25-node-keys.md`.
+//! Creation and rotation of the keys in a data directory: `cmtp-spec/spec/25-node-keys.md`.
 //!
-//! A list of keys says from when on they count, so that both look at the journal, and at the log where keys may be in other hands.
+//! A key list states when its keys become valid, so both operations read the journal. Rotation
+//! after a compromise also reads the log.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -15,7 +16,8 @@ use crate::storage::journal::last_time;
 use crate::storage::log::{LogError, newest_checkpoint};
 
 impl NodeKeys {
-    /// Reads the keys of the data directory `data`, and makes them where there are none. The root key need not be there.
+    /// Loads the keys in the data directory `data`, or creates them if there are none. The root key
+    /// may be absent.
     ///
     /// # Errors
     /// [`NodeKeysError`] names the file.
@@ -24,14 +26,15 @@ impl NodeKeys {
     }
 }
 
-/// Makes new online keys for the node of the data directory `data`, and has its root key sign the next list; `now` is in
-/// microseconds since 1970. A node that runs takes them over.
+/// Creates new online keys in the data directory `data`, and signs the next key list with `root`.
 ///
-/// Where the keys may be in other hands the list marks how far the node's log had come, which no old key can change. For that
-/// it waits for the next checkpoint, for a second at most.
+/// `now` is in microseconds since 1970. A running node picks up the new keys.
+///
+/// If the old keys may be compromised, the list records the log's current size and root, which
+/// those keys then cannot change. This waits up to about a second for the next checkpoint.
 ///
 /// # Errors
-/// [`RotateError`]; nothing was changed.
+/// Returns [`RotateError`], and changes nothing.
 pub fn rotate(
     data: &Path,
     root: &RootKey,
@@ -45,18 +48,19 @@ pub fn rotate(
     } else {
         EMPTY_MARK
     };
-    // The log was waited for, and a node has all of its time to take the list over.
+    // Add the time spent waiting for the log, so that the node gets its full time to switch keys.
     let now = now.saturating_add(begun.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
     node_keys::rotate(data, root, rotation, log, moment(data, &root.public(), now))
 }
 
 fn moment(data: &Path, node: &PublicKey, now: u64) -> Moment {
-    // What can't be read is no reason to keep a key that may be stolen.
+    // An unreadable journal must not prevent the rotation of a key that may be stolen.
     let last_entry = last_time(&data.join(JOURNAL), node).unwrap_or_default();
     Moment { now, last_entry }
 }
 
-/// The log under its next checkpoint, or its last where none comes: what was answered until now is in it.
+/// Returns the log's next checkpoint, or its last if no new one appears. It covers all responses so
+/// far.
 fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     let look = || Ok::<_, LogError>(newest_checkpoint(root, keys)?.map(|(_, tree)| tree));
     let (begun, before) = (Instant::now(), look()?);
@@ -68,10 +72,10 @@ fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
     Ok(newest.map_or(EMPTY_MARK, |tree| Mark { size: tree.size, root: tree.root }))
 }
 
-/// Of a log without a checkpoint.
+/// The mark of a log without a checkpoint.
 const EMPTY_MARK: Mark = Mark { size: 0, root: Digest(EMPTY) };
-/// SHA-256 of no byte: the tree hash of no leaf.
+/// SHA-256 of the empty string, which is the hash of an empty tree.
 const EMPTY: [u8; 32] = tlog_tiles::tlog::EMPTY_HASH.0;
-/// The usual time between two checkpoints, and a little.
+/// Slightly more than the default checkpoint interval.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(1_100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

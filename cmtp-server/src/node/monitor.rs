@@ -1,4 +1,4 @@
-//! How a node is, for who runs it: what `/healthz`, `/metrics` and `cmtpd status` say.
+//! Health and metrics, as reported by `/healthz`, `/metrics` and `cmtpd status`.
 
 use std::sync::Arc;
 
@@ -16,20 +16,20 @@ use crate::services::nats::{AuditMetrics, BusMetrics};
 use crate::services::operator::NodeStatus;
 use crate::storage::journal::{Disk, JournalMetrics};
 
-/// What is looked at when somebody asks how the node is.
+/// The source of a node's health and metrics reports.
 pub(crate) struct Monitor {
     pipeline: Arc<Pipeline>,
     counters: Counters,
     pub(super) warnings: Warnings,
-    /// Whether entries go to JetStream.
+    /// Whether entries are published to JetStream.
     publishes: bool,
-    /// Who is asked to cosign the log.
+    /// The witnesses that cosign the log.
     witnesses: Vec<VerifierKey>,
-    /// Seconds since 1970.
+    /// The start time, in seconds since 1970.
     started: u64,
 }
 
-/// What parts of the node count that are no request's.
+/// Metrics of the subsystems outside the request pipeline.
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) journal: JournalMetrics,
@@ -37,7 +37,7 @@ pub(super) struct Counters {
     pub(super) audit: AuditMetrics,
 }
 
-/// Witnesses are the operator's to choose, and few.
+/// The cardinality is low, because the operator configures the witnesses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Witness {
     witness: String,
@@ -54,7 +54,7 @@ impl Monitor {
         Self { pipeline, counters, warnings, publishes, witnesses, started }
     }
 
-    /// All of it, for the operator.
+    /// Returns the full status report for the operator.
     pub(super) fn status(&self) -> NodeStatus {
         NodeStatus {
             trouble: self.trouble(),
@@ -63,13 +63,13 @@ impl Monitor {
         }
     }
 
-    /// What keeps the node from taking requests, if anything does.
+    /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
         self.journal_trouble().or_else(|| is_draining().then(|| "the node stops".to_owned()))
     }
 
-    /// What keeps the journal from taking entries, if anything does.
+    /// Returns the reason why the journal cannot accept entries, if any.
     fn journal_trouble(&self) -> Option<String> {
         let journal = &self.pipeline.ledger.journal;
         if let Some(reason) = journal.failure() {
@@ -82,7 +82,7 @@ impl Monitor {
         condition.shortage().map(|shortage| shortage.to_string())
     }
 
-    /// The warnings that hold now, each a sentence for who runs the node.
+    /// Returns the active warnings, one sentence each.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut all = self.warnings.lines();
         all.extend(self.counters.bus.troubles.lines());
@@ -93,7 +93,7 @@ impl Monitor {
         all
     }
 
-    /// What a scrape gets.
+    /// Returns all metrics as OpenMetrics text.
     pub(crate) fn metrics_text(&self) -> String {
         metrics::text(|registry| {
             let Pipeline { iam, metrics, traffic, ledger, .. } = &*self.pipeline;
@@ -118,7 +118,7 @@ impl Monitor {
         registry.register("warnings", help, gauge(self.warnings().len() as u64));
         let help = "Whether the journal takes entries";
         registry.register("journal_writable", help, gauge(self.journal_trouble().is_none().into()));
-        // Where the disk does not answer this would wait for it, too.
+        // Querying a stalled disk would block the scrape too.
         let journal = &self.pipeline.ledger.journal;
         let is_stalled = journal.condition().stall().is_some();
         let disk = if is_stalled { None } else { journal.reserve().disk() };

@@ -1,4 +1,4 @@
-//! How a node opens: what it finds on the disk, and what a crash left open.
+//! Node startup and crash recovery.
 
 use std::sync::Arc;
 
@@ -39,21 +39,21 @@ use crate::storage::quota::Quota;
 use crate::storage::writes::Writes;
 
 impl Node {
-    /// Opens a node that has no services but its own: as [`Node::open_with`].
+    /// Opens a node with only the built-in services. See [`Node::open_with`].
     ///
     /// # Errors
-    /// [`NodeError`] names the culprit.
+    /// [`NodeError`] names the cause.
     pub async fn open(config: &Config) -> Result<Self, NodeError> {
         Self::open_with(config, Services::default()).await
     }
 
-    /// Opens the node: reads or makes its key, replays its journal, connects to the bus.
+    /// Opens the node: loads or creates its keys, replays its journal and connects to NATS.
     ///
-    /// What a crash left unfinished is closed first: a write that was dispatched ends with `outcome-unknown`, a stream
-    /// is cut.
+    /// Messages that a crash left unfinished are closed first. A dispatched write gets
+    /// `outcome-unknown`, and a stream is cut.
     ///
     /// # Errors
-    /// [`NodeError`] names the culprit.
+    /// [`NodeError`] names the cause.
     pub async fn open_with(config: &Config, services: Services) -> Result<Self, NodeError> {
         let keys = Arc::new(NodeKeys::load_or_create(&config.data)?);
         let policies = PoliciesInForce::open(config)?;
@@ -76,7 +76,7 @@ impl Node {
         };
         let report = found.report().clone();
         let journal = Arc::new(Journal::start(&journal, Arc::clone(&keys), found)?);
-        // They come with the first entry that is made, which may be of the log.
+        // These notes are written with the first entry, which may be the opening of a new log.
         journal.begin(Arc::clone(&keys), notes.missing(&keys)?);
         let (log, followed) = open_log(config, &keys, &journal).await?;
         let log = Arc::new(log);
@@ -128,7 +128,7 @@ impl Node {
         let publishes = publishing.is_some();
         let monitor = Monitor::new(Arc::clone(&pipeline), counters, publishes, witnesses);
         let monitor = Arc::new(monitor);
-        // The node has its services, and no service has the node.
+        // A weak reference avoids a cycle, because the node owns its services.
         let watched = Arc::downgrade(&monitor);
         backends.local.shared.operator.shows(move || Some(watched.upgrade()?.status()));
         let node = Self {
@@ -141,7 +141,7 @@ impl Node {
             report,
         };
         node.backends.local.shared.eraser.erase_again(&erased).await;
-        // [JRN-6] What a crash left open is closed before requests are taken.
+        // [JRN-6] Close the messages that a crash left open before accepting requests.
         for pieces in unfinished {
             let closed = node.pipeline.ledger.close_message(&pieces).await;
             closed.map(|_closed| ()).or_else(unless_full)?;
@@ -154,7 +154,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Notes what the journal lacks, and configuration and policies where they are new.
+    /// Journals the pending notes, and the configuration and the policies if they have changed.
     async fn note_beginning(&self, notes: &NodeNotes, config: &Config) -> Result<(), RebuildError> {
         let Pipeline { iam, ledger, .. } = &*self.pipeline;
         ledger.journal.noted().await?;
@@ -164,14 +164,14 @@ impl Node {
         iam.policies.note_beginning(ledger, notes.policy).await
     }
 
-    /// Ends the sessions of keys that are not in use any more.
+    /// Revokes the sessions that were issued under retired keys.
     pub(super) async fn retire(&self, keys: &NodeKeys) -> Result<(), RebuildError> {
         let retired = self.pipeline.iam.sessions.retire(keys).await;
         retired.map_err(RebuildError::from).or_else(unless_full)
     }
 }
 
-/// The index, and what a node begins with; one that is no good is made anew from the journal.
+/// Opens the index and recovers the node's state. A damaged index is rebuilt from the journal.
 fn read(
     config: &Config,
     found: &FoundJournal,
@@ -188,7 +188,8 @@ fn read(
     Ok((index, known))
 }
 
-/// The index; one whose file can't be written, as on a full disk, is kept in memory until the next start.
+/// Opens the index. If its file is not writable, as on a full disk, it stays in memory until a
+/// restart.
 fn open_index(config: &Config, found: &FoundJournal) -> Index {
     let path = config.data.join(INDEX);
     Index::open(&path, found.seals()).unwrap_or_else(|error| {
@@ -197,7 +198,7 @@ fn open_index(config: &Config, found: &FoundJournal) -> Index {
     })
 }
 
-/// Begins to send the journal's entries to JetStream, where the configuration wants it.
+/// Starts publishing journal entries to JetStream, if configured.
 fn publish(
     config: &Config,
     bus: Option<&Bus>,
@@ -208,14 +209,16 @@ fn publish(
         return Ok(None);
     }
     let bus = bus.ok_or(NodeError::NoBusForAudit)?;
-    // The log may be one that was begun just now.
+    // The log may have just been started, so read its number now.
     let of = (&journal.signing().public(), journal.log_number());
     let stream = AuditStream::new(bus, journal.follow(), of, config.audit, counters.audit.clone());
     Ok(Some(AbortOnDropHandle::new(tokio::spawn(stream.run()))))
 }
 
-/// Opens the log that the journal is of. Where the operator says that a part was lost, or the data are a copy of a node that
-/// ran, a new one is begun, and the time of that given back.
+/// Opens the journal's transparency log.
+///
+/// After `--follow-log`, or in a backup of a running node, starts a new log and also returns its
+/// start time.
 async fn open_log(
     config: &Config,
     keys: &NodeKeys,
@@ -235,7 +238,7 @@ async fn open_log(
     if !is_lost || journal.follow().durable() == 0 {
         return open(number, &past, cosigners).map(|log| (log, None));
     }
-    // [LOG-19] It begins with an entry that cites the newest checkpoint that anybody is known to have.
+    // [LOG-19] The new log's first entry cites the newest checkpoint known to exist anywhere.
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(
         number,
@@ -251,13 +254,15 @@ async fn open_log(
     Ok((log, Some(now())))
 }
 
-/// [LOG-19] When an id that was used in what was lost can't be sent any more.
+/// [LOG-19] Returns the time by which all ids in the lost part of the journal have expired.
 const fn writes_resume_at(followed: u64) -> u64 {
     followed.saturating_add(limits::ID_WINDOW * 1_000_000)
 }
 
-/// [JRN-4] A full disk keeps no node from starting: it refuses with 507 until there is room. What was to be journalled now is
-/// closed when its write is sent again, or at the next start.
+/// [JRN-4] Ignores a full disk or a lack of descriptors, neither of which prevents a start.
+///
+/// With a full disk, the node responds with 507 until there is space. An unfinished message is
+/// closed when its write is retried, or at the next start.
 pub(super) fn unless_full(error: RebuildError) -> Result<(), RebuildError> {
     match error {
         RebuildError::Journal(error @ (JournalError::Full | JournalError::NoDescriptor)) => {

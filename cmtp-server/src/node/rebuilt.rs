@@ -1,4 +1,4 @@
-//! What a node knows again when it opens: all of it stands in the index, which a start first brings up to the journal's end.
+//! State recovery at startup: brings the index up to the end of the journal, then reads from it.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +17,9 @@ use crate::storage::journal::{Draft, FoundJournal, Pending, unfinished};
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes;
 
-/// What an entry changes in the index, beside what the service handed in with it: a line for each that keeps facts there.
+/// Returns the index rows that follow from an entry, apart from those that its service supplies.
+///
+/// Each subsystem that stores facts in the index contributes here.
 pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     let mut rows = writes::rows(index, at, piece)?;
     rows.extend(unfinished::rows(index, at, piece)?);
@@ -35,10 +37,10 @@ pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Ro
     Ok(rows)
 }
 
-/// What services handed in with an entry that the journal holds: a line for each.
+/// Recomputes the index rows that services supplied with a journalled entry.
 fn service_rows(state_rows: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
     let mut rows = Vec::new();
-    // What has an intent before it was dispatched to another service.
+    // An entry that follows an intent was dispatched to an external service.
     if piece.begin == at {
         rows.extend(state::Rows::replay(piece));
         rows.extend(registrar::name_write(piece).map(|it| it.rows()).unwrap_or_default());
@@ -51,22 +53,22 @@ fn service_rows(state_rows: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
     rows
 }
 
-/// What a node begins with.
+/// The state that a node recovers at startup.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) notes: NodeNotes,
     pub(crate) grants: Grants,
-    /// What was noted as erased, and whose keys may stand.
+    /// Recorded erasures whose keys may not be destroyed yet.
     pub(crate) erased: Vec<Pending>,
-    /// The entries of each message that was begun and has no final seal: a crash came between.
+    /// The entries of each message that a crash left without a final seal.
     pub(crate) unfinished: Vec<Vec<u64>>,
 }
 
 impl Known {
-    /// Has the index take what it lacks of the journal, and reads from it what a node begins with.
+    /// Applies the journal's remaining entries to the index, and reads the state from it.
     ///
     /// # Errors
-    /// [`RebuildError::Index`], where the index is no good; else what is wrong with the journal.
+    /// Returns [`RebuildError::Index`] if the index is damaged. Other errors concern the journal.
     pub(crate) fn read(
         found: &FoundJournal,
         state_rows: &state::Rows,
@@ -87,10 +89,10 @@ impl Known {
         applied?;
         registrar::drop_hints(index)?;
         if was_far_behind {
-            // Else a crash now would leave the next start more to read than callers ever do.
+            // Persist now, or a crash would leave more to replay than normal traffic ever does.
             index.keep();
         }
-        // [SES-17] What was revoked is refused after each start.
+        // [SES-17] Revocations survive a restart.
         let grants = Grants::load(index, |at| found.piece(at), now)?;
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;
         let mut unfinished = unfinished::unfinished(index)?;
@@ -104,7 +106,7 @@ impl Known {
     }
 }
 
-/// Has the index take the next commit of the journal.
+/// Applies the journal's next commit to the index.
 fn apply_commit(
     state_rows: &state::Rows,
     commit: &Commit,
@@ -115,14 +117,15 @@ fn apply_commit(
     let index = state_rows.index();
     let (mut rows, before) = (Vec::new(), *forgotten);
     for (at, piece) in (commit.first..).zip(&commit.pieces) {
-        // A node's messages of several pieces have a commit for each; whoever else wrote a journal may have put them together.
+        // This node commits each piece of a message separately, but another writer may combine
+        // them.
         if (commit.first..at).contains(&piece.begin) {
             index.merge(std::mem::take(&mut rows), index.next());
         }
         erased.hint_names(index, piece)?;
         let mut derived = learn(index, at, piece)?;
         derived.retain(|row| match writes::id_of(&row.key) {
-            // Nobody may send it any more.
+            // The id has expired.
             Some(id) if row.value.is_some() && writes::expiry(id) < now => {
                 *forgotten = writes::id_time(id).max(*forgotten);
                 false
@@ -146,10 +149,13 @@ fn apply_commit(
     Ok(())
 }
 
-/// Groups' writes that were erased. Each counts in its own place, and its note comes later: so these are looked for, once.
+/// Erased writes of consumer groups.
+///
+/// Each is replayed at its own position, but its erasure note comes later. So the notes are
+/// collected in one scan ahead.
 struct ErasedProgress<'a> {
     found: &'a FoundJournal,
-    /// By the write.
+    /// Erasure notes, by the index of the erased write.
     notes: Option<HashMap<u64, Erasure>>,
     /// The first entry that this start replays.
     start: u64,
@@ -167,7 +173,7 @@ impl ErasedProgress<'_> {
         for &at in erasure.pieces.iter().chain(&erasure.void) {
             match registrar::name_write(&self.found.piece(at)?) {
                 Some(record) => keys.extend(record.rows().into_iter().map(|row| row.key)),
-                // It may have been readable when the index file took it.
+                // It may have been readable when it was written to the index file.
                 None if at < self.start => return Ok(()),
                 None => {}
             }
@@ -194,11 +200,11 @@ impl ErasedProgress<'_> {
     }
 }
 
-/// The newest of the node's own notes.
+/// The latest of each kind of note that the node journals about itself.
 #[derive(Debug, Default)]
 pub(crate) struct NodeNotes {
     pub(crate) opened: bool,
-    /// When a log was opened that follows another, microseconds since 1970.
+    /// The time at which a successor log was opened, in microseconds since 1970.
     pub(crate) followed: Option<u64>,
     pub(crate) keys: Option<Digest>,
     pub(crate) config: Option<Digest>,
@@ -206,7 +212,7 @@ pub(crate) struct NodeNotes {
 }
 
 impl NodeNotes {
-    /// What a note of the node's own changes.
+    /// Returns the index row for `piece`, if it is one of the node's notes.
     fn row(piece: &Record) -> Option<Row> {
         let entry = &piece.entry;
         let value = match entry.entry_type {
@@ -238,7 +244,8 @@ impl NodeNotes {
         })
     }
 
-    /// [NKY-5] What the journal lacks before these keys may sign: that it was opened, and the list that has them.
+    /// [NKY-5] Returns the notes that the journal still needs before `keys` may sign: its opening,
+    /// and the key list.
     pub(crate) fn missing(&self, keys: &NodeKeys) -> Result<Vec<Draft>, RebuildError> {
         let mut missing = Vec::new();
         if !self.opened {
@@ -253,10 +260,10 @@ impl NodeNotes {
     }
 }
 
-/// The key of the row of the newest note of a kind.
+/// Returns the index key of the latest note of `kind`.
 fn note(kind: EntryType) -> Vec<u8> {
     [&[NOTES][..], &kind.0.to_be_bytes()].concat()
 }
 
-/// First byte of the rows in the index.
+/// Key prefix of these rows in the index.
 const NOTES: u8 = b'k';

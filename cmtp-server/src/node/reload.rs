@@ -1,4 +1,4 @@
-//! What a running node takes over: another configuration, and newer keys.
+//! Reloading of the configuration and the keys in a running node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +22,27 @@ use crate::services::routes::Routes;
 use crate::storage::journal::Draft;
 use crate::storage::ledger::RebuildError;
 
-/// What routes can lead to: it lives as long as the node.
+/// The services and the NATS connection that routes lead to. They outlive reloads.
 pub(super) struct Backends {
     pub(super) local: Local,
     pub(super) bus: Option<Bus>,
 }
 
 impl Node {
-    /// Takes over another configuration: names, routes, limits, journal modes and outside issuers, for requests that come from now on.
+    /// Applies a new configuration to new requests: names, routes, the body limit, journal modes
+    /// and identity providers.
     ///
-    /// Connections live on. What needs a new start (the address, the data directory, whether there is a bus) stays as it is; the keys of
-    /// those that differ are given back.
+    /// Connections stay open. Settings that need a restart, such as the address, the data directory
+    /// and whether NATS is used, are not applied. Returns the keys of those that differ.
     ///
     /// # Errors
-    /// [`NodeError`] names the culprit; everything stays as it was.
+    /// [`NodeError`] names the cause. The old configuration stays in force.
     pub async fn reload(&self, config: &Config) -> Result<Vec<&'static str>, NodeError> {
         let mut noted = self.changing.lock().await;
         let (before, keys) = (self.pipeline.live(), self.pipeline.iam.keys.get());
         let live = live(config, &self.backends, &before.issuers, &keys)?;
         let before = &before.config;
-        // A signal that changes nothing leaves nothing in the journal.
+        // A reload that changes nothing is not journalled.
         if *noted != Some(digest(config)) {
             self.pipeline.ledger.note(EntryType::CONFIG, config.to_toml().as_bytes()).await?;
             *noted = Some(digest(config));
@@ -69,10 +70,11 @@ impl Node {
         Ok(fixed.into_iter().filter(|(_, same)| !same).map(|(key, _)| key).collect())
     }
 
-    /// Takes over the keys that the data directory has by now, where their list is newer; whether it is.
+    /// Switches to the keys in the data directory if their list is newer, and returns whether it
+    /// is.
     ///
     /// # Errors
-    /// [`NodeError`] names the culprit; the keys of before stay in force.
+    /// [`NodeError`] names the cause. The old keys stay in use.
     pub async fn renew_keys(&self) -> Result<bool, NodeError> {
         let _changing = self.changing.lock().await;
         let data = self.data.clone();
@@ -94,7 +96,7 @@ impl Node {
             bus.renew(Arc::clone(&newer));
         }
         self.pipeline.set_live(live);
-        // First everybody is shown them, who then knows whose seals come.
+        // Announce the new keys first, so that clients can verify the seals that follow.
         self.pipeline.iam.keys.replace(Arc::clone(&newer));
         tokio::time::sleep(KEYS_ANNOUNCEMENT_DELAY).await;
         let last = self.pipeline.ledger.journal.last_time();
@@ -111,8 +113,8 @@ impl Node {
         Ok(true)
     }
 
-    /// Looks twice a second whether the data directory has other keys, and takes them over, and whether the clock was set back;
-    /// ends never.
+    /// Checks twice a second for new keys in the data directory, and for a clock that was set back.
+    /// Never returns.
     pub async fn keep_keys(&self) {
         let mut every = tokio::time::interval(POLL_INTERVAL);
         let mut seen = None;
@@ -128,7 +130,8 @@ impl Node {
                     seen = stamp;
                     self.set_warning(WarningSubject::Keys, None);
                 }
-                // Who may read them may be changed without a trace in the file: the next look tries again.
+                // Permissions can change without changing the file's stamp, so retry at the next
+                // poll.
                 Err(error) => {
                     let warning = format!("the keys of before stay in use: {error}");
                     self.set_warning(WarningSubject::Keys, Some(warning));
@@ -137,7 +140,7 @@ impl Node {
         }
     }
 
-    /// Warns where the clock is behind what the journal says of the time.
+    /// Warns if the clock is earlier than the journal's last entry.
     fn check_clock(&self) {
         let (now, last) = (now(), self.pipeline.ledger.journal.last_time());
         let is_behind = last > now.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);
@@ -145,7 +148,7 @@ impl Node {
     }
 }
 
-/// What a configuration puts into force. The issuers of before keep what they know of their keys.
+/// Builds the runtime state for `config`. Existing identity providers keep their cached keys.
 pub(super) fn live(
     config: &Config,
     backends: &Backends,
@@ -161,18 +164,18 @@ pub(super) fn live(
         routes: Routes::open(config, local, bus.as_ref(), keys)?,
         journal_mode: config.journal.mode,
         session: config.session.clone(),
-        // A program of one's own may have set them apart.
+        // An embedding program may have set these inconsistently.
         body_max: config.body_max.min(config.limits.body_max).min(config.limits.body_memory_max),
         config: config.clone(),
     })
 }
 
-/// By which a configuration is known again.
+/// Returns the digest that identifies a configuration.
 pub(super) fn digest(config: &Config) -> Digest {
     Digest::of(config.to_toml().as_bytes())
 }
 
-/// Between two looks at the keys on the disk.
+/// Interval between checks of the keys on disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// For KEYS to be with those that are connected before the first seal by a new key.
+/// Time for KEYS to reach connected clients before the first seal with a new key.
 const KEYS_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(100);

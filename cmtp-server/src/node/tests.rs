@@ -1,4 +1,4 @@
-//! A node that starts from its index knows what one does that reads its whole journal.
+//! Checks that a start from the index recovers the same state as a full replay of the journal.
 
 use std::fs;
 use std::net::TcpListener;
@@ -67,7 +67,7 @@ impl Running {
     }
 }
 
-/// A write of these values below `0x001:batch`, and the removal of what others left there.
+/// Builds a batch that writes `values` below `0x001:batch` and deletes `removed`.
 fn batch(values: &[(&str, &str)], removed: &[&str]) -> Request {
     let values =
         values.iter().map(|(key, value)| json!({ "key": key, "value": value, "ttl": 900 }));
@@ -80,11 +80,11 @@ fn request(target: &str, body: &str) -> Request {
     Request::new(Fqmn::parse(target).unwrap()).body(body.to_owned())
 }
 
-/// What a crash would leave of the journal and of the index.
+/// Copies the journal and the index as a crash would leave them.
 fn image(data: &Path) -> TempDir {
     let image = TempDir::new().unwrap();
     fs::create_dir(image.path().join(JOURNAL)).unwrap();
-    // The index before the journal, and the keys with them.
+    // Copy the index and the keys before the journal.
     for file in fs::read_dir(data).unwrap().map(|it| it.unwrap().path()).filter(|it| it.is_file()) {
         fs::copy(&file, image.path().join(file.file_name().unwrap())).unwrap();
     }
@@ -92,13 +92,14 @@ fn image(data: &Path) -> TempDir {
         fs::read_dir(data.join(JOURNAL)).unwrap().map(|it| it.unwrap().path()).collect();
     files.sort();
     for file in files {
-        // One that was moved meanwhile is not missing: its name is listed by its entries.
+        // A file that was moved in the meantime is not missing: its entries are listed by name.
         let _moved = fs::copy(&file, image.path().join(JOURNAL).join(file.file_name().unwrap()));
     }
     image
 }
 
-/// The rows of a node that starts on such an image, and up to which entry its index stood before.
+/// Recovers from an image. Returns the index rows, the state, and the entry at which replay
+/// started.
 fn rows(data: &Path, keys: &NodeKeys, has_index: bool) -> (Vec<(Vec<u8>, Kept)>, Known, u64) {
     let found = FoundJournal::look(&data.join(JOURNAL), LOG, &keys.public()).unwrap();
     let index = match has_index {
@@ -111,12 +112,12 @@ fn rows(data: &Path, keys: &NodeKeys, has_index: bool) -> (Vec<(Vec<u8>, Kept)>,
     (index.range(&[0][..]..&[u8::MAX], usize::MAX).unwrap(), known, from)
 }
 
-/// Both ways to start lead to the same; the number of entries that the index spared is given back.
+/// Asserts that both kinds of start agree. Returns the number of entries that the index saved.
 fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
     let image = image(data);
     let (whole, all, _) = rows(image.path(), keys, false);
     let (indexed, known, from) = rows(image.path(), keys, true);
-    // Who reads the whole journal looks again whether the keys of each erased message are destroyed.
+    // A full replay rechecks that each erased message's keys are destroyed, so ignore those rows.
     let lasts = |rows: Vec<(Vec<u8>, Kept)>| {
         rows.into_iter().filter(|(key, _)| key[0] != b'x').collect::<Vec<_>>()
     };
@@ -134,7 +135,7 @@ fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
-    // It takes requests, and answers none.
+    // A server that accepts requests and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
     let folder = TempDir::new().unwrap();
@@ -153,7 +154,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
     let mut skipped = 0;
     for round in 0..3 {
         let running = Running::start(&config, &owner, Some(token.clone())).await;
-        // Each is sent twice, on a node that just started.
+        // Send the same write twice to a node that has just started.
         let write = running.connection.prepare(request("0xSW:0x001:color", "blue")).unwrap();
         let first = running.connection.send(&write).await.unwrap();
         let again = running.connection.send(&write).await.unwrap();
@@ -171,7 +172,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         let secret = running.call("0xSW:0x001:secret", "another").await;
         running.erase(&secret, Degree::Forget).await;
         assert_eq!(running.call("0xS:0x001:secret", "").await.status(), Status::ERASED);
-        // [STT-6] [ERA-6] Two batches, and first the older one is erased: what the newer one wrote stays.
+        // [STT-6] [ERA-6] Erasing the older of two batches keeps the newer one's values.
         let first = batch(&[("one", "1"), ("two", "2"), ("three", "3")], &[]);
         let first = running.connection.call(first).await.unwrap();
         let second = batch(&[("one", "11"), ("four", "4")], &["two"]);
@@ -194,7 +195,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         assert_eq!(statuses(four).await, [Status::ERASED; 4]);
         skipped = skipped.max(assert_same_state(folder.path(), &keys));
 
-        // Sessions: one that lasts, and one that is hung up.
+        // Two sessions: one stays open, and one is revoked.
         let address = running.listener.address().unwrap();
         for revokes in [false, true] {
             let login = Some(Login::default());
@@ -217,7 +218,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         config.names.insert(format!("round{round}"), Fqmn::parse("0xS:echo").unwrap());
         running.node.reload(&config).await.unwrap();
 
-        // A stream and a write that are under way when the node dies.
+        // A stream and a write that are in flight when the node crashes.
         let ticks = Request::new(Fqmn::parse("0xS:time:ticks:[1000,10]").unwrap());
         let mut stream = running.connection.open(ticks).await.unwrap();
         stream.next().await.unwrap();
@@ -233,7 +234,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         let crashed = image(folder.path());
         let (_, known, _) = rows(crashed.path(), &keys, true);
         assert_eq!(known.unfinished.len(), 2, "{:?}", known.unfinished);
-        // [JRN-6] The next start closes both, and what they are then is sound.
+        // [JRN-6] The next start closes both, and leaves a valid journal.
         let next = Config { data: crashed.path().to_owned(), ..config.clone() };
         Node::open(&next).await.unwrap().close();
         let journal = crashed.path().join(JOURNAL);

@@ -1,4 +1,5 @@
-//! What is wrong with a node that serves all the same: said in its log once, and in `/healthz` as long as it lasts.
+//! Warnings about a node that still serves. Each is logged once, and listed in `/healthz` while it
+//! lasts.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,11 +8,11 @@ use crate::clock::on_calendar;
 use crate::node::Node;
 use crate::storage::lock;
 
-/// The warnings that hold now, one of a subject at most.
+/// The active warnings, at most one per subject.
 #[derive(Debug, Default)]
 pub(crate) struct Warnings(Mutex<BTreeMap<WarningSubject, String>>);
 
-/// What a warning is of.
+/// The subject of a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WarningSubject {
     /// The machine's clock.
@@ -20,27 +21,28 @@ pub(crate) enum WarningSubject {
     Configuration,
     /// The keys in the data directory.
     Keys,
-    /// The session that the node opens at itself.
+    /// The session that the node opens with itself.
     OwnSession,
     /// A jump of the clock that retention does not follow yet.
     Retention,
 }
 
 impl Node {
-    /// Warns from now on that the node has no session of its own, and why; `None` ends the warning.
+    /// Sets the warning that the node has no session of its own, with the cause. `None` clears it.
     pub fn warn_of_own_session(&self, why: Option<&dyn std::error::Error>) {
         let warning = |why| format!("the node has no session of its own for now: {why}");
         self.set_warning(WarningSubject::OwnSession, why.map(warning));
     }
 
-    /// Warns from now on, but not in the log, that the configuration file can't be taken over, and why; `None` ends the warning.
+    /// Sets the warning that the configuration file cannot be applied, without logging it. `None`
+    /// clears it.
     pub fn warn_of_configuration(&self, why: Option<&str>) {
         let warning =
             |why| format!("the old configuration stays in force, and a start would fail: {why}");
         self.monitor.warnings.set(WarningSubject::Configuration, why.map(warning));
     }
 
-    /// Warns of a subject from now on; `None` ends the warning.
+    /// Sets or clears the warning for `subject`, and logs when it appears or disappears.
     pub(crate) fn set_warning(&self, subject: WarningSubject, warning: Option<String>) {
         let before = self.monitor.warnings.set(subject, warning.clone());
         match (before, warning) {
@@ -50,14 +52,14 @@ impl Node {
         }
     }
 
-    /// The warnings that hold now, each a sentence for who runs the node.
+    /// Returns the active warnings, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         self.monitor.warnings()
     }
 }
 
 impl Warnings {
-    /// Puts a warning in the place of the one before, which is given back.
+    /// Sets or clears the warning for `subject`, and returns the previous one.
     fn set(&self, subject: WarningSubject, warning: Option<String>) -> Option<String> {
         let mut warnings = lock(&self.0);
         match warning {
@@ -66,13 +68,14 @@ impl Warnings {
         }
     }
 
-    /// Each a sentence.
+    /// Returns the warnings, one sentence each.
     pub(super) fn lines(&self) -> Vec<String> {
         lock(&self.0).values().cloned().collect()
     }
 }
 
-/// That the clock is behind the journal's last entry; both in microseconds since 1970.
+/// Formats the warning that the clock is earlier than the journal's last entry. Both times are in
+/// microseconds since 1970.
 pub(crate) fn clock_behind(now: u64, last: u64) -> String {
     format!(
         "this machine's clock says {}, and the journal's last entry is of {}: set the clock; if it is right it was ahead before, and \
@@ -82,7 +85,7 @@ pub(crate) fn clock_behind(now: u64, last: u64) -> String {
     )
 }
 
-/// Says that the keys of a new list came after the end of those that they replace.
+/// Logs that new keys were loaded after the old layer key had expired.
 pub(super) fn warn_late_keys(ended: u64, last: u64) {
     tracing::warn!(
         "the new keys came late: the layer key of before ended at {}, and sealed until {}. What callers saved of the time between \
@@ -92,7 +95,7 @@ pub(super) fn warn_late_keys(ended: u64, last: u64) {
     );
 }
 
-/// A time for people.
+/// Formats a time for a message.
 fn time(micros: u64) -> String {
     on_calendar(micros)
         .map_or_else(|| "a time that no clock has".to_owned(), |time| format!("{time:.0}"))

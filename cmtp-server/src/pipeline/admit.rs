@@ -1,4 +1,4 @@
-//! Admission: who may call what. `cmtp-spec/spec/10-admission.md`.
+//! The admit step, which authenticates and authorizes a request: `cmtp-spec/spec/10-admission.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +33,9 @@ pub(crate) struct RequestHead<'a> {
 
 /// The admit step's decision on a request.
 pub(crate) struct Admission {
-    /// Target and caller, or the refusal.
+    /// The admitted caller and target, or the rejection.
     pub(crate) outcome: Result<Arc<Admitted>, Refusal>,
-    /// Whether a token was accepted; until then nothing is logged and no R0 is made.
+    /// Whether a token was accepted. Without one, nothing is logged and no R0 is issued.
     pub(crate) token_accepted: bool,
     token_digest: Digest,
     policies: Arc<Decider>,
@@ -53,22 +53,24 @@ struct Presentation<'a> {
 struct PolicyDenial {
     target: Fqmn,
     token: Arc<Token>,
-    /// The pattern and the policies that forbid it.
+    /// The covering pattern and the ids of the forbidding policies.
     decided: String,
-    /// Whether one forbids it; else none permits it.
+    /// Whether a policy forbids the request, as opposed to none permitting it.
     is_forbidden: bool,
 }
 
-/// A request that may go on: what is the same for all that show this token for this target, while the policies are the same.
+/// An admitted request.
+///
+/// Requests with the same token and target can share this value until the policies change.
 pub(crate) struct Admitted {
     pub(crate) caller: PublicKey,
     pub(crate) target: Fqmn,
     pub(crate) token: Arc<Token>,
-    /// Who asks, for what resolution gives.
+    /// The principal, for authorizing the targets that names resolve to.
     pub(crate) asker: Asker,
     /// The pattern that covers the target.
     pattern: String,
-    /// The admit layer's.
+    /// The fields of the admit layer.
     fields: Vec<Field>,
 }
 
@@ -78,7 +80,7 @@ impl Admitted {
         Access { token: &self.token, asker: &self.asker }
     }
 
-    /// Whether it is of this token, these policies and this target.
+    /// Whether this admission was made for the given token, policies and target.
     pub(crate) fn matches(
         &self,
         token: &Arc<Token>,
@@ -92,7 +94,7 @@ impl Admitted {
 }
 
 impl Admission {
-    /// Judges a request by its origin, whose body need not be there yet.
+    /// Evaluates a request by its head.
     pub(crate) fn evaluate(
         iam: &Iam,
         unauthenticated: &Unauthenticated,
@@ -107,7 +109,7 @@ impl Admission {
             Some(Auth::Shown { token, .. }) => Digest::of(token),
         };
         let token = credentials.token(iam, unauthenticated, auth, now).and_then(|token| {
-            // [ADM-10] An origin whose actor is not the key of `cnf` is refused, though that key signed it.
+            // [ADM-10] The actor must be the `cnf` key, even if that key signed the origin.
             if origin.actor == token.holder { Ok(token) } else { Err(Reason::Actor) }
         });
         let mut admission = match token {
@@ -132,7 +134,8 @@ impl Admission {
         admission
     }
 
-    /// Judges again by what may have changed while the body came: token, clock and policies.
+    /// Rechecks the token, the clock and the policies, which may have changed while the body
+    /// arrived.
     pub(crate) fn reevaluate(
         &mut self,
         iam: &Iam,
@@ -143,7 +146,7 @@ impl Admission {
     ) {
         let Ok(admitted) = &self.outcome else { return };
         let refusal = if let Err(lapse) = iam.holds(&admitted.token, now) {
-            // [ADM-11] A 401 is a refusal without a token, whenever it comes.
+            // [ADM-11] A 401 always counts as a rejection without a token, however late it comes.
             self.token_accepted = false;
             reject_token(unauthenticated, lapse.into())
         } else if let Err(refusal) = check_times(origin, now) {
@@ -154,7 +157,7 @@ impl Admission {
         self.reject(with_clock_skew(refusal, origin, now));
     }
 
-    /// [POL-8] Judges by the policies that are in force when the request is whole, where they are others.
+    /// [POL-8] Evaluates the policies again if they were replaced before the request was complete.
     fn reevaluate_policies(&mut self, credentials: &Credentials, policies: Arc<Decider>) {
         let Ok(admitted) = &self.outcome else { return };
         if Arc::ptr_eq(&policies, &self.policies) {
@@ -171,13 +174,14 @@ impl Admission {
         }
     }
 
-    /// [POL-1] Refuses with 404 what no policy permits where there is nothing to permit; and names what was meant, perhaps.
+    /// [POL-1] Turns a default denial into 404 if the target does not exist, and suggests a similar
+    /// target.
     pub(crate) fn refine_denial(&mut self, live: &LiveConfig, iam: &Iam, origin: &Layer) {
         let Some(denied) = self.denied.as_deref().filter(|it| !it.is_forbidden) else { return };
         let (token, target) = (&denied.token, &denied.target);
         let routes = &live.routes;
         if routes.find(target).is_none() && routes.find_for(target, origin).is_some() {
-            // It is about what is below the target, and there is a service for that.
+            // The request concerns the targets below this one, and a service handles those.
             return;
         }
         if let Some(refusal) = missing(live, target) {
@@ -189,7 +193,7 @@ impl Admission {
         }
     }
 
-    /// Takes a place among the requests in flight for one that may go on, or refuses it.
+    /// Acquires an in-flight slot for an admitted request, or rejects the request.
     pub(crate) fn acquire_slot(&mut self, traffic: &Traffic, share: &mut RequestBudget<'_>) {
         if self.outcome.is_ok() && !traffic.serves() {
             let detail = "this node is about to start its services";
@@ -202,14 +206,14 @@ impl Admission {
         }
     }
 
-    /// Refuses for a reason that showed later, such as a body above the limit.
+    /// Rejects the request for a reason found later, such as an oversized body.
     pub(crate) fn reject(&mut self, refusal: Refusal) {
         self.outcome = Err(refusal);
-        // [POL-8] An admit layer that refuses for another reason than policies does not carry them.
+        // [POL-8] An admit layer that rejects for any other reason does not carry `policies`.
         self.denied = None;
     }
 
-    /// The admit layer.
+    /// Builds the admit layer.
     pub(crate) fn layer(
         &self,
         credentials: &Credentials,
@@ -238,8 +242,8 @@ pub(crate) fn admit_fields(
     policy: Digest,
     decided: Option<&str>,
 ) -> Vec<Field> {
-    // [ADM-8] An admit layer MUST carry these; one that passes carries `policies`.
-    // [POL-8] `policy-digest` MUST be that of the set that was in force when the request came.
+    // [ADM-8] An admit layer MUST carry these fields. One that admits also carries `policies`.
+    // [POL-8] `policy-digest` MUST be that of the set in force when the request arrived.
     let always = [
         Field::octet(FieldIndex::CONNECTION_KIND, ConnectionKind::DIRECT.0),
         Field::digest(FieldIndex::EXPORTER_DIGEST, credentials.exporter_digest),
@@ -250,10 +254,10 @@ pub(crate) fn admit_fields(
     always.into_iter().chain(decided).collect()
 }
 
-/// A refusal, and what decided where that were policies.
+/// A rejection and, if the policies caused it, their decision.
 type NotAdmitted = (Refusal, Option<Box<PolicyDenial>>);
 
-/// The checks of chapter 10 that follow the token's, in their order, and what decided: `[ADM-9]`.
+/// Runs the checks of chapter 10 that follow the token check, in order: `[ADM-9]`.
 fn admit(
     iam: &Iam,
     presented: Presentation<'_>,
@@ -276,10 +280,10 @@ fn admit(
         None => {
             let target = target(text).map_err(plain)?;
             check_signed(&target, origin).map_err(plain)?;
-            // [ADM-7] A target that no pattern covers MUST be refused with status 403.
+            // [ADM-7] A target that no pattern covers MUST be rejected with status 403.
             let pattern = covering(&token, &target).ok_or_else(|| plain(not_covered(&target)))?;
             let asker = iam.asker(&token, policies);
-            // [POL-1] A node MUST judge each target that the scope covers by the policies in force.
+            // [POL-1] A node MUST evaluate the policies in force for each target in the scope.
             let admitted = Arc::new(decide(presented, &token, asker, target, pattern)?);
             presented.credentials.set_last_admitted(&admitted);
             admitted
@@ -289,7 +293,7 @@ fn admit(
     Ok(admitted)
 }
 
-/// What policies say of a target, as an admit layer records it, and the refusal where they deny it.
+/// Evaluates the policies for `target`, and records the decision for the admit layer.
 fn decide(
     Presentation { credentials, token_digest }: Presentation<'_>,
     token: &Arc<Token>,
@@ -313,7 +317,7 @@ fn decide(
     Ok(Admitted { caller, target, token, asker, pattern, fields })
 }
 
-/// Refuses what has to be signed and is not.
+/// Rejects an unsigned request that requires a signature.
 fn check_signed(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     let needs_signature = target.is_write() || target.opcode() == Opcode::P;
     if needs_signature && !origin.has(LayerFlags::SIGNED) {
@@ -323,7 +327,7 @@ fn check_signed(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether the node has what the request needs.
+/// Rejects a request that needs a feature which this node lacks.
 fn check_supported(target: &Fqmn, origin: &Layer) -> Result<(), Refusal> {
     let wanted = origin.octet(FieldIndex::JOURNAL).unwrap_or(JournalMode::NONE.0);
     if wanted > JournalMode::WAL.0 {
@@ -345,12 +349,13 @@ pub(crate) fn check_audience(did: PublicKey, origin: &Layer) -> Result<(), Refus
 
 fn covering(token: &Token, target: &Fqmn) -> Option<String> {
     let scope = token.covering(target).map(ToString::to_string);
-    // [LOG-10] [SES-5] What the log proves, and one's own sessions, are for every caller.
+    // [LOG-10] [SES-5] Every caller may access the log's proofs and their own sessions.
     scope.or_else(|| for_every_caller(target).map(str::to_owned))
 }
 
-/// A refusal that says what the clocks of the caller and of the node say, where they differ: it may be for that, or the request an
-/// old one that is sent again.
+/// Appends both clocks' times to a rejection if they differ by more than a minute.
+///
+/// The cause may be clock skew, or an old request that was sent again.
 fn with_clock_skew(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
     if origin.time.abs_diff(now) > 60 * MICROSECONDS
         && let (Some(request_time), Some(node_time)) = (on_calendar(origin.time), on_calendar(now))
@@ -365,7 +370,7 @@ fn with_clock_skew(mut refusal: Refusal, origin: &Layer, now: u64) -> Refusal {
 pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
     let id: [u8; 16] = origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
     let id_time = writes::id_time(&id);
-    // [IDM-3] A node MUST refuse an id whose time is further than `id-window` from its clock.
+    // [IDM-3] A node MUST reject an id whose time is further than `id-window` from its clock.
     if id_time.abs_diff(now) > limits::ID_WINDOW * MICROSECONDS {
         let detail = "the time in the message id is too far from this node's clock";
         return Err(Refusal::new(Status::ID_OUTSIDE_WINDOW, detail));
@@ -377,23 +382,24 @@ pub(crate) fn check_times(origin: &Layer, now: u64) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What is left at its dispatch of an admitted request's time: the clock may have been set since.
+/// Returns the time that an admitted request has left at dispatch. The clock may have been set
+/// since admission.
 pub(crate) fn time_left(origin: &Layer, now: u64) -> Result<Duration, Refusal> {
     let left =
         until_not_after(origin, now).map_err(|refusal| with_clock_skew(refusal, origin, now))?;
     Ok(Duration::from_micros(left))
 }
 
-/// Microseconds; none is left of a request that is not to be dispatched any more.
+/// Returns the microseconds until `not-after`, or a rejection if it has passed.
 fn until_not_after(origin: &Layer, now: u64) -> Result<u64, Refusal> {
     let not_after = origin.number(FieldIndex::NOT_AFTER).unwrap_or_default();
     let left = not_after.checked_sub(now).filter(|left| *left > 0);
     left.ok_or_else(|| Refusal::new(Status::TOO_LATE, "the request's not-after has passed"))
 }
 
-/// Refuses what a caller says in the place of who adds another layer.
+/// Rejects an origin with a field that belongs in another layer.
 pub(crate) fn check_fields(origin: &Layer) -> Result<(), Refusal> {
-    // [FLD-8] A node MUST refuse an origin with one of CMTP's own fields that does not count there.
+    // [FLD-8] A node MUST reject an origin with a CMTP field that is not valid there.
     origin.misplaced().map_or(Ok(()), |field| {
         let detail = format!("the field {} is not for a caller to set", field.name);
         Err(Refusal::new(Status::BAD_REQUEST, detail))
@@ -401,18 +407,18 @@ pub(crate) fn check_fields(origin: &Layer) -> Result<(), Refusal> {
 }
 
 fn target(text: &str) -> Result<Fqmn, Refusal> {
-    // [FQN-8] [FQN-9] On the wire `target` is the normal form without arguments, and no sugar.
-    // [PRC-3] An opcode that is not in the table is refused with 400.
+    // [FQN-8] [FQN-9] On the wire, `target` is in normal form, without arguments or sugar.
+    // [PRC-3] An unknown opcode is rejected with 400.
     Fqmn::parse_target(text)
         .map_err(|error| Refusal::new(error.status(), format!("target: {error}")))
 }
 
-/// [STA-3] A refusal MUST NOT say on the wire why a token was not accepted; the node counts it.
+/// [STA-3] Counts the reason for rejecting a token. The response MUST NOT reveal it.
 fn reject_token(unauthenticated: &Unauthenticated, reason: Reason) -> Refusal {
     tracing::debug!(%reason, "token not accepted");
     unauthenticated.refusals.count(reason);
     match reason {
-        // [STA-2] A node MUST answer a request without a token with 511 and the remedy `create-identity`.
+        // [STA-2] A request without a token MUST get 511 and the remedy `create-identity`.
         Reason::NoToken => Refusal::new(Status::IDENTITY_REQUIRED, NO_SESSION),
         // [QUI-11] 401 and `resend-token`.
         Reason::UnknownDigest => {
@@ -424,6 +430,6 @@ fn reject_token(unauthenticated: &Unauthenticated, reason: Reason) -> Refusal {
 }
 
 const NO_SESSION: &str = "no session: open one (cmtp login URL), with an identity of yours (cmtp id new makes the first)";
-/// Seconds after which a node that starts is asked again.
+/// Seconds to wait before retrying a request to a node that is starting.
 const RETRY_AFTER: u64 = 1;
 const MICROSECONDS: u64 = 1_000_000;

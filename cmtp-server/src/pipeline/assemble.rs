@@ -1,4 +1,4 @@
-//! The step `assemble`: a contract answers. `cmtp-spec/spec/30-contracts.md`.
+//! The assemble step, which runs a contract: `cmtp-spec/spec/30-contracts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) struct ContractInvocation<'a> {
 }
 
 impl Exchange<'_, '_> {
-    /// Has a contract answer within the time that is left; a write is `claimed`.
+    /// Runs a contract within the remaining time. `claimed` is set for a write.
     pub(super) async fn assemble(
         &mut self,
         targets: Targets<'_>,

@@ -1,4 +1,4 @@
-//! Room that requests share: places and memory, each bounded. `cmtp-spec/spec/15-limits.md`.
+//! The slots and memory that requests share: `cmtp-spec/spec/15-limits.md`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::share::networks::address_key;
 use crate::share::pool::{Account, Exhausted, Kind, Portion, Pot};
 use crate::weak_map::WeakMap;
 
-/// What all requests of a node share.
+/// The node-wide pools of slots and memory.
 #[derive(Debug)]
 pub(crate) struct Budget {
     in_flight: Pot,
@@ -24,16 +24,16 @@ pub(crate) struct Budget {
     connected: Arc<AtomicU64>,
 }
 
-/// What one request holds of it, given back when it is dropped.
+/// One request's part of the [`Budget`], released on drop.
 #[derive(Debug)]
 pub(crate) struct RequestBudget<'a> {
     budget: &'a Budget,
     account: &'a Arc<Account>,
     pub(crate) body: Portion<'a>,
-    /// Apart from the request's, so that nobody waits for one and holds the other.
+    /// From a different pool than `body`, so that requests and responses cannot deadlock.
     pub(crate) response: Portion<'a>,
     slot: Portion<'a>,
-    /// Whether that place is one among those that only wait.
+    /// Whether `slot` is from the waiting pool instead of the in-flight pool.
     pub(crate) is_waiting: bool,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct ConnectionMemory {
     total: usize,
 }
 
-/// What one stream holds of it, given back when it is dropped.
+/// One stream's part of a [`ConnectionMemory`], released on drop.
 #[derive(Debug)]
 pub(crate) struct MemoryPermit<'a> {
     memory: &'a ConnectionMemory,
@@ -63,14 +63,14 @@ impl Budget {
         }
     }
 
-    /// What the address of a new connection holds on others, and will hold on this one.
+    /// Returns the account that all connections from `address` share.
     pub(crate) fn account(&self, address: IpAddr) -> Arc<Account> {
         let address = address_key(address);
         let new = || Account::new(address, Arc::clone(&self.connected));
         self.accounts.get_or_insert_with(address, new)
     }
 
-    /// Nothing yet, for a request that begins.
+    /// Returns an empty share for a new request.
     pub(crate) const fn share<'a>(&'a self, account: &'a Arc<Account>) -> RequestBudget<'a> {
         RequestBudget {
             budget: self,
@@ -84,12 +84,12 @@ impl Budget {
 }
 
 impl RequestBudget<'_> {
-    /// [LIM-9] Takes a place among the requests in flight; the next is refused with 503 and `retry-after`.
+    /// [LIM-9] Acquires an in-flight slot, or fails with 503 and `retry-after`.
     pub(crate) fn acquire_slot(&mut self) -> Result<(), Refusal> {
         self.slot.take(1).map_err(|exhausted| no_slot(exhausted, "in flight"))
     }
 
-    /// [LIM-12] Gives the place among the requests in flight back for one among those that only wait.
+    /// [LIM-12] Exchanges the in-flight slot for a waiting slot.
     pub(crate) fn start_waiting(&mut self) -> Result<(), Refusal> {
         let mut slot = self.budget.waiting.portion(self.account);
         slot.take(1).map_err(|exhausted| no_slot(exhausted, "that wait"))?;
@@ -104,21 +104,21 @@ impl ConnectionMemory {
         Self { free: Semaphore::new(total), total }
     }
 
-    /// Nothing yet.
+    /// Returns an empty permit.
     pub(crate) const fn hold(&self) -> MemoryPermit<'_> {
         MemoryPermit { memory: self, permit: None }
     }
 }
 
 impl MemoryPermit<'_> {
-    /// How much it has.
+    /// Returns the number of bytes held.
     pub(crate) fn bytes(&self) -> usize {
         self.permit.as_ref().map_or(0, SemaphorePermit::num_permits)
     }
 
-    /// Takes room for so many bytes in all, and waits until there is some.
+    /// Grows the permit to `bytes` in total, waiting if necessary.
     ///
-    /// One stream never waits for more than there is in all.
+    /// The amount is capped at the connection's total.
     pub(crate) async fn reserve(&mut self, bytes: usize) {
         let held = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
         let wanted = bytes.min(self.memory.total).saturating_sub(held);
@@ -134,7 +134,7 @@ impl MemoryPermit<'_> {
         }
     }
 
-    /// Gives all of it back.
+    /// Releases all bytes.
     pub(crate) fn clear(&mut self) {
         self.permit = None;
     }
@@ -150,7 +150,7 @@ fn no_slot(exhausted: Exhausted, which: &str) -> Refusal {
     Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
 }
 
-/// Seconds after which a full node is asked again: most services answer within one.
+/// Seconds before retrying a request to a full node. Most services reply within one second.
 const RETRY_AFTER: u64 = 1;
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
         assert!(rejected.is_err_and(|detail| detail.starts_with("your address has its share")));
         let mut others: Vec<_> = (0..3).map(|_| budget.share(&bob)).collect();
         assert_eq!(others.iter_mut().filter_map(|share| share.acquire_slot().ok()).count(), 2);
-        // Another connection of hers is no other address; what only waits gives its place back.
+        // A second connection shares the address's limit. A waiting request frees its slot.
         assert!(budget.share(&account(&budget, ALICE)).acquire_slot().is_err());
         assert!(held[..2].iter_mut().all(|share| share.start_waiting().is_ok()));
         assert!(others[2].acquire_slot().is_ok());
@@ -227,7 +227,7 @@ mod tests {
         let mut waits = Box::pin(second.body.reserve(100));
         assert!((&mut waits).now_or_never().is_none());
         drop(first);
-        // It was granted, and nobody looked.
+        // Cancelled after it was granted.
         drop(waits);
         assert!(third.body.reserve(100).now_or_never().is_none());
         drop(second);
@@ -241,7 +241,7 @@ mod tests {
         let alice = account(&budget, ALICE);
         let mut bodies: Vec<_> = (0..32).map(|_| budget.share(&alice)).collect();
         let (mut ended, mut sizes) = (0, [0; 32]);
-        // Each gets its next byte in turn, and whoever has 16 is done.
+        // The bodies grow by one byte in turn, and are complete at 16.
         while ended < bodies.len() {
             let before = (ended, sizes);
             for (body, size) in bodies.iter_mut().zip(&mut sizes) {

@@ -1,4 +1,5 @@
-//! A write's id, which is taken once: `cmtp-spec/spec/14-idempotency.md`.
+//! Claims a write's message id, so that it executes at most once:
+//! `cmtp-spec/spec/14-idempotency.md`.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::services::order::unreadable;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::{Claim, Claimed};
 
-/// What became of a write's id.
+/// The result of claiming a write's message id.
 pub(crate) enum IdClaim {
     NoWrite,
     Claimed(Claimed),
@@ -24,7 +25,7 @@ pub(crate) enum IdClaim {
 }
 
 impl Exchange<'_, '_> {
-    /// Takes the id of a request that is an admitted write.
+    /// Claims the message id if the request is an admitted write.
     pub(super) async fn claim_id(&self, admission: &Admission) -> IdClaim {
         let admitted = match &admission.outcome {
             Ok(admitted) => admitted,
@@ -38,7 +39,7 @@ impl Exchange<'_, '_> {
         }
         let route = self.live.routes.find(target);
         let is_repeatable = route.is_some_and(|route| route.service.is_repeatable());
-        // [LOG-19] What does no harm where it is done twice, such as a hangup, does not wait.
+        // [LOG-19] A write that is safe to repeat, such as a revocation, need not wait.
         let checked = if is_repeatable { self.check_reserve(*caller) } else { self.check_lost() };
         match checked {
             Ok(()) => Box::pin(self.claim(*caller, is_repeatable)).await,
@@ -68,7 +69,7 @@ impl Exchange<'_, '_> {
         Some(Refusal { detail, ..refusal.clone() }.with_remedy(remedies::LOOK_BEFORE_RETRY))
     }
 
-    /// Refuses a write that may have been executed in what was lost of the journal.
+    /// Rejects a write that may have been executed in a lost part of the journal.
     fn check_lost(&self) -> Result<(), Refusal> {
         match self.pipeline.ledger.writes_after(&self.answer.message_id(), clock::now()) {
             None => Ok(()),
@@ -83,8 +84,9 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// [JRN-20] On a full disk strangers must not use up the room that is kept: an address may do there what it may of
-    /// recovery statements.
+    /// [JRN-20] Protects the reserved space of a full disk from callers other than the node.
+    ///
+    /// Each write counts against the address's rate limit for recovery statements.
     fn check_reserve(&self, caller: PublicKey) -> Result<(), Refusal> {
         let Pipeline { iam, ledger, unauthenticated, .. } = self.pipeline;
         let is_full = matches!(ledger.journal.condition().shortage(), Some(JournalError::Full));
@@ -94,10 +96,11 @@ impl Exchange<'_, '_> {
         if may_use { Ok(()) } else { Err(unrecorded(JournalError::Full)) }
     }
 
-    /// Takes the id of an admitted write; one that may be done twice needs no record where there is no room for it.
+    /// Claims the id of an admitted write. A repeatable write goes without a record if the table is
+    /// full.
     pub(super) async fn claim(&self, caller: PublicKey, is_repeatable: bool) -> IdClaim {
         let (id, from) = (self.answer.message_id(), (caller, self.credentials.address));
-        // One that is late is refused at its dispatch, or has its answer already.
+        // An expired request is either rejected at dispatch or already has a recorded response.
         let time_left = admit::time_left(self.answer.origin, clock::now()).unwrap_or_default();
         let deadline = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
         loop {
@@ -115,27 +118,27 @@ impl Exchange<'_, '_> {
                     let detail = "this message id belongs to another request of yours";
                     return IdClaim::Refused(Refusal::new(Status::ID_REUSED, detail));
                 }
-                // [IDM-2] If it is running, the node waits or answers 409.
+                // [IDM-2] If it is running, the node waits or responds with 409.
                 Claim::Running(mut running) => {
-                    // An error says that it is not running any more, which is what is waited for.
+                    // A closed channel also means that the write has finished.
                     if tokio::time::timeout_at(deadline, running.changed()).await.is_err() {
                         let detail = "the same request is still being executed";
                         let refusal = Refusal::new(Status::RUNNING, detail).after(RETRY_AFTER);
                         return IdClaim::Refused(refusal);
                     }
                 }
-                // [IDM-2] What was dispatched and has no outcome is closed as `outcome-unknown`.
+                // [IDM-2] A dispatched write without an outcome is closed as `outcome-unknown`.
                 Claim::Unknown(claimed, pieces) => {
                     return match self.pipeline.ledger.close_write(claimed, &pieces).await {
                         Ok(closed) => IdClaim::Recorded(closed),
                         Err(short) => IdClaim::Refused(unrecorded(short)),
                     };
                 }
-                // [IDM-7] What may be done twice without harm MUST NOT be refused for want of a record.
+                // [IDM-7] A repeatable write MUST NOT be rejected for lack of a record.
                 Claim::Full if is_repeatable => {
                     return IdClaim::Claimed(self.pipeline.ledger.writes.unrecorded());
                 }
-                // [IDM-4] Beyond, writes are refused with 503.
+                // [IDM-4] Beyond the limit, writes are rejected with 503.
                 Claim::Full => {
                     let refusal = Refusal::new(Status::UNAVAILABLE, FULL).after(FULL_RETRY_AFTER);
                     return IdClaim::Refused(refusal);
@@ -150,7 +153,7 @@ pub(crate) fn erased() -> Refusal {
 }
 
 const FULL: &str = "you, your network or all callers have as many writes under way as this node takes at a time (writes-max under [limits])";
-/// Seconds: they end as their services answer.
+/// Seconds. Writes leave the table as soon as their services reply.
 const FULL_RETRY_AFTER: u64 = 1;
-/// How long a repeated write waits for the first, so that most callers need not ask again.
+/// Maximum time that a duplicate write waits for the first, so that most callers need not retry.
 const RUNNING_WAIT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE / 3);

@@ -1,4 +1,4 @@
-//! What came of a write: journalled before it is answered. `cmtp-spec/spec/07-processes.md`.
+//! Journals a write's outcome before the response is sent: `cmtp-spec/spec/07-processes.md`.
 
 use cmtp_spec::{EntryFlags, EntryType, Step};
 
@@ -10,7 +10,7 @@ use crate::services::service::{Effect, Reply};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
-    /// Appends what came of a write, journals it, and lets the effect be seen.
+    /// Appends and journals a write's outcome, then applies its effect.
     pub(super) async fn finish_write(
         &mut self,
         claimed: Claimed,
@@ -28,7 +28,7 @@ impl Exchange<'_, '_> {
             Err(refusal) => Err(refusal),
         };
         match reply {
-            // [NAT-16] Nothing follows the service's own refusal, which says what came of the write.
+            // [NAT-16] The service's own rejection gives the outcome, so no layer follows it.
             Ok(((), _, Some(no_effect))) => self.record_rejection(claimed, no_effect).await,
             Ok(((), effect, None)) => {
                 self.answer.append_step(Step::COMMIT)?;
@@ -40,14 +40,14 @@ impl Exchange<'_, '_> {
             }
             Err(refusal) => {
                 self.answer.reject(self.answer.work, &refusal)?;
-                // [IDM-5] A refusal MUST NOT claim an id.
+                // [IDM-5] A rejection MUST NOT claim an id.
                 drop(claimed);
                 self.answer.finish_rejected(true).await
             }
         }
     }
 
-    /// Journals that a write ended with a refusal after it was dispatched.
+    /// Journals a write that was rejected after dispatch.
     async fn record_rejection(&mut self, claimed: Claimed, no_effect: bool) -> Result<(), Fault> {
         let flags = if no_effect { EntryFlags::NO_EFFECT } else { EntryFlags::OUTCOME_UNKNOWN };
         self.answer.finish(EntryType::OUTCOME, flags).await?;

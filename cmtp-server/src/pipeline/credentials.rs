@@ -1,4 +1,4 @@
-//! What a connection has proved. `cmtp-spec/spec/09-quic.md`.
+//! The authentication state of a connection: `cmtp-spec/spec/09-quic.md`.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,32 +17,32 @@ use crate::share::pool::Account;
 use crate::storage::lock;
 use crate::storage::quota::Payer;
 
-/// The tokens that one connection showed, and what they were proved by.
+/// The tokens that one connection presented, and the TLS exporters that bind them to it.
 ///
-/// [QUI-12] AUTH is state of the connection: it is kept here, and never hashed, stored or passed on.
+/// [QUI-12] AUTH is connection state. It stays here, and is never hashed, stored or forwarded.
 pub(crate) struct Credentials {
     /// The value that AUTH's proofs are bound to.
     pub(crate) exporter: [u8; 32],
-    /// What the node's layers say of it.
+    /// The digest of `exporter`, which the node's layers record.
     pub(crate) exporter_digest: Digest,
-    /// E_s: the same for the session handshake; `None` where the connection gives none.
+    /// E_s, the exporter for the session handshake. `None` if the connection provides none.
     pub(crate) session_exporter: Option<[u8; 32]>,
-    /// Where the peer was when the connection proved it.
+    /// The peer's address as validated by the handshake.
     pub(crate) address: IpAddr,
-    /// To whom it is charged what the peer has journalled.
+    /// The account that the peer's journal entries are charged to.
     pub(crate) payer: Payer,
-    /// What its address holds of the room that all share.
+    /// The address's usage of the shared pools.
     pub(crate) account: Arc<Account>,
-    /// How many bad tokens and proofs may be verified.
+    /// Maximum number of bad tokens and proofs to verify.
     bad_max: u64,
     bad: AtomicU64,
     pub(crate) tokens: ShownTokens,
-    /// What the last request that was admitted was admitted by: most callers ask for the same again.
+    /// The last admission, cached because most callers request the same target again.
     admitted: Mutex<Option<Arc<Admitted>>>,
 }
 
 impl Credentials {
-    /// Nothing is proved yet but where the peer is.
+    /// Creates the state of a connection that has proved only its address.
     pub(crate) fn new(
         exporter: [u8; 32],
         session_exporter: Option<[u8; 32]>,
@@ -64,22 +64,22 @@ impl Credentials {
         }
     }
 
-    /// What the last request was admitted by.
+    /// Returns the cached admission.
     pub(crate) fn last_admitted(&self) -> Option<Arc<Admitted>> {
         lock(&self.admitted).clone()
     }
 
-    /// A request was admitted by this.
+    /// Caches an admission for the next request.
     pub(crate) fn set_last_admitted(&self, admitted: &Arc<Admitted>) {
         *lock(&self.admitted) = Some(Arc::clone(admitted));
     }
 
-    /// Whether it showed more bad tokens and proofs than it may.
+    /// Whether the connection presented more bad tokens and proofs than allowed.
     pub(crate) fn has_too_many_bad_tokens(&self) -> bool {
         self.bad.load(Ordering::Relaxed) > self.bad_max
     }
 
-    /// The token that AUTH shows or names, where it holds now.
+    /// Returns the token that AUTH carries or refers to, if it is valid at `now`.
     pub(crate) fn token(
         &self,
         iam: &Iam,
@@ -88,7 +88,7 @@ impl Credentials {
         now: u64,
     ) -> Result<Arc<Token>, Reason> {
         let token = match auth.ok_or(Reason::NoToken)? {
-            // [QUI-11] A digest that it does not know on this connection.
+            // [QUI-11] The digest must be known on this connection.
             Auth::Known(digest) => self.tokens.get(digest).ok_or(Reason::UnknownDigest)?,
             Auth::Shown { proof, token } => {
                 self.check(iam, unauthenticated, token, proof, now).inspect_err(|&reason| {
@@ -116,8 +116,8 @@ impl Credentials {
         if let Some(token) = self.tokens.get(&digest) {
             return Ok(token);
         }
-        // [QUI-14] Nor verify a token after that many: streams that came at once don't buy more.
-        // [QUI-29] Beyond `bad-tokens-burst` of its address it answers 401 without verifying.
+        // [QUI-14] Past the limit no token is verified, even on streams that were already open.
+        // [QUI-29] Past the address's `bad-tokens-burst`, respond with 401 without verifying.
         if self.has_too_many_bad_tokens()
             || !unauthenticated.addresses.allows_bad_tokens(self.address, 1, now)
         {
@@ -131,7 +131,7 @@ impl Credentials {
         token
             .holder
             .verify(uses::AUTH, &payload, proof)
-            // Which way a signature is wrong is of no use to whoever counts.
+            // The counters do not distinguish between kinds of bad signature.
             .map_err(|_wrong| Reason::Proof)?;
         let token = Arc::new(token);
         self.tokens.insert(digest, Arc::clone(&token));

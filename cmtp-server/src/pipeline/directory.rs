@@ -1,5 +1,6 @@
-//! What there is to call: for who asks for a list, and for who asked for what is not there.
-//! `cmtp-spec/spec/22-sessions.md`, "What there is to call".
+//! Lists the targets that a caller may call, and suggests one for a misspelled target.
+//!
+//! See `cmtp-spec/spec/22-sessions.md`.
 
 use cmtp_codec::{Fqmn, Pattern};
 use cmtp_spec::{Status, limits};
@@ -17,25 +18,25 @@ use crate::services::iam::token::Token;
 use crate::services::routes::Route;
 use crate::services::service::Reply;
 
-/// What a caller may call.
+/// An entry in the list of callable targets.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Callable {
-    /// A target, or a pattern of some.
+    /// A target or a pattern.
     target: String,
     does: &'static str,
     about: String,
 }
 
-/// What may be callable, and is if a request for it would be answered.
+/// A pattern that is listed if a request for it would be admitted and routed.
 struct Candidate<'a> {
     pattern: Pattern,
     is_write: bool,
-    /// What it stands for, where it is a name.
+    /// The target that the candidate resolves to, if it is a name.
     resolves_to: Option<&'a Fqmn>,
 }
 
 impl Exchange<'_, '_> {
-    /// Answers who asks what there is to call.
+    /// Responds with the list of targets that the caller may call.
     pub(super) async fn list_callables(&mut self, admitted: &Admitted) -> Result<(), Fault> {
         let callables = callables(self.live, &self.pipeline.iam, &admitted.token);
         let list = json!({ "targets": callables }).to_string();
@@ -44,19 +45,19 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// What the holder of a token may call, names first.
+/// Returns the targets that the holder of `token` may call, names first.
 fn callables(live: &LiveConfig, iam: &Iam, token: &Token) -> Vec<Callable> {
     permitted(live, iam, token, candidates(live, iam, token))
 }
 
-/// Those candidates that would be answered, but for what a wider one before them includes.
+/// Returns the callable candidates, except those that an earlier, wider one includes.
 fn permitted<'a>(
     live: &'a LiveConfig,
     iam: &Iam,
     token: &Token,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
 ) -> Vec<Callable> {
-    // [SES-21] A node MUST list what the scope covers, its policies permit and it has a route or a name for.
+    // [SES-21] A node MUST list the targets that are in scope, permitted, and routed or named.
     let mut found: Vec<(Candidate<'_>, &Route)> = Vec::new();
     for candidate in candidates {
         let Some(route) = route_for(live, iam, token, &candidate) else { continue };
@@ -75,7 +76,9 @@ fn permitted<'a>(
     found.into_iter().map(|(candidate, route)| candidate.describe(route)).collect()
 }
 
-/// Names, routes, and what scope and policies name behind a route that is wider. Wide ones come before what they include.
+/// Returns the names, the routes, and the patterns that the scope and the policies mention.
+///
+/// The last two matter if a route is wider than they are. Wide patterns precede those they include.
 fn candidates<'a>(
     live: &'a LiveConfig,
     iam: &Iam,
@@ -105,12 +108,12 @@ fn candidates<'a>(
     })
 }
 
-/// Whether something answers at a target itself, and not only behind it.
+/// Whether `target` itself is served, as opposed to only the targets below it.
 fn serves(live: &LiveConfig, target: &Fqmn) -> bool {
     missing(live, target).is_none()
 }
 
-/// The route that would answer the caller.
+/// Returns the route that would serve `candidate`, if the caller may call it.
 fn route_for<'a>(
     live: &'a LiveConfig,
     iam: &Iam,
@@ -123,7 +126,7 @@ fn route_for<'a>(
         targets.push(resolved);
     }
     let route = live.routes.find(targets.last()?)?;
-    // A wider one than the route stands for targets that nobody serves; the route's own is there, too.
+    // A pattern wider than the route covers unserved targets. The route is a candidate of its own.
     if candidate.resolves_to.is_none() && !route.serves_all(&candidate.pattern) {
         return None;
     }
@@ -131,14 +134,14 @@ fn route_for<'a>(
 }
 
 impl Candidate<'_> {
-    /// One of the targets that it covers.
+    /// Returns one target that the pattern covers.
     fn example(&self) -> Option<Fqmn> {
         let text = self.spelled();
         let elements = text.split(':').map(|it| if it.starts_with('*') { "~" } else { it });
         Fqmn::parse_target(&elements.collect::<Vec<_>>().join(":")).ok()
     }
 
-    /// With the opcode that it is called with.
+    /// Formats the pattern with the opcode that callers use.
     fn spelled(&self) -> String {
         spelled(&self.pattern, self.is_write)
     }
@@ -152,7 +155,7 @@ impl Candidate<'_> {
     }
 }
 
-/// The refusal for a target that leads nowhere; `None` where there is something.
+/// Returns a 404 error if `target` has neither a name nor a route.
 pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
     match live.names.resolve(target, &mut Vec::new()) {
         Err(refusal) => Some(refusal).filter(|it| it.status == Status::NOT_FOUND),
@@ -161,19 +164,21 @@ pub(crate) fn missing(live: &LiveConfig, target: &Fqmn) -> Option<Refusal> {
     }
 }
 
-/// The refusal for a target that no route covers.
+/// Returns the error for a target that no route covers.
 pub(crate) fn no_route(target: &Fqmn) -> Refusal {
     let detail = format!("this node has no route for {}", target.target());
     Refusal::new(Status::NOT_FOUND, detail)
 }
 
-/// Whether a target leads to State, and not by an address: a service may be meant, whose name is spelled otherwise.
+/// Whether `target` is routed to State and starts with a word instead of a `0x…` address.
+///
+/// Such a target may be a misspelled service.
 pub(crate) fn is_named_state_key(live: &LiveConfig, target: &Fqmn) -> bool {
     let is_of_state = live.routes.find(target).is_some_and(|it| it.service.is_state());
     is_of_state && !target.target().split(':').nth(1).is_some_and(|it| it.starts_with("0x"))
 }
 
-/// Adds to a refusal what its caller may have meant, of what it may call.
+/// Appends the most similar target that the caller may call to an error's detail.
 pub(crate) fn with_suggestion(
     mut refusal: Refusal,
     live: &LiveConfig,
@@ -182,7 +187,8 @@ pub(crate) fn with_suggestion(
     target: &Fqmn,
 ) -> Refusal {
     let (mut all, distance) = (Vec::from_iter(candidates(live, iam, token)), distance_to(target));
-    // To compare costs less than to judge, and whoever misspells much makes the node do it often.
+    // Filter by spelling first. That is cheaper than evaluating policies, and callers can trigger
+    // this often.
     let near = all.iter().filter(|it| distance(&it.spelled()).is_some());
     let near: Vec<_> = near.map(|it| it.pattern.clone()).collect();
     all.retain(|it| near.iter().any(|near| it.pattern.includes(near)));
@@ -192,7 +198,8 @@ pub(crate) fn with_suggestion(
     refusal
 }
 
-/// What is spelled almost so; the opcode is what people leave out.
+/// Returns the closest callable with the same action. The opcode is ignored, as users often omit
+/// it.
 fn nearest<'a>(callables: &'a [Callable], target: &Fqmn) -> Option<&'a str> {
     let (does, distance) = (target.opcode().action(), distance_to(target));
     let alike = callables.iter().filter(|it| Some(it.does) == does);
@@ -200,7 +207,9 @@ fn nearest<'a>(callables: &'a [Callable], target: &Fqmn) -> Option<&'a str> {
     distances.min().map(|(_, nearest)| nearest)
 }
 
-/// How many slips lie between a target and another one; `None` where they are too many, or it is a pattern.
+/// Returns a function that gives the edit distance from `target` to another target.
+///
+/// The function returns `None` for a pattern, or if the distance is too large.
 fn distance_to(target: &Fqmn) -> impl Fn(&str) -> Option<usize> {
     let resource = |text: &str| text.split_once(':').map(|(_, rest)| rest.to_lowercase());
     let wanted = resource(target.target()).unwrap_or_default();
@@ -214,9 +223,9 @@ fn distance_to(target: &Fqmn) -> impl Fn(&str) -> Option<usize> {
     }
 }
 
-/// All behind a target.
+/// The pattern suffix for everything below a target.
 const TAIL: &str = ":**";
-/// One slip of the finger in so many letters.
+/// One typo is tolerated per this many letters.
 const LETTERS_PER_EDIT: usize = 4;
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! What is given to a service, and what it says. `cmtp-spec/spec/07-processes.md`, `11-nats.md`.
+//! Dispatches a request to its service and forwards the reply.
+//!
+//! See `cmtp-spec/spec/07-processes.md` and `11-nats.md`.
 
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ use crate::services::service::{Call, Reply};
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {
-    /// Gives the request to the service of `route`, and its answer to the caller; `targets` are what names stood for.
+    /// Calls the service of `route` and responds with its reply. `targets` are the resolved names.
     pub(super) async fn serve(
         &mut self,
         admitted: &Admitted,
@@ -49,7 +51,7 @@ impl Exchange<'_, '_> {
         }
         let dispatched = route.service.is_layered().then(|| Box::new(self.answer.dispatched()));
         if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
-            // [JRN-2] A node MUST NOT give a write to a bus before its intent is journalled.
+            // [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
             let begin = Box::pin(self.answer.record_intent()).await?;
             claimed.dispatched(vec![begin]);
         }
@@ -107,7 +109,8 @@ impl Exchange<'_, '_> {
         self.forward_reply(targets, route, claimed, reply).await
     }
 
-    /// Calls the service, and waits for its reply until the deadline. A read also ends when its caller goes away.
+    /// Calls the service and waits for its reply until the deadline. A read is cancelled if its
+    /// caller leaves.
     async fn call_service(
         &mut self,
         service: &Handler,
@@ -123,10 +126,10 @@ impl Exchange<'_, '_> {
             calling.await
         } else {
             tokio::select! {
-                // A service in the process answers at once, most of the time.
+                // An in-process service usually replies at once.
                 biased;
                 reply = calling => reply,
-                // Nobody waits for the answer: dropping the call tells the service.
+                // The caller has left. Dropping the call cancels it.
                 () = async { outlet.stopped().await } => return Err(Fault::Gone),
             }
         };
@@ -135,7 +138,7 @@ impl Exchange<'_, '_> {
         Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
     }
 
-    /// Gives the caller what the service said.
+    /// Sends the service's reply to the caller.
     pub(super) async fn forward_reply(
         &mut self,
         targets: Targets<'_>,
@@ -167,15 +170,16 @@ impl Exchange<'_, '_> {
             return Box::pin(stream.send(&mut self.answer, &self.pipeline.traffic)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
-            // [LIM-10] Not more than `answer-memory-max` bytes of answers.
+            // [LIM-10] Responses hold at most `answer-memory-max` bytes.
             self.share.response.reserve(body.len()).await;
         }
         let Some(claimed) = claimed else {
-            // [NKY-15] What it tells them MUST NOT wait for its journal; a refusal of others is journalled.
+            // [NKY-15] The operator's status MUST NOT wait for the journal. Rejections are
+            // journalled.
             let skips_journal = route.service.is_for_operator() && reply.is_ok();
             match reply {
                 Ok(reply) => match self.answer.append_reply(reply).await {
-                    // [NAT-5] An answer that can't be used is 502.
+                    // [NAT-5] An unusable reply is 502.
                     Err(Fault::Malformed(kind)) => {
                         self.answer.reject(self.answer.work, &unusable(kind))?;
                     }
@@ -195,14 +199,14 @@ impl Exchange<'_, '_> {
         Box::pin(self.finish_write(claimed, reply, is_dispatched)).await
     }
 
-    /// Refuses what is given to nobody.
+    /// Rejects a request without dispatching it.
     pub(super) async fn refuse_dispatch(
         &mut self,
         admitted: &Admitted,
         refusal: Refusal,
     ) -> Result<(), Fault> {
         if admitted.target.is_write() {
-            // [PRC-6] `no-effect` is for what certainly had none: it was not dispatched.
+            // [PRC-6] The write was not dispatched, so it certainly had no effect.
             let layer = self.answer.layer(Step::DISPATCH)?;
             self.answer.append(&mark_dispatched(layer, &refusal.without_effect()))?;
             self.answer.finish(EntryType::REFUSAL, EntryFlags::NO_EFFECT).await?;
@@ -227,7 +231,7 @@ fn implied_target(
     Ok(Some(target))
 }
 
-/// [NAT-5] The refusal in place of an answer that can't be used.
+/// [NAT-5] Returns the error that replaces an unusable reply.
 pub(super) fn unusable(kind: DecodeErrorKind) -> Refusal {
     let detail = format!("the service's answer can't be a layer: {kind}");
     Refusal::new(Status::BAD_SERVICE_ANSWER, detail)

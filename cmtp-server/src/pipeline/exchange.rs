@@ -1,4 +1,4 @@
-//! One exchange: a request that is whole, up to the seal of its answer. `cmtp-spec/spec/07-processes.md`.
+//! One exchange, from a complete request to the sealed response: `cmtp-spec/spec/07-processes.md`.
 
 use std::time::Instant;
 
@@ -21,19 +21,19 @@ use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
 use crate::storage::writes::Claimed;
 
-/// A request that is being answered.
+/// A request in progress.
 pub(crate) struct Exchange<'a, 'n> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) live: &'a LiveConfig,
     pub(super) credentials: &'a Credentials,
     pub(super) share: &'a mut RequestBudget<'n>,
     pub(super) answer: ResponseBuilder<'a>,
-    /// When the request was whole.
+    /// The time at which the request was complete.
     pub(super) begun: Instant,
 }
 
 impl Exchange<'_, '_> {
-    /// Answers a request that has its place; `over_quota` refuses it beside the journal.
+    /// Processes a request after admission. If `over_quota` is set, rejects it without journalling.
     pub(super) async fn respond(
         &mut self,
         admission: &mut Admission,
@@ -54,7 +54,7 @@ impl Exchange<'_, '_> {
                 return Ok(());
             }
             IdClaim::Recorded(_) | IdClaim::Erased => {
-                // [ERA-5] The journal must not get again what was erased from it.
+                // [ERA-5] Erased content must not enter the journal again.
                 let result = Box::pin(self.reject_without_journal(admission, erased())).await;
                 self.report(admission);
                 return result;
@@ -74,11 +74,12 @@ impl Exchange<'_, '_> {
         result
     }
 
-    /// Counts the answer, and logs it by what is no secret: neither arguments nor fields nor bodies.
+    /// Updates the metrics and the access log. Arguments, fields and bodies may be secret and are
+    /// not logged.
     fn report(&self, admission: &Admission) {
         let (status, took) = (self.answer.status(), self.begun.elapsed());
         self.pipeline.metrics.record_response(self.answer.opcode(), status, took);
-        // Who showed no token is whoever he says he is, and named by his address alone.
+        // Without a token the actor is only a claim, so the address alone identifies the caller.
         let caller = admission.token_accepted.then_some(self.answer.origin.actor);
         tracing::debug!(
             target: "access",
@@ -92,7 +93,7 @@ impl Exchange<'_, '_> {
         );
     }
 
-    /// Takes the steps of the request's process, up to the first refusal, and seals.
+    /// Runs the request's steps up to the first rejection, and seals the response.
     async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
         self.append_admit(admission)?;
         let Ok(admitted) = &admission.outcome else {
@@ -126,13 +127,14 @@ impl Exchange<'_, '_> {
         self.serve(admitted, &targets, route, claimed).await
     }
 
-    /// [JRN-4] The journal can't take the exchange: says so, under a receipt that promises no more than a signature.
+    /// [JRN-4] Reports that the journal cannot accept the exchange. The receipt is only a
+    /// signature.
     async fn reject_on_journal_error(
         &mut self,
         admission: &mut Admission,
         error: JournalError,
     ) -> Result<(), Fault> {
-        // A stream that has begun can't be refused any more; it is closed in the journal at the next start.
+        // A stream that has started cannot be rejected. The journal closes it at the next start.
         if self.answer.has_sent {
             return Err(Fault::Journal(error));
         }
@@ -148,7 +150,7 @@ impl Exchange<'_, '_> {
         self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
-    /// Refuses with R0 in mode `none`: the journal does not take it.
+    /// Rejects the request with an R0 in mode `none`, bypassing the journal.
     async fn reject_without_journal(
         &mut self,
         admission: &mut Admission,
@@ -173,7 +175,7 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// What a caller is told where the journal can't take anything for now.
+/// Returns the error for a journal that temporarily cannot accept entries.
 pub(crate) fn unrecorded(error: JournalError) -> Refusal {
     let (status, detail) = match error {
         JournalError::GivenUp => (
@@ -191,5 +193,5 @@ pub(crate) fn unrecorded(error: JournalError) -> Refusal {
     Refusal::new(status, detail).after(RETRY_AFTER)
 }
 
-/// Seconds after which to ask again for what is running, or full of what passes.
+/// Seconds before a retry, if a write is still running or the journal is short of a resource.
 pub(super) const RETRY_AFTER: u64 = 1;

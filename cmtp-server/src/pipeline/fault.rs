@@ -1,4 +1,4 @@
-//! How a request stream ends that gets no answer: `cmtp-spec/spec/09-quic.md`.
+//! Errors that reset a request stream instead of producing a response: `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_client::entropy::NoEntropy;
 use cmtp_codec::{DecodeErrorKind, LinkError};
@@ -6,7 +6,7 @@ use cmtp_spec::CloseCode;
 
 use crate::storage::journal::JournalError;
 
-/// Why a request stream ends without an answer.
+/// The reason why a request stream is reset without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("not a request: {0}")]
@@ -53,7 +53,8 @@ impl From<aws_lc_rs::error::Unspecified> for Fault {
     }
 }
 
-/// QUIC carries 62-bit codes; ours are registered far below 2^32.
+/// Converts a close code for QUIC. QUIC codes have 62 bits, but all registered ones are far below
+/// 2^32.
 pub(crate) const fn code(code: CloseCode) -> u32 {
     if code.0 > u32::MAX as u64 { u32::MAX } else { code.0 as u32 }
 }

@@ -20,14 +20,14 @@ use crate::refusal::Refusal;
 use crate::services::iam::sessions::{Handshake, HandshakeMessage, Made, SessionFault};
 use crate::storage::journal::JournalError;
 
-/// A refusal, and under which reason it is counted.
+/// A rejected handshake message, and the reason under which it is counted.
 pub(crate) struct HandshakeRejection {
     fault: SessionFault,
     refusal: Refusal,
 }
 
 impl HandshakeRejection {
-    /// [SES-4] Whether the request came too often: nothing of it is looked at.
+    /// [SES-4] Whether the request exceeded a rate limit, in which case it is not verified.
     pub(crate) fn is_rate_limited(&self) -> bool {
         self.fault == SessionFault::Rate
     }
@@ -40,18 +40,18 @@ impl From<SessionFault> for HandshakeRejection {
 }
 
 impl From<Refusal> for HandshakeRejection {
-    /// One of the checks that every origin passes, or of the node's own room.
+    /// Wraps a failure of the general origin checks, or a lack of capacity in the node.
     fn from(refusal: Refusal) -> Self {
         Self { fault: SessionFault::Origin, refusal }
     }
 }
 
-/// The target of a request that needs no token.
+/// Returns the session target of `origin`, if it has one. Such requests need no token.
 pub(crate) fn target_of(origin: &Layer) -> Option<SessionTarget> {
     SessionTarget::of(origin.text(FieldIndex::TARGET)?)
 }
 
-/// [SES-1] The checks of chapter 10 that are left, by the origin alone.
+/// [SES-1] Runs the checks of chapter 10 that apply without a token, on the head alone.
 pub(crate) fn check(
     pipeline: &Pipeline,
     live: &LiveConfig,
@@ -67,7 +67,7 @@ pub(crate) fn check(
     if auth.is_some() {
         return Err(SessionFault::Auth.into());
     }
-    // [SES-4] It MUST look at neither body nor signature of such a request.
+    // [SES-4] The node MUST NOT examine the body or signature of a rate-limited request.
     if !addresses.take_request(address, now) {
         return Err(SessionFault::Rate.into());
     }
@@ -77,11 +77,11 @@ pub(crate) fn check(
     if target.has_effect() && !origin.has(LayerFlags::SIGNED) {
         return Err(SessionFault::Malformed.into());
     }
-    // [SES-4] And consents, and by themselves statements, beyond `grant-burst`: each is an entry.
+    // [SES-4] Consents and statements cost an entry each, so `grant-burst` limits both, separately.
     let is_within_rate = match target {
         SessionTarget::Consent => addresses.take_consent(address, now),
         SessionTarget::Revoke => addresses.take_statement(address, now),
-        // [JRN-21] A renewal then counts as a consent does.
+        // [JRN-21] Over the quota, a renewal counts as a consent.
         SessionTarget::Renew if pipeline.ledger.over_quota(&credentials.payer, now).is_some() => {
             addresses.take_consent(address, now)
         }
@@ -90,7 +90,7 @@ pub(crate) fn check(
     if is_within_rate { Ok(()) } else { Err(SessionFault::Rate.into()) }
 }
 
-/// Answers a message of the handshake, whose origin was checked.
+/// Responds to a handshake message whose head has been checked.
 pub(crate) async fn respond(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
@@ -98,7 +98,7 @@ pub(crate) async fn respond(
 ) -> Result<(), Fault> {
     let (issuers, looks) = (&exchange.live.issuers, exchange.live.issuers.looks());
     let mut outcome = checked.and_then(|()| process(exchange, target));
-    // [ISS-16] The first token under an issuer's new key is as good as the next.
+    // [ISS-16] Retry after a key refresh, so that the first token under a new key is accepted too.
     let is_outside =
         |rejection: &HandshakeRejection| matches!(rejection.fault, SessionFault::Outside(_));
     if outcome.as_ref().is_err_and(is_outside) && issuers.looked_since(looks).await {
@@ -110,7 +110,7 @@ pub(crate) async fn respond(
         Ok(outcome) => {
             admit(exchange, Ok(binding::SESSION_PATTERN))?;
             exchange.answer.append_reply(outcome.reply).await?;
-            // [SES-3] And costs the node no entry.
+            // [SES-3] A message without an effect is not journalled.
             exchange.answer.finish_rejected(false).await
         }
     }
@@ -133,7 +133,7 @@ fn process(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, H
     Ok(handshake.take(target, message)?)
 }
 
-/// Journals what has an effect, then answers it, as a write is.
+/// Journals a message that has an effect and then responds, as for a write.
 async fn commit(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
@@ -141,7 +141,7 @@ async fn commit(
 ) -> Result<(), Fault> {
     let caller = exchange.answer.origin.actor;
     let taken = match target {
-        // [IDM-7] A renewal has no record: sent again, it is another one.
+        // [IDM-7] A renewal has no record. Sent again, it counts as a new one.
         SessionTarget::Renew => IdClaim::NoWrite,
         _ => exchange.claim(caller, true).await,
     };
@@ -162,7 +162,7 @@ async fn commit(
         exchange.answer.mark_urgent();
     }
     if let Some(revoked) = outcome.revoked {
-        // [SES-17] Durable before it is answered.
+        // [SES-17] The revocation is durable before the response is sent.
         match exchange.pipeline.iam.sessions.revoke(revoked).await {
             Err(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
                 return reject(exchange, &unrecorded(error).into()).await;
@@ -173,7 +173,7 @@ async fn commit(
     admit(exchange, Ok(binding::SESSION_PATTERN))?;
     exchange.answer.append_reply(outcome.reply).await?;
     exchange.answer.append_step(Step::COMMIT)?;
-    // [SES-3] Journalled in mode `wal` before it is answered, whatever mode was asked for.
+    // [SES-3] Journal in mode `wal` before responding, regardless of the requested mode.
     exchange.answer.set_journal_mode(JournalMode::WAL);
     let recorded = match exchange.answer.finish(EntryType::OUTCOME, EntryFlags(0)).await {
         Err(Fault::Journal(error @ (JournalError::Full | JournalError::NoDescriptor))) => {
@@ -207,7 +207,7 @@ async fn reject(
 fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Result<(), Fault> {
     let (actor, time) = (exchange.answer.actor, exchange.answer.now());
     let Exchange { pipeline, credentials, .. } = exchange;
-    // [SES-5] Policies judge nothing of this; the set in force is named all the same.
+    // [SES-5] Policies do not apply here, but the layer still names the set in force.
     let policy = pipeline.iam.policies.get().policies().digest();
     let public = admit_fields(credentials, Digest::ZERO, policy, outcome.ok());
     let layer = Layer { public, ..Layer::new(Step::ADMIT, actor, time, entropy::salt()?) };

@@ -1,4 +1,4 @@
-//! What a reload replaces.
+//! The reloadable part of the node's state.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use crate::services::iam::issuers::Issuers;
 use crate::services::registrar::Names;
 use crate::services::routes::Routes;
 
-/// What is in force. A request keeps what was when it came.
+/// The configuration in force. A request uses the one that was current when it arrived.
 pub(crate) struct LiveConfig {
-    /// Whose layer key is the actor of the node's layers, and the sender on the bus.
+    /// The node's keys. The layer key is the actor of the node's layers and the sender on NATS.
     pub(crate) keys: Arc<NodeKeys>,
     pub(crate) names: Names,
     pub(crate) routes: Routes,

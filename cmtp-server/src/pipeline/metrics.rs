@@ -1,4 +1,4 @@
-//! What an operator watches, in the Prometheus text format (OpenMetrics 1.0).
+//! Request metrics, and their encoding in the Prometheus text format (OpenMetrics 1.0).
 
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
@@ -17,18 +17,19 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::token::TokenError;
 
-/// What is counted of requests, and of those who send them. Clones count together.
+/// Metrics of requests and connections. Clones share their counters.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestMetrics {
     requests: Family<RequestLabels, Counter>,
-    /// Those of `requests` that were counted before, by the place of their opcode and their class: no hash and no lock.
+    /// A cache of the `requests` counters by opcode and status class, which avoids a hash and a
+    /// lock.
     counters: Arc<[[OnceLock<Counter>; CLASSES.len()]]>,
     seconds: Histogram,
     refusals: Family<RejectionLabels, Counter>,
     pub(crate) connections: Gauge,
 }
 
-/// Neither names nor callers: their number is the operator's to bound, not a peer's.
+/// Targets and callers are not labels, because peers must not control the cardinality.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
     opcode: &'static str,
@@ -58,9 +59,9 @@ impl Default for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// A request was answered.
+    /// Records one response.
     pub(crate) fn record_response(&self, opcode: Opcode, status: Status, took: Duration) {
-        // By class: a service may answer with any number.
+        // Count by class, because a service may reply with any status.
         let class = usize::from(status.0 / 100).min(CLASSES.len() - 1);
         let row = Opcode::ALL.iter().position(|it| *it == opcode).unwrap_or(Opcode::ALL.len());
         let labels =
@@ -71,12 +72,12 @@ impl RequestMetrics {
         self.seconds.observe(took.as_secs_f64());
     }
 
-    /// So many were refused for this reason before a token was accepted.
+    /// Records `count` rejections without an accepted token.
     pub(crate) fn record_rejections(&self, reason: String, count: u64) {
         self.refusals.get_or_create(&RejectionLabels { reason }).inc_by(count);
     }
 
-    /// With how many requests are being answered now.
+    /// Registers the metrics, with `in_flight` as the current number of requests in progress.
     pub(crate) fn register(&self, registry: &mut Registry, in_flight: usize) {
         let Self { requests, seconds, refusals, connections, .. } = self.clone();
         registry.register("requests", "Requests that were answered", requests);
@@ -90,7 +91,7 @@ impl RequestMetrics {
     }
 }
 
-/// The text that a scrape gets, of what `register` puts into it.
+/// Encodes the metrics that `register` adds, and the build info, as OpenMetrics text.
 pub(crate) fn text(register: impl FnOnce(&mut Registry)) -> String {
     let mut registry = Registry::with_prefix("cmtpd");
     register(&mut registry);
@@ -104,7 +105,9 @@ pub(crate) fn text(register: impl FnOnce(&mut Registry)) -> String {
     text
 }
 
-/// OpenMetrics as the older text format (0.0.4) has it: a counter is called as its samples are, and there is neither info, unit nor end.
+/// Converts OpenMetrics to the older text format 0.0.4.
+///
+/// That format names a counter like its samples, and has no info type, unit or end marker.
 pub(crate) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut help = None;
@@ -133,11 +136,11 @@ pub(crate) fn plain(text: &str) -> String {
     plain
 }
 
-/// Counted from 0 on: Prometheus sees no increase in what was not there before.
+/// Reasons that are exported from 0, because Prometheus sees no increase in a new series.
 const ATTACKS: [Reason; 4] =
     [Reason::Token(TokenError::Signature), Reason::Proof, Reason::Exhausted, Reason::BadAddress];
 
-/// Of statuses, by their first digit.
+/// Status classes, indexed by the first digit.
 const CLASSES: [&str; 10] = ["0xx", "1xx", "2xx", "3xx", "4xx", "5xx", "6xx", "7xx", "8xx", "9xx"];
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Writes that come to State although a service was meant.
+//! Detection of writes that fall through to State but were meant for a service.
 
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{Status, limits};
@@ -8,12 +8,14 @@ use crate::refusal::Refusal;
 use crate::services::handler::Handler;
 use crate::services::routes::{Route, Routes};
 
-/// Why State does not take a write that `route` gives it: it would stand where nobody reads it, or the target is a service's but
-/// for its spelling.
+/// Returns a rejection if `route` leads to State and the write is probably a mistake.
 ///
-/// State's own way, `0xSW:ADDRESS:KEY`, has no spelling that could be meant otherwise. Neither has a word that a route of the
-/// configuration gives to State, nor a key that holds something already. Nobody is told of a service that is not for them:
-/// `may` says what is.
+/// That is the case if a service handles reads of the target, so that the value could never be
+/// read, or if the target is a misspelling of a service's.
+///
+/// Keys of the form `0xSW:ADDRESS:KEY` are never taken for misspellings. Neither are words that the
+/// configuration routes to State, or keys that already have a value. Only targets that pass
+/// `is_permitted` are suggested.
 pub(crate) fn stray(
     routes: &Routes,
     route: &Route,
@@ -51,7 +53,7 @@ pub(crate) fn stray(
         return refusal(format!("this node has no route for {}{hint}", target.target()));
     }
     let intended = intended_service(routes, target, word, &is_permitted)?;
-    // A route for this word alone takes no other one.
+    // A route for exactly this word is deliberate. It would not match the altered word.
     let is_meant = with(&format!("{word}~")).and_then(|other| routes.find(&other));
     if !is_meant.is_some_and(|other| std::ptr::eq(other, route)) {
         return None;
@@ -63,7 +65,7 @@ pub(crate) fn stray(
     ))
 }
 
-/// A service's target that is spelled almost like `target`, whose first element is `word`, and that the caller may call.
+/// Returns a permitted service target that resembles `target`, whose first element is `word`.
 fn intended_service(
     routes: &Routes,
     target: &Fqmn,
@@ -77,19 +79,20 @@ fn intended_service(
     others.find(|it| serves(routes, it) && is_permitted(it))
 }
 
-/// Whether a service other than State answers there.
+/// Whether a service other than State serves `target`.
 fn serves(routes: &Routes, target: &Fqmn) -> bool {
     routes.find(target).is_some_and(|route| !matches!(route.service, Handler::State(_)))
 }
 
-/// The targets that this one would be below of: what a service takes has no more behind it.
+/// Returns the prefixes of `target`, longest first. The caller may have appended to a service's
+/// target.
 fn ancestors(target: &Fqmn) -> impl Iterator<Item = Fqmn> {
     let text = target.target();
     let ends = text.rmatch_indices(':').map(|(end, _)| &text[..end]);
     ends.filter_map(|ancestors| Fqmn::parse_target(ancestors).ok())
 }
 
-/// What is easily written for a word: one for many, capitals, another dash.
+/// Returns common variants of `word`: singular or plural, lower case, `-` or `_`.
 fn misspellings(word: &str) -> Vec<String> {
     if word.len() as u64 >= limits::TARGET_MAX {
         return Vec::new();

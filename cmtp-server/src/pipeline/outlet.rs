@@ -1,4 +1,4 @@
-//! The way of an answer to its caller. `cmtp-spec/spec/15-limits.md`.
+//! The path of a response to its caller: `cmtp-spec/spec/15-limits.md`.
 
 use std::time::Duration;
 
@@ -12,20 +12,21 @@ use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
 use crate::refusal::Refusal;
 
-/// Where a request came from, as its answer sees it.
+/// The sending side of a request stream.
 pub(crate) struct Outlet<'a> {
     pub(crate) stream: &'a mut SendStream,
-    /// For the caller to take an answer, or a piece of a streamed one.
+    /// Time for the caller to read a response, or one piece of a streamed response.
     pub(crate) answer_timeout: Duration,
-    /// Tells the door that the request only waits from now on.
+    /// Tells the door that the request has started waiting.
     pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
 }
 
 impl Outlet<'_> {
-    /// Writes an answer, or a piece of a streamed one.
+    /// Writes a response, or one piece of a streamed response.
     ///
     /// # Errors
-    /// [`Fault::Timeout`] after the stream was reset; [`Fault::Gone`].
+    /// [`Fault::Timeout`] if the caller is too slow, which resets the stream. [`Fault::Gone`] if
+    /// the caller has left.
     pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), Fault> {
         let ends = || Instant::now() + self.answer_timeout;
         match in_time(ends, self.stream.write_chunk(bytes)).await {
@@ -35,16 +36,17 @@ impl Outlet<'_> {
         }
     }
 
-    /// Waits until the caller wants no more of the answer.
+    /// Waits until the caller stops the stream.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let stopped = self.stream.stopped();
         async {
-            // That the connection is gone says the same.
+            // A lost connection counts as a stop.
             let _why = stopped.await;
         }
     }
 
-    /// From now on the request waits for something that is yet to be, and takes no place from others.
+    /// Moves the request from the in-flight pool to the waiting pool, while it waits for a future
+    /// event.
     pub(crate) fn start_waiting(&self, share: &mut RequestBudget<'_>) -> Result<(), Refusal> {
         if !share.is_waiting {
             share.start_waiting()?;
@@ -54,9 +56,9 @@ impl Outlet<'_> {
     }
 }
 
-/// [LIM-5] A node MUST reset the stream of an answer that its client does not take within `answer-timeout`.
+/// [LIM-5] Resets the stream of a response that the client did not read within `answer-timeout`.
 pub(crate) fn reset_on_timeout(stream: &mut SendStream) -> Fault {
-    // If the client closed it meanwhile there is nobody to tell.
+    // The client may have closed the stream already.
     let _closed = stream.reset(VarInt::from(code(CloseCode::TIMEOUT)));
     Fault::Timeout
 }

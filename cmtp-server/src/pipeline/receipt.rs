@@ -1,4 +1,4 @@
-//! Receipts where there is no journal to make them. `cmtp-spec/spec/13-receipts.md`.
+//! Receipts for responses that are not journalled: `cmtp-spec/spec/13-receipts.md`.
 
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, Receipt, Signature, Statement};

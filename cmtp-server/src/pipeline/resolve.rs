@@ -1,4 +1,4 @@
-//! Names, and what they stand for: `cmtp-spec/spec/07-processes.md`.
+//! The resolve step, which maps names to targets: `cmtp-spec/spec/07-processes.md`.
 
 use std::{iter, slice};
 
@@ -23,7 +23,7 @@ pub(super) struct Targets<'a> {
 }
 
 impl Exchange<'_, '_> {
-    /// Resolves names until there is none: what each stood for. `None` where the request was refused.
+    /// Resolves names repeatedly and returns each result, or `None` if the request was rejected.
     pub(super) fn resolve(&mut self, admitted: &Admitted) -> Result<Option<Vec<Fqmn>>, Fault> {
         let mut targets = Vec::new();
         let mut seen = Vec::new();
@@ -50,7 +50,7 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// The caller's standing for these targets.
+    /// Captures the caller's authorization for these targets, so that it can be rechecked later.
     pub(super) fn standing(&self, targets: Targets<'_>) -> Standing {
         let Targets { admitted, resolved, implied } = targets;
         let (by, shown) = ((&admitted.token, &admitted.asker), self.credentials.tokens.clone());

@@ -1,4 +1,4 @@
-//! The answer to one request: its layers, what of them is journalled, and the seal.
+//! Builds, journals, seals and sends the response to one request.
 
 mod buffer;
 
@@ -29,7 +29,7 @@ use crate::storage::journal::{Draft, JournalError, ReadError, Recorded};
 use crate::storage::ledger::Ledger;
 use crate::storage::quota::Payer;
 
-/// The answer to one request, on its way to the journal and to the caller.
+/// A response under construction, and its progress to the journal and to the caller.
 pub(crate) struct ResponseBuilder<'a> {
     ledger: &'a Ledger,
     pub(crate) outlet: Outlet<'a>,
@@ -38,26 +38,27 @@ pub(crate) struct ResponseBuilder<'a> {
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
-    /// Whether the caller may have something of the answer already, which can't be taken back.
+    /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
-    /// To whom what is journalled is charged.
+    /// The account that journal entries are charged to.
     payer: &'a Payer,
     offload: &'a Offload,
     mode: JournalMode,
     is_urgent: bool,
-    /// Of the node's own layers: the layer key under which the exchange, or what came after the last seal, began.
+    /// The actor of the node's layers: the layer key at the start of the exchange, or of the last
+    /// seal.
     pub(crate) actor: PublicKey,
-    /// The entries of the message so far.
+    /// The indexes of the message's journal entries so far.
     pieces: Vec<u64>,
-    /// In a commit with others, where it is a write that was decided in their order.
+    /// The slot in a shared commit, for an ordered write that has been decided.
     place: Option<Place>,
-    /// The step whose layer has what the service says.
+    /// The step whose layer carries the service's reply.
     pub(crate) work: Step,
     time: u64,
 }
 
 impl<'a> ResponseBuilder<'a> {
-    /// An answer that has no layer before [`ResponseBuilder::begin`].
+    /// Creates an empty response. Call [`ResponseBuilder::begin`] next.
     #[inline]
     pub(crate) fn new(
         ledger: &'a Ledger,
@@ -87,7 +88,9 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// Takes the origin as layer 0, and says whether it had to wait for that; one that is refused for its rate is not verified.
+    /// Adds the origin as layer 0, and returns whether that was offloaded to another thread.
+    ///
+    /// `is_verified` is false for a rate-limited request, whose signature is not checked.
     pub(crate) async fn begin(&mut self, is_verified: bool) -> Result<bool, Fault> {
         let bytes = self.origin.data().map_or(0, Bytes::len);
         let is_large = Offload::is_for(bytes);
@@ -102,7 +105,7 @@ impl<'a> ResponseBuilder<'a> {
         Ok(is_large)
     }
 
-    /// L_0.
+    /// Returns L_0, the hash of the origin.
     pub(crate) const fn origin_hash(&self) -> Digest {
         self.origin_hash
     }
@@ -115,37 +118,39 @@ impl<'a> ResponseBuilder<'a> {
         self.opcode
     }
 
-    /// What it came to so far.
+    /// Returns the status so far.
     pub(crate) const fn status(&self) -> Status {
         self.message.status
     }
 
-    /// [JRN-21] The refusal of what its caller's network would add to the journal, where it added as much as it may.
+    /// [JRN-21] Returns a rejection if the caller's network has used up its journal quota.
     pub(crate) fn over_quota(&self) -> Option<Refusal> {
         self.ledger.over_quota(self.payer, clock::now())
     }
 
-    /// [JRN-3] Journals in a route's mode; the caller may have asked for more, never for less.
+    /// [JRN-3] Sets the route's journal mode. The caller can raise the mode but not lower it.
     pub(crate) fn set_journal_mode(&mut self, route: JournalMode) {
         self.mode = route.max(requested_mode(self.origin));
     }
 
-    /// [STT-9] The bodies of this answer are journalled as their hashes.
+    /// [STT-9] Journals this response's bodies as hashes only.
     pub(crate) fn withhold_bodies(&mut self) {
         self.message.withhold_bodies();
     }
 
-    /// [JRN-20] It may take the room that is kept on the disk for what must not wait.
+    /// [JRN-20] Lets the response use the disk space that is reserved for urgent entries.
     pub(crate) const fn mark_urgent(&mut self) {
         self.is_urgent = true;
     }
 
-    /// It was decided at `time`, and is journalled under this place.
+    /// Sets the commit slot and the decision time of an ordered write.
     pub(crate) fn take_place(&mut self, place: Place, time: u64) {
         (self.place, self.time) = (Some(place), time);
     }
 
-    /// [PRC-7] The node's clock, which does not go back within a message; that of its decision, once a write was decided.
+    /// [PRC-7] Returns the time for the next layer, which never decreases within a message.
+    ///
+    /// Once a write is decided, this is the time of the decision.
     pub(crate) fn now(&mut self) -> u64 {
         if self.place.is_none() {
             self.time = self.time.max(clock::now());
@@ -173,7 +178,7 @@ impl<'a> ResponseBuilder<'a> {
         self.append(&layer)
     }
 
-    /// [NAT-1] A dispatch layer with `subject`, `deadline`, `head` and `bus-auth`.
+    /// [NAT-1] Appends a dispatch layer with `subject`, `deadline`, `head` and `bus-auth`.
     pub(crate) fn append_dispatch(
         &mut self,
         subject: &str,
@@ -191,12 +196,14 @@ impl<'a> ResponseBuilder<'a> {
         self.append(&layer)
     }
 
-    /// What a layered service gets; to be taken after the dispatch layer was appended, and before it is journalled.
+    /// Returns the message for a layered service.
+    ///
+    /// Call this after the dispatch layer is appended and before it is journalled.
     pub(crate) fn dispatched(&self) -> Dispatched {
         self.message.dispatched()
     }
 
-    /// The service's answer; one that can't be a layer leaves the chain as it was.
+    /// Appends the service's reply. A reply that is not a valid layer leaves the chain unchanged.
     pub(crate) async fn append_reply(&mut self, reply: Reply) -> Result<(), Fault> {
         if let Some(served) = reply.served {
             return self.message.append_served(*served);
@@ -227,7 +234,9 @@ impl<'a> ResponseBuilder<'a> {
         Ok(layer)
     }
 
-    /// Whether work on so many bytes is done on another thread. A write that was decided queues for none: others wait for it.
+    /// Whether to process `bytes` bytes on another thread.
+    ///
+    /// A decided write never queues for one, because other writes are waiting for it.
     const fn offloads(&self, bytes: usize) -> bool {
         Offload::is_for(bytes) && self.place.is_none()
     }
@@ -237,23 +246,23 @@ impl<'a> ResponseBuilder<'a> {
         self.append(&refusal.mark(layer))
     }
 
-    /// [PRC-6] A write that stopped at or after its dispatch says whether it may have had its effect.
+    /// [PRC-6] Rejects a write at or after dispatch, and reports whether it may have had an effect.
     pub(crate) fn reject_dispatched(&mut self, refusal: &Refusal) -> Result<(), Fault> {
         let layer = self.layer(Step::SERVE)?;
         self.append(&mark_dispatched(layer, refusal))
     }
 
-    /// Forgets what came after the dispatch layer of a journalled intent; `false` where there is none.
+    /// Discards the layers after the dispatch layer. Returns `false` if no intent was journalled.
     pub(crate) fn rewind_to_dispatch(&mut self) -> bool {
         self.message.rewind_to_dispatch()
     }
 
-    /// Forgets all that the node appended.
+    /// Discards all layers that the node appended.
     pub(crate) fn rewind_to_origin(&mut self) {
         self.message.rewind_to_origin(self.origin);
     }
 
-    /// Journals that the request is about to be dispatched; the entry's index is given back.
+    /// Journals the intent to dispatch the request, and returns the entry's index.
     pub(crate) async fn record_intent(&mut self) -> Result<u64, Fault> {
         let head = self.message.chain.head();
         self.record(EntryType::INTENT, EntryFlags(0), head, None).await?;
@@ -264,18 +273,19 @@ impl<'a> ResponseBuilder<'a> {
     /// Journals the layers since the last seal, and sends them with an interim seal.
     pub(crate) async fn finish_segment(&mut self) -> Result<(), Fault> {
         let seal = self.sealed(EntryType::SEGMENT, EntryFlags(0), Chain::interim_seal).await?;
-        // [NKY-6] The layers keep the actor that they began with until a seal is over them.
+        // [NKY-6] The actor changes only after a seal covers the layers so far.
         self.actor = seal.key;
         self.message.append_frame(&Frame::Interim(seal));
         self.flush().await
     }
 
-    /// Seals a refusal that came before any effect, and sends it.
+    /// Seals and sends a rejection that occurred before any effect.
     pub(crate) async fn finish_rejected(&mut self, token_accepted: bool) -> Result<(), Fault> {
         if token_accepted {
             self.finish(EntryType::REFUSAL, EntryFlags(0)).await?;
         } else {
-            // [ADM-11] Refusals before a token was accepted carry the SEAL item `unlogged` and no R0.
+            // [ADM-11] A rejection without an accepted token has the SEAL item `unlogged` and no
+            // R0.
             let key = self.ledger.journal.signing().layer_key().public();
             let hash = self.message.chain.seal(&key);
             self.append_seal(Box::new(Seal { unlogged: true, ..Seal::new(key, hash) }));
@@ -283,7 +293,7 @@ impl<'a> ResponseBuilder<'a> {
         self.flush().await
     }
 
-    /// Seals what a read came to, and sends it.
+    /// Seals and sends the result of a read.
     pub(crate) async fn finish_read(&mut self) -> Result<(), Fault> {
         let is_rejected = self.status() >= Status::BAD_REQUEST;
         let entry_type = if is_rejected { EntryType::REFUSAL } else { EntryType::EXCHANGE };
@@ -291,7 +301,7 @@ impl<'a> ResponseBuilder<'a> {
         self.flush().await
     }
 
-    /// Seals and journals; the entries of the message are given back, and the seal is sent with the next flush.
+    /// Seals and journals the message, and returns its entries. The next flush sends the seal.
     pub(crate) async fn finish(
         &mut self,
         entry_type: EntryType,
@@ -302,7 +312,7 @@ impl<'a> ResponseBuilder<'a> {
         Ok(std::mem::take(&mut self.pieces))
     }
 
-    /// [NKY-6] Journals the layers since the last seal under a seal by the key that signs now.
+    /// [NKY-6] Journals the layers since the last seal, sealed with the current signing key.
     async fn sealed(
         &mut self,
         entry_type: EntryType,
@@ -313,7 +323,7 @@ impl<'a> ResponseBuilder<'a> {
             let key = self.ledger.journal.signing().layer_key().public();
             let hash = hash(&self.message.chain, &key);
             match self.record(entry_type, flags, hash, Some(key)).await {
-                // The node's keys were replaced just now.
+                // The keys were just rotated. Retry with the new one.
                 Err(Fault::Journal(JournalError::OtherKey)) => {}
                 receipt => {
                     return Ok(Box::new(Seal { receipt: Some(receipt?), ..Seal::new(key, hash) }));
@@ -322,7 +332,7 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// Seals without the journal, and sends: the receipt is a signature and no more.
+    /// Seals and sends the response without journalling it. The receipt is only a signature.
     pub(crate) async fn finish_unrecorded(
         &mut self,
         entry_type: EntryType,
@@ -346,7 +356,7 @@ impl<'a> ResponseBuilder<'a> {
         self.flush().await
     }
 
-    /// Sends the recorded answer that these entries hold; `false` where it was erased.
+    /// Sends the response recorded in the entries `pieces`. Returns `false` if it was erased.
     pub(crate) async fn send_recorded(
         &mut self,
         pieces: &[u64],
@@ -372,14 +382,14 @@ impl<'a> ResponseBuilder<'a> {
         Ok(true)
     }
 
-    /// Sends what is ready.
+    /// Sends the buffered frames.
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         self.has_sent = true;
-        // Where the caller stopped taking the answer, what was promised stands in the journal.
+        // If the caller has stopped reading, the journal still has everything that was attested.
         self.outlet.write(self.message.take_unsent()).await
     }
 
-    /// What the journal gets of the layers that no entry covers yet.
+    /// Builds the journal entry for the layers that are not journalled yet.
     fn draft(
         &self,
         entry_type: EntryType,
@@ -389,7 +399,7 @@ impl<'a> ResponseBuilder<'a> {
         hidden: Hidden,
     ) -> Draft {
         let MessageBuffer { chain, status, .. } = &self.message;
-        // [JRN-2] An intent that was lost could not keep a write from being executed again.
+        // [JRN-2] A lost intent could not prevent a write from being executed twice.
         let mode = if entry_type == EntryType::INTENT { JournalMode::WAL } else { self.mode };
         Draft {
             mode,
@@ -421,7 +431,7 @@ impl<'a> ResponseBuilder<'a> {
         } else {
             self.message.hide(&seal)?
         };
-        // What came in one piece and had no effect is looked up by nobody.
+        // A single-entry message without an effect is never looked up, so its index is not needed.
         let is_single_entry = self.pieces.is_empty()
             && matches!(entry_type, EntryType::EXCHANGE | EntryType::REFUSAL);
         let receipt = if is_single_entry && self.place.is_none() {
@@ -440,7 +450,7 @@ impl<'a> ResponseBuilder<'a> {
         Ok(receipt)
     }
 
-    /// Journals a piece: with others, where it was decided in their order.
+    /// Journals one piece of the message. An ordered write goes into its shared commit.
     async fn record_piece(&mut self, draft: Draft) -> Result<Recorded, JournalError> {
         let Some(place) = &self.place else { return self.ledger.record(self.payer, draft).await };
         let (size, recording) = (draft.size() + place.extra_bytes, place.record(draft));
@@ -458,8 +468,9 @@ impl<'a> ResponseBuilder<'a> {
     }
 }
 
-/// The journal mode that the caller asks for. One that this node does not have is refused, and the refusal journalled in the
-/// highest that it has.
+/// Returns the journal mode that the caller requested, capped at the highest supported one.
+///
+/// A request for an unsupported mode is rejected, and the rejection is journalled in that mode.
 fn requested_mode(origin: &Layer) -> JournalMode {
     let requested = origin.octet(FieldIndex::JOURNAL).map_or(JournalMode::NONE, JournalMode);
     requested.min(JournalMode::WAL)

@@ -43,7 +43,7 @@ struct SegmentSource {
     end: Option<StreamEnd>,
 }
 
-/// Why a stream ends.
+/// The reason why a stream ends.
 enum StreamEnd {
     /// The service finished.
     Complete,
@@ -86,11 +86,11 @@ impl Stream<'_, '_> {
         let Self { standing, segments, seals_head, budget } = self;
         let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
-        // The first bytes wait for nothing.
+        // The first bytes are sent without delay.
         let mut sealed = Instant::now().checked_sub(GATHER_INTERVAL).unwrap_or_else(Instant::now);
-        // The last of `segments-max` says how the stream ended.
+        // The last of the `segments-max` segments is reserved for the end of the stream.
         for count in 1..limits::SEGMENTS_MAX {
-            // An address with many streams gets no more segments in all than one with a few.
+            // An address with many streams gets no more segments in total than one with a few.
             let crowd = u32::try_from(budget.account().waiting() / STREAMS_PER_INTERVAL)
                 .unwrap_or(u32::MAX);
             let pause = if was_full { Duration::ZERO } else { GATHER_INTERVAL * crowd };
@@ -99,7 +99,8 @@ impl Stream<'_, '_> {
                 // A service that always has more to send must not delay the end.
                 biased;
                 _stopped = response.outlet.stopped() => return Ok(StreamEnd::Cut(GONE)),
-                // [POL-12] [QUI-26] The stream MUST end with `cut` once it is no longer authorized, and when the node stops.
+                // [POL-12] [QUI-26] The stream MUST be cut if it loses authorization or the node
+                // stops.
                 why = &mut lapsed => return Ok(why.into()),
                 () = traffic.draining() => return Ok(StreamEnd::Cut(STOPPING)),
                 () = source.ready_at(sealed + pause) => {}
@@ -113,7 +114,7 @@ impl Stream<'_, '_> {
             let is_drained = source.rest.is_empty();
             append_segment(response, body)?;
             let sent = {
-                // [QUI-25] Not more than `segment-bytes-max` bytes of segments without an INTERIM.
+                // [QUI-25] At most `segment-bytes-max` bytes of segments without an INTERIM.
                 let mut sending = pin!(response.finish_segment());
                 tokio::select! {
                     biased;
@@ -134,7 +135,7 @@ impl Stream<'_, '_> {
             if is_drained {
                 budget.clear();
             }
-            // [JRN-21] The quota also ends a stream that has begun.
+            // [JRN-21] The quota also applies to a stream that has started.
             if let Some(end) = response
                 .over_quota()
                 .map(|_| StreamEnd::Cut(OVER_QUOTA))
@@ -159,7 +160,7 @@ impl SegmentSource {
         }
     }
 
-    /// The same, and then until `from`.
+    /// Waits until there are bytes to send, or the end, and then until `from`.
     async fn ready_at(&mut self, from: Instant) {
         self.fill().await;
         if from > Instant::now() {
@@ -188,7 +189,7 @@ impl SegmentSource {
         }
     }
 
-    /// The end, once all bytes before it were taken.
+    /// Returns the end, once all bytes before it were taken.
     fn take_end(&mut self) -> Option<StreamEnd> {
         self.end.take_if(|_| self.rest.is_empty())
     }
@@ -213,7 +214,7 @@ fn append_segment(response: &mut ResponseBuilder<'_>, body: Bytes) -> Result<(),
     response.append(&if body.is_empty() { layer } else { layer.with_body(entropy::salt()?, body) })
 }
 
-/// [STA-3] Which of the reasons against a token it was is not said.
+/// [STA-3] The message does not reveal why the token is invalid.
 const NO_TOKEN: &str = "this connection has shown no token of yours that still holds";
 const STOPPING: &str = "the node stops";
 const DENIED: &str = "policies of this node do not permit it any more";
@@ -221,9 +222,10 @@ const TOO_LONG: &str = "it has as many segments as a stream may have";
 const OVER_QUOTA: &str =
     "callers from your network added as much to this node's journal as they may for now";
 const GONE: &str = "the caller went away";
-/// Between two seals of a stream: people notice no delay, and a stream costs twenty syncs a second at most.
+/// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
+/// second.
 const GATHER_INTERVAL: Duration = Duration::from_millis(50);
-/// Streams of one address for which that is enough.
+/// Number of streams from one address that can be sealed at that rate.
 const STREAMS_PER_INTERVAL: u64 = 32;
-/// Bytes of a segment's body at most, so that what is not sealed yet stays small.
+/// Maximum bytes in a segment's body, which bounds the data that is not sealed yet.
 const SEGMENT: usize = limits::SEGMENT_BYTES_MAX as usize;

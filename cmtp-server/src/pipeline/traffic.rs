@@ -1,4 +1,4 @@
-//! Whether requests are taken, and how many are being answered.
+//! Tracking of requests in progress, for startup and graceful shutdown.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tokio_util::task::TaskTracker;
 /// The requests of all doors.
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    /// Set once: from then on no new request is taken.
+    /// Cancelled when the node stops accepting requests.
     drain: CancellationToken,
-    /// Those that are being answered.
+    /// The requests in progress.
     pub(crate) exchanges: TaskTracker,
-    /// Unset while the node has nothing but IAM.
+    /// False while only IAM is available.
     serves: AtomicBool,
 }
 
@@ -25,22 +25,23 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    /// Sets whether other services than IAM answer.
+    /// Enables or disables the services other than IAM.
     pub(crate) fn serve(&self, serves: bool) {
         self.serves.store(serves, Ordering::Release);
     }
 
-    /// Whether they do.
+    /// Whether the services other than IAM are enabled.
     pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::Acquire)
     }
 
-    /// Takes no more requests, and waits until those that came are answered, `patience` at most; the number that were not is given
-    /// back.
+    /// Stops accepting requests, and waits up to `timeout` for those in progress.
+    ///
+    /// Returns the number that did not finish.
     pub(crate) async fn drain(&self, timeout: Duration) -> usize {
         self.drain.cancel();
         self.exchanges.close();
-        // What is not done by then is cut off, and counted.
+        // Requests that outlast the timeout are counted, and cut off by the shutdown.
         let _elapsed = tokio::time::timeout(timeout, self.exchanges.wait()).await;
         self.exchanges.len()
     }
@@ -49,7 +50,7 @@ impl Traffic {
         self.drain.is_cancelled()
     }
 
-    /// Waits until no more requests are taken.
+    /// Waits until the node stops accepting requests.
     pub(crate) async fn draining(&self) {
         self.drain.cancelled().await;
     }

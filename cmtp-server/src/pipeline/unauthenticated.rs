@@ -1,4 +1,4 @@
-//! Callers who have no token yet: what they may still cost the node, and how many of them were refused.
+//! Rate limits and rejection counts for callers without an accepted token.
 
 pub(crate) mod addresses;
 pub(crate) mod refusals;
@@ -6,7 +6,7 @@ pub(crate) mod refusals;
 use crate::pipeline::unauthenticated::addresses::AddressLimits;
 use crate::pipeline::unauthenticated::refusals::Refusals;
 
-/// What is known of those who have no token.
+/// The node's state about unauthenticated callers.
 #[derive(Debug, Default)]
 pub(crate) struct Unauthenticated {
     pub(crate) addresses: AddressLimits,

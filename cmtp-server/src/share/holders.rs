@@ -1,4 +1,4 @@
-//! Who holds how much of something bounded. Keys cost nothing, so that the networks of a caller's address count, too.
+//! Usage counts by caller and by network. Keys are free to create, so networks count too.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use cmtp_codec::PublicKey;
 use crate::share::is_fair;
 use crate::share::networks::Network;
 
-/// Counts what callers hold, and the networks of their addresses.
+/// The number of units held by each caller, and by each network of the callers' addresses.
 #[derive(Debug, Default)]
 pub(crate) struct Holders(HashMap<Holder, u64>);
 
@@ -18,11 +18,11 @@ enum Holder {
     Network(Network),
 }
 
-/// A caller, and its address where it is known.
+/// A caller and, if known, their address.
 pub(crate) type From = (PublicKey, Option<IpAddr>);
 
 impl Holders {
-    /// Whether a caller may have one more where `free` are left, for all who hold what it holds.
+    /// Whether one more of the `free` units is fair for the caller and each of their networks.
     pub(crate) fn allow(&self, from: From, free: u64) -> bool {
         holders(from).all(|holder| is_fair(self.0.get(&holder).copied().unwrap_or(0), 1, free))
     }

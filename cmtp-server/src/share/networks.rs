@@ -1,17 +1,18 @@
-//! The networks that an address is of: whoever has one of them has all of its addresses.
+//! The networks that contain an address. The owner of a network controls all of its addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An address, or a network that it is of.
+/// A network prefix, which may be a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Network {
     first: IpAddr,
-    /// Leading bits that count.
+    /// Prefix length.
     bits: u8,
 }
 
 impl Network {
-    /// What counts as one address comes first, then what a site and a provider are given.
+    /// Returns the networks of `address`, narrowest first: subscriber, site and, for IPv6,
+    /// provider.
     pub(crate) fn of(address: IpAddr) -> impl Iterator<Item = Self> {
         let address = address.to_canonical();
         let all: &[u8] = if address.is_ipv4() { &[32, 24] } else { &[64, 48, 32] };
@@ -19,7 +20,8 @@ impl Network {
     }
 }
 
-/// What counts as one address: of IPv6 the first 64 bits, which is what one subscriber is given.
+/// Returns the key under which `address` is counted. For IPv6 it is the /64, one subscriber's
+/// share.
 pub(crate) fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -30,7 +32,7 @@ pub(crate) fn address_key(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The network's first address.
+/// Returns the network's first address.
 fn first(address: IpAddr, bits: u8) -> IpAddr {
     let bits = u32::from(bits);
     match address {

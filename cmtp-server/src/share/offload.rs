@@ -1,4 +1,4 @@
-//! Where large bodies are hashed and encrypted: not on a thread that serves connections, all of which would wait for it.
+//! Worker threads that hash and encrypt large bodies, so that connections are not stalled.
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -8,20 +8,22 @@ use tokio::sync::Semaphore;
 
 use crate::pool::Pool;
 
-/// The work of one address. Only a window of it stands in the queue of all, so that addresses take turns.
+/// One address's access to the workers.
+///
+/// Only a window of its work is in the shared queue at a time, so addresses take turns.
 #[derive(Debug)]
 pub(crate) struct Offload {
-    /// Bytes.
+    /// One permit per byte.
     window: Semaphore,
 }
 
 impl Offload {
-    /// Whether work on so many bytes is worth another thread.
+    /// Whether work on `bytes` bytes is worth moving to another thread.
     pub(crate) const fn is_for(bytes: usize) -> bool {
         bytes >= LARGE
     }
 
-    /// Has work on so many bytes done, in its turn.
+    /// Runs `work`, which processes `bytes` bytes, once it fits in the window.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -39,18 +41,18 @@ impl Default for Offload {
     }
 }
 
-/// One core is left to connections and journal.
+/// Number of workers. One core is left for connections and the journal.
 static THREADS: LazyLock<usize> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     (cores - 1).max(1)
 });
 
-/// Of the process, as its cores are.
+/// Shared by the whole process, like the cores.
 static WORKERS: Pool = Pool::new(|it| it.max_blocking_threads(*THREADS).thread_name("bodies"));
 
-/// Bytes that take 20 to 100 µs to hash, as the processor has instructions for it or not.
+/// Hashing this many bytes takes 20 to 100 µs, depending on hardware support.
 const LARGE: usize = 32 << 10;
-/// Bytes for each thread: some milliseconds of work, so that it has more while the serving thread is busy.
+/// Bytes per thread: a few milliseconds of work, to keep it busy while the serving thread is.
 const WINDOW: u32 = 1 << 20;
 
 #[cfg(test)]
@@ -74,7 +76,7 @@ mod tests {
         };
         let mut all = join_all((0..many).map(|_| busy.run(16 << 20, count())));
         {
-            // All have asked before any is done.
+            // Queue all jobs before any can finish.
             let _held = done.lock().unwrap();
             assert!((&mut all).now_or_never().is_none());
         }

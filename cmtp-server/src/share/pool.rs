@@ -1,4 +1,4 @@
-//! Places or bytes that all addresses share, and of which each has a share. `cmtp-spec/spec/15-limits.md`.
+//! Pools of slots or bytes that addresses share fairly: `cmtp-spec/spec/15-limits.md`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -12,50 +12,50 @@ use tokio::sync::oneshot;
 use crate::share::is_fair;
 use crate::share::offload::Offload;
 
-/// A bounded number of places or bytes.
+/// A bounded pool of slots or bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Pot(Arc<Mutex<PoolState>>);
 
-/// Which pot it is.
+/// The resource that a pool limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     InFlight,
     Waiting,
     Bodies,
     Answers,
-    /// A pot of one service or route. There are any number of these, so each counts its own holders.
+    /// The pool of one service or route. Their number is not fixed, so each counts its own holders.
     Service,
 }
 
-/// What one address holds of each pot, on all of its connections.
+/// One address's usage of each pool, across all of its connections.
 #[derive(Debug)]
 pub(crate) struct Account {
     address: IpAddr,
-    /// By [`Kind`], except [`Kind::Service`]; changed under that pot's lock only.
+    /// Indexed by [`Kind`], except [`Kind::Service`]. Changed only under that pool's lock.
     held: [AtomicU64; 4],
-    /// How many addresses are connected.
+    /// Number of connected addresses.
     connected: Arc<AtomicU64>,
     pub(crate) offload: Offload,
     /// Held by the one stream of this address that is queued to read the journal, so that addresses take turns.
     pub(crate) read_turn: tokio::sync::Mutex<()>,
 }
 
-/// What one request holds of a pot, given back when it is dropped.
+/// One request's reservation in a pool, released on drop.
 #[derive(Debug)]
 pub(crate) struct Portion<'a> {
     pool: Cow<'a, Pot>,
     account: Cow<'a, Arc<Account>>,
     size: u64,
-    /// Told apart by it where it had to wait; else 0.
+    /// Identifies the portion once it has had to wait, and is 0 until then.
     number: u64,
 }
 
-/// Whose share is used up.
+/// The limit that a reservation hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exhausted {
-    /// There is nothing left for anybody.
+    /// The pool has too little left for any address.
     Node,
-    /// There is, for other addresses.
+    /// The address has used its share. The rest is for other addresses.
     Address,
 }
 
@@ -64,23 +64,24 @@ struct PoolState {
     kind: Kind,
     total: u64,
     free: u64,
-    /// The last number that was given to a portion.
+    /// The last number assigned to a portion.
     numbers: u64,
     waiting: BTreeMap<IpAddr, WaitQueue>,
-    /// The address that was served last, so that the others come before it.
+    /// The address that was served last. All others come before it in the next round.
     served: IpAddr,
-    /// Of an address the portion that goes on beyond the address's share.
+    /// The one portion of each address that may grow beyond the address's share.
     ahead: HashMap<IpAddr, u64>,
     /// The holdings of each address in a [`Kind::Service`] pot.
     holders: HashMap<IpAddr, u64>,
 }
 
-/// Those of one address that wait, the first to be served first.
+/// The waiters of one address, in the order in which they are served.
 type WaitQueue = BTreeMap<QueuePosition, Waiter>;
-/// Where a portion with this number stands in the queue.
+/// A waiter's sort key: its rank, then its portion's number.
 type QueuePosition = (Rank, u64);
 
-/// Who holds something comes before who would only add to what is held, so that something is given back.
+/// A waiter's priority. Portions that already hold something go first, so that they can finish and
+/// release it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Ahead,
@@ -118,7 +119,7 @@ impl Account {
         self.address
     }
 
-    /// Requests of this address that only wait.
+    /// Returns the number of waiting requests from this address.
     pub(crate) fn waiting(&self) -> u64 {
         self.held[Kind::Waiting as usize].load(Ordering::Relaxed)
     }
@@ -138,12 +139,12 @@ impl Pot {
         })))
     }
 
-    /// Nothing yet.
+    /// Returns an empty portion.
     pub(crate) const fn portion<'a>(&'a self, account: &'a Arc<Account>) -> Portion<'a> {
         Portion { pool: Cow::Borrowed(self), account: Cow::Borrowed(account), size: 0, number: 0 }
     }
 
-    /// Waits until the address may hold one more place, and takes it.
+    /// Waits until the address may hold one more slot, and acquires it.
     pub(crate) async fn place(&self, account: &Arc<Account>) -> Portion<'static> {
         let mut place = self.portion(account).sibling();
         place.reserve(1).await;
@@ -151,7 +152,7 @@ impl Pot {
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        // Numbers are changed together and without a panic between, so poisoned ones are sound.
+        // Updates cannot panic halfway, so a poisoned state is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -168,9 +169,10 @@ impl Portion<'_> {
         Portion { pool, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
     }
 
-    /// Charges for a value of `bytes` that can be made again.
+    /// Reserves `bytes` for a value that the caller can recreate.
     ///
-    /// If there is no room, this drops the value, waits for room and returns `None`. So no uncharged memory is held while waiting.
+    /// If the bytes are not available, drops the value, waits for them and returns `None`. No
+    /// uncharged memory is held while waiting.
     pub(crate) async fn keep<T>(&mut self, bytes: usize, value: T) -> Option<T> {
         if self.try_reserve(bytes) {
             return Some(value);
@@ -186,7 +188,7 @@ impl Portion<'_> {
         wanted == 0 || self.take(wanted).is_ok()
     }
 
-    /// Takes so many more at once, or says why not.
+    /// Acquires `wanted` more units without waiting.
     pub(crate) fn take(&mut self, wanted: u64) -> Result<(), Exhausted> {
         let mut state = self.pool.state();
         if !is_fair(state.held(&self.account), wanted, state.free) {
@@ -198,17 +200,17 @@ impl Portion<'_> {
         Ok(())
     }
 
-    /// Takes what it lacks of so many in all, and waits until it may.
+    /// Grows the portion to `bytes` in total, waiting if necessary.
     ///
-    /// It never waits for more than there is in all: a body is refused before it comes to that.
+    /// The amount is capped at the pool's size. A body is rejected before it grows that large.
     pub(crate) async fn reserve(&mut self, bytes: usize) {
         let Some((position, wanted, is_granted)) = self.take_or_queue(bytes) else { return };
         let _waiting = WaitGuard { portion: self, position, wanted };
-        // The sender is kept until it has sent.
+        // The sender is never dropped before it sends.
         let _granted = is_granted.await;
     }
 
-    /// `None` where it has them; else it is in the queue.
+    /// Grows the portion and returns `None`, or else queues a waiter.
     fn take_or_queue(
         &mut self,
         bytes: usize,
@@ -236,7 +238,7 @@ impl Portion<'_> {
         Some((position, wanted, is_granted))
     }
 
-    /// Gives all of it back.
+    /// Releases everything that the portion holds.
     pub(crate) fn clear(&mut self) {
         if self.size == 0 {
             return;
@@ -258,7 +260,7 @@ impl Drop for Portion<'_> {
     }
 }
 
-/// A portion that waits.
+/// Settles a portion's wait on drop, whether it was granted or cancelled.
 struct WaitGuard<'w, 'a> {
     portion: &'w mut Portion<'a>,
     position: QueuePosition,
@@ -270,10 +272,10 @@ impl Drop for WaitGuard<'_, '_> {
         let mut state = self.portion.pool.state();
         let address = self.portion.account.address;
         if state.leave(address, self.position).is_some() {
-            // Given up; those behind it may want less.
+            // Cancelled. The next waiters may need less.
             state.serve(address);
         } else {
-            // Granted, and the portion's to give back, whether or not anybody waits still.
+            // Granted. The portion must release it, even if the wait was cancelled since.
             self.portion.size += self.wanted;
         }
     }
@@ -322,7 +324,7 @@ impl PoolState {
         waiter
     }
 
-    /// Serves all that may have what they wait for, one address after the other.
+    /// Serves all eligible waiters, one address after another.
     fn serve_all(&mut self) {
         if self.waiting.is_empty() {
             return;
@@ -335,14 +337,14 @@ impl PoolState {
         }
     }
 
-    /// Serves those of one address that may have what they wait for.
+    /// Serves the eligible waiters of one address.
     fn serve(&mut self, address: IpAddr) {
         while let Some((&position, waiter)) =
             self.waiting.get(&address).and_then(|queue| queue.first_key_value())
         {
             let (held, wanted, size) = (self.held(&waiter.account), waiter.wanted, waiter.size);
             let is_alone = self.free + size == self.total;
-            // Bodies that have a part each would wait for each other, and none would end: so one of them counts by itself.
+            // Partly received bodies could deadlock, so one of them is counted on its own.
             let may_go_ahead = match position.0 {
                 Rank::Ahead => true,
                 Rank::Started => !self.ahead.contains_key(&address),
@@ -362,7 +364,7 @@ impl PoolState {
             self.served = address;
             if let Some(waiter) = self.leave(address, position) {
                 self.give(&waiter.account, wanted);
-                // Who does not wait any more finds that it was granted.
+                // A cancelled waiter learns of the grant when its guard is dropped.
                 let _gone = waiter.granted.send(());
             }
         }

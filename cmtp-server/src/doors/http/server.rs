@@ -1,7 +1,7 @@
-//! The HTTP connections of a node or a witness: how many there are, and for how long nothing may happen on one.
+//! An HTTP server with connection limits and an idle timeout, for a node or a witness.
 //!
-//! What is answered is the business of a [`Router`]. Whoever connects is let in: where there is no room, that connection goes on
-//! which nothing was asked or answered for the longest time.
+//! A [`Router`] handles the requests. New connections are always accepted. At a limit, the
+//! connection that has been idle longest is closed.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -21,14 +21,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::descriptors;
 use crate::share::networks::address_key;
 
-/// What peers may use of a server.
+/// Limits on the peers of a server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Connections in all.
+    /// Maximum number of connections.
     connections: usize,
-    /// Connections from one address.
+    /// Maximum number of connections from one address.
     by_address: usize,
-    /// From the beginning, or the last answer, to the end of the next request's head; and for an answer to be taken.
+    /// Time from the connection's start or last response to the end of the next request's head.
+    /// Also the time to read a response.
     idle_timeout: Duration,
 }
 
@@ -38,18 +39,18 @@ impl Default for Bounds {
     }
 }
 
-/// A connection, as the one who accepts sees it.
+/// The accept loop's record of a connection.
 struct OpenConnection {
     address: IpAddr,
     last: LastActivity,
     task: JoinHandle<()>,
 }
 
-/// When a connection began, or something was asked or answered on it last.
+/// The time of a connection's last request or response, or else of its start.
 #[derive(Clone)]
 struct LastActivity(Arc<Mutex<Instant>>);
 
-/// Answers requests until it is dropped.
+/// Serves requests until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) -> Infallible {
     let mut open = Vec::<OpenConnection>::new();
     let mut is_failing = false;
@@ -59,7 +60,7 @@ pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) 
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) if is_peer_error(&error) => continue,
-            // Too many open files, as a rule: it is tried again, and said once.
+            // Usually too many open files. Warn once, and keep retrying.
             Err(error) => {
                 if !is_failing {
                     tracing::warn!(%error, "HTTP connections can't be accepted for now");
@@ -91,7 +92,8 @@ pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) 
     }
 }
 
-/// Ends the connection of those that `may_go` on which nothing happened for the longest time; its descriptor is free then.
+/// Closes the eligible connection that has been idle longest, and waits until its descriptor is
+/// free.
 async fn evict_idlest(
     open: &mut Vec<OpenConnection>,
     is_eligible: impl Fn(&OpenConnection) -> bool,
@@ -102,7 +104,7 @@ async fn evict_idlest(
     };
     let task = open.swap_remove(idlest).task;
     task.abort();
-    // It was told to end, or has ended.
+    // The task was aborted or had already finished.
     let _aborted = task.await;
 }
 
@@ -125,7 +127,7 @@ async fn serve_connection(
     let mut http = http1::Builder::new();
     let connection = http.max_buf_size(HEAD_MAX).serve_connection(TokioIo::new(stream), pages);
     tokio::select! {
-        // Nobody is left who could be told how.
+        // The peer is gone, so there is no one to report an error to.
         _ended = connection => {}
         () = last.idle_for(idle_timeout) => {}
     }
@@ -144,7 +146,7 @@ impl LastActivity {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Waits until nothing happened for so long.
+    /// Waits until the connection has been idle for `idle_timeout`.
     async fn idle_for(&self, idle_timeout: Duration) {
         loop {
             let until = self.get() + idle_timeout;
@@ -156,21 +158,22 @@ impl LastActivity {
     }
 }
 
-/// Whether a peer was gone before it was accepted, so that the next one is.
+/// Whether `accept` failed only because that peer had already left.
 fn is_peer_error(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-/// Bytes of a request's head, which may be in memory of each connection: 32 MiB for all.
+/// Maximum bytes of a request's head, buffered per connection: 32 MiB in total.
 const HEAD_MAX: usize = 64 << 10;
-/// Many times what monitoring, auditors and logs need at a time.
+/// Many times what monitoring, auditors and logs need at once.
 const CONNECTIONS: usize = 512;
-/// So that it takes more than a few addresses to send others away; a proxy in front of the server has one.
+/// Keeps a few addresses from evicting all others, but allows for a reverse proxy's single address.
 const BY_ADDRESS: usize = 128;
-/// Twice the 15 s between two looks of most monitoring, which keeps its connection; answers have 20 kB.
+/// Twice the usual scrape interval of 15 s, so that monitoring keeps its connection. Responses are
+/// about 20 kB.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two tries to accept where the system refuses.
+/// Delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -186,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// For what is to stay open as long as a test runs.
+    /// A timeout that outlasts any test.
     const LONG: Duration = Duration::from_secs(600);
     /// Long enough for a busy machine to read a request that is already there.
     const SHORT: Duration = Duration::from_secs(2);
@@ -213,7 +216,7 @@ mod tests {
 
     /// Waits until the server has closed the connection.
     async fn closed(mut stream: TcpStream) {
-        // A reset is as good as an end.
+        // A reset counts as a close.
         let _reset = stream.read_to_end(&mut Vec::new()).await;
     }
 
@@ -232,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_peer_that_does_not_take_its_answer_is_left() {
-        // Held by the answer's body as long as there is one.
+        // The response body holds the permit until it is dropped.
         let sending = Arc::new(Semaphore::new(1));
         let held = Arc::clone(&sending);
         let endless = async move || {
@@ -258,7 +261,7 @@ mod tests {
         let mut first = TcpStream::connect(address).await.unwrap();
         request(&mut first).await;
         let second = TcpStream::connect(address).await.unwrap();
-        // The first one is busier than the second, which never asked.
+        // The first connection is more active than the second, which never sent a request.
         request(&mut first).await;
         let mut third = TcpStream::connect(address).await.unwrap();
         request(&mut third).await;

@@ -1,4 +1,4 @@
-//! One connection: control stream, request streams. `cmtp-spec/spec/09-quic.md`.
+//! The control and request streams of one connection: `cmtp-spec/spec/09-quic.md`.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -25,7 +25,7 @@ use crate::doors::quic::state::ConnectionState;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
 
-/// Serves a connection until it ends.
+/// Serves a connection until it closes.
 pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue: Arc<FairQueue>) {
     let state = ConnectionState::new(connection.clone(), &pipeline.limits, &pipeline.budget, queue);
     let Some(state) = state else {
@@ -46,12 +46,12 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
     let (sizes, log_size) = oneshot::channel();
     let unidirectional =
         tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes));
-    // Boxed: most connections wait for it and for nothing else.
+    // Boxed: most connections wait only for this future.
     let mut checkpoint = Box::pin(checkpoint(&pipeline, &state, log_size));
     let mut is_checkpoint_sent = false;
     let mut streams = StreamIds::default();
     let mut exchanges = FuturesUnordered::new();
-    // A connection that is idle has no timer of its own.
+    // An idle connection runs no timer.
     let mut is_busy = false;
     let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,7 +66,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
                 }
                 continue;
             }
-            // The node has the sender.
+            // The node owns the sender, so the channel cannot close.
             _kept = keys.changed() => {
                 // [QUI-6] A later KEYS announces a newer list.
                 let list = keys.borrow_and_update().key_list();
@@ -84,14 +84,14 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
                 }
                 continue;
             }
-            // Before more is taken: a busy client always has more.
+            // Before accepting more streams, because a busy client always has more.
             _ = sweeps.tick(), if is_busy => {
                 is_busy = state.sweep(&pipeline.limits);
                 if let Some(code) = state.close_code(&pipeline.limits) {
                     close(&connection, code);
                 }
                 if streams.are_ending() {
-                    // A node that drains waits for these.
+                    // A draining node is waiting for these responses.
                     sweeps.reset_after(SWEEP_INTERVAL_DRAINING);
                 }
                 continue;
@@ -100,7 +100,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
                 Ok(streams) => streams,
                 Err(_over) => break,
             },
-            // After all that came was accepted: what is ready by then is journalled together.
+            // After accepting all pending streams, so that the ready ones are journalled together.
             never = advance(&mut exchanges) => match never {},
         };
         is_busy = true;
@@ -112,7 +112,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
                 state.stream_opened();
                 let stream =
                     RequestStream { send, recv, exchange: pipeline.traffic.exchanges.token() };
-                // Its room comes first, so that it is made there and not moved.
+                // Allocate first, so that the future is built in place and not moved.
                 let exchange =
                     Box::write(Box::new_uninit(), exchange(&pipeline, &state, &connection, stream));
                 exchanges.push(AssertUnwindSafe(Box::into_pin(exchange)).catch_unwind());
@@ -121,7 +121,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
             }
         }
         if left == 0 {
-            // Answers leave, and other connections have their turn, before more is taken.
+            // Let responses leave and other connections run before accepting more.
             tokio::select! {
                 biased;
                 never = advance(&mut exchanges) => match never {},
@@ -133,11 +133,13 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
     unidirectional.abort();
     pipeline.metrics.connections.dec();
     drop(control);
-    // [JRN-2] What was begun comes to its end, whoever waits for it.
+    // [JRN-2] Started exchanges run to completion, even if the caller has left.
     while exchanges.next().await.is_some() {}
 }
 
-/// Sends a control frame, which a client may keep waiting, but not its exchanges; `false` where the connection is over.
+/// Sends a control frame, and returns `false` if the connection is closed.
+///
+/// The exchanges keep running, because the client can stall the control stream.
 async fn send_control(
     control: &mut Control,
     frame: Frame,
@@ -150,7 +152,7 @@ async fn send_control(
     }
 }
 
-/// Takes a connection's exchanges as far as they get, all in one turn of its task; ends never.
+/// Polls a connection's exchanges as far as they can go in one turn of its task. Never returns.
 async fn advance(exchanges: &mut FuturesUnordered<impl Future>) -> Infallible {
     poll_fn(|context| {
         while let Poll::Ready(Some(_over)) = exchanges.poll_next_unpin(context) {}
@@ -159,7 +161,7 @@ async fn advance(exchanges: &mut FuturesUnordered<impl Future>) -> Infallible {
     .await
 }
 
-/// Serves one request stream, and closes the connection where that was one too many of its kind.
+/// Serves one request stream, and closes the connection if that stream exceeded a limit.
 async fn exchange(
     pipeline: &Pipeline,
     state: &ConnectionState,
@@ -172,12 +174,12 @@ async fn exchange(
     }
 }
 
-/// Which request streams of a connection are processed.
+/// The range of request stream ids that a connection processes.
 #[derive(Default)]
 struct StreamIds {
-    /// The id behind the last that was.
+    /// The id after the last processed stream.
     next: u64,
-    /// The first that is not, once the node stops.
+    /// The first id that is not processed, once the node is draining.
     first_rejected: Option<u64>,
 }
 
@@ -187,12 +189,12 @@ impl StreamIds {
         if self.first_rejected.is_some_and(|first| id >= first) {
             return false;
         }
-        // Request streams are opened by the client, both ways: their ids are four apart.
+        // Request streams are client-initiated and bidirectional, so their ids are four apart.
         self.next = id + REQUEST_ID_STEP;
         true
     }
 
-    /// [QUI-22] Ends with the streams that came, and gives the id of the first that the node will not process.
+    /// [QUI-22] Stops accepting streams, and returns the first id that will not be processed.
     fn end(&mut self) -> u64 {
         *self.first_rejected.insert(self.next)
     }
@@ -202,8 +204,10 @@ impl StreamIds {
     }
 }
 
-/// [QUI-27] What the node's log is to be shown as, once the client said what it knows and a token was accepted; `None` where
-/// the client says nothing.
+/// [QUI-27] Returns the checkpoint to send, once the client has reported its log size and a token
+/// is accepted.
+///
+/// Returns `None` if the client reports no size.
 async fn checkpoint(
     pipeline: &Pipeline,
     state: &ConnectionState,
@@ -222,7 +226,7 @@ async fn checkpoint(
 /// [QUI-22] Requests on streams from GOAWAY's id on were not processed and may be sent again freely.
 fn reject_stream(mut send: SendStream, mut recv: RecvStream) {
     let code = VarInt::from(code(CloseCode::NOT_PROCESSED));
-    // What is closed already needs no closing.
+    // Either direction may be closed already.
     let _closed = send.reset(code);
     let _closed = recv.stop(code);
 }
@@ -254,7 +258,7 @@ async fn accept_unidirectional(
                 close(&connection, kind.close_code());
                 return;
             }
-            // [QUI-5] A receiver of an unknown type stops reading it; so it does with one that never said its type.
+            // [QUI-5] Stop reading a stream whose type is unknown or never arrives.
             _ => {
                 let _closed = recv.stop(VarInt::from(code(CloseCode::STREAM_CREATION)));
             }
@@ -262,7 +266,7 @@ async fn accept_unidirectional(
     }
 }
 
-/// Reads a client's control stream; what ends it ends the connection with the code that is given back.
+/// Reads a client's control stream. An error is the code to close the connection with.
 async fn read_control(
     mut recv: RecvStream,
     log_size: oneshot::Sender<u64>,
@@ -276,11 +280,11 @@ async fn read_control(
                 has_settings = true;
                 let known = settings.into_iter().find(|(id, _)| *id == SettingId::LOG_SIZE);
                 if let (Some((_, known)), Some(log_size)) = (known, log_size.take()) {
-                    // Nobody waits where the connection is over.
+                    // The receiver is gone if the connection has closed.
                     let _over = log_size.send(known);
                 }
             }
-            // [QUI-7] One that does not begin with SETTINGS, or a second SETTINGS.
+            // [QUI-7] SETTINGS must be the first frame, and must not repeat.
             (Some(Frame::Settings(_)), true) | (Some(_), false) => {
                 return Err(CloseCode::SETTINGS);
             }
@@ -288,7 +292,7 @@ async fn read_control(
             (Some(_), true) => return Err(CloseCode::UNEXPECTED),
             (None, _) => match recv.read_chunk(CONTROL_READ_MAX, true).await {
                 Ok(Some(chunk)) => reader.push_bytes(chunk.bytes),
-                // [QUI-7] A control stream that ends.
+                // [QUI-7] The control stream must not end.
                 Ok(None) | Err(quinn::ReadError::Reset(_)) => {
                     return Err(CloseCode::CLOSED_CRITICAL_STREAM);
                 }
@@ -303,14 +307,14 @@ fn close(connection: &Connection, reason: CloseCode) {
     connection.close(VarInt::from(code(reason)), phrase.as_bytes());
 }
 
-/// Requests that a connection begins in one turn of its task: as many as share a signature.
+/// Maximum requests that a connection starts in one turn of its task: as many as share a signature.
 const TURN: usize = 32;
-/// The same beside other connections, which then wait for a fifth of a millisecond.
+/// The same maximum if there are other connections, which then wait for about 0.2 ms.
 const SHARED_TURN: usize = 8;
 const CONTROL_READ_MAX: usize = 4096;
-/// How often a connection that is in use is looked through for answers that its client does not take.
+/// Interval at which an active connection is checked for unread responses.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while the node waits for them.
+/// The same interval while the node drains.
 const SWEEP_INTERVAL_DRAINING: Duration = Duration::from_millis(5);
-/// RFC 9000 section 2.1: the two low bits of a stream's id are its kind, and these are 0.
+/// RFC 9000 section 2.1: the two low bits of a stream id give its kind, and are 0 for requests.
 const REQUEST_ID_STEP: u64 = 4;

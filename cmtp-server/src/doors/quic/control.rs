@@ -1,4 +1,4 @@
-//! What a node tells on a connection's control stream: `cmtp-spec/spec/09-quic.md`.
+//! The node's control stream on a connection: `cmtp-spec/spec/09-quic.md`.
 
 use bytes::{BufMut, BytesMut};
 use cmtp_codec::Frame;
@@ -35,7 +35,7 @@ impl Control {
         Ok(Self(send))
     }
 
-    /// Sends one frame more.
+    /// Sends one frame.
     pub(crate) async fn send(&mut self, frame: Frame) -> Result<(), WriteError> {
         let mut out = BytesMut::new();
         frame.encode(&mut out);

@@ -1,4 +1,6 @@
-//! How slow a request may come in: `cmtp-spec/spec/15-limits.md`. Told the time, so that it can be tested without any.
+//! Read deadlines for a request: `cmtp-spec/spec/15-limits.md`.
+//!
+//! The caller passes in the time, so tests need no clock.
 
 use std::time::Duration;
 
@@ -6,21 +8,21 @@ use tokio::time::Instant;
 
 use crate::limits::Limits;
 
-/// By when more of a request must be there.
+/// The time by which more of a request must arrive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadDeadline {
     timeout: Instant,
-    /// When the body falls below its least rate, unless more of it comes.
+    /// The time at which the body falls below the minimum rate, unless more arrives.
     rate: Option<Instant>,
 }
 
 impl ReadDeadline {
-    /// For a request stream that was opened at `now`.
+    /// Creates the deadline for a request stream that was opened at `now`.
     pub(crate) fn new(now: Instant, limits: &Limits) -> Self {
         Self { timeout: now + limits.header_timeout, rate: None }
     }
 
-    /// The origin's LAYER frame is whole.
+    /// Starts the body's deadline, once the origin's LAYER frame is complete.
     pub(crate) fn head_received(&mut self, now: Instant, limits: &Limits) {
         self.timeout = now + limits.body_timeout;
         if limits.body_rate_min > 0 {
@@ -28,7 +30,7 @@ impl ReadDeadline {
         }
     }
 
-    /// So many bytes behind the LAYER frame came.
+    /// Credits `bytes` received after the LAYER frame.
     pub(crate) fn received(&mut self, bytes: usize, limits: &Limits) {
         if let Some(rate) = &mut self.rate {
             let micros = bytes as u64 * 1_000_000 / limits.body_rate_min.max(1);
@@ -36,14 +38,15 @@ impl ReadDeadline {
         }
     }
 
-    /// The node did not read for so long: the peer is not to blame.
+    /// Credits time during which the node did not read, which is not the peer's fault.
     pub(crate) fn paused(&mut self, time: Duration) {
         if let Some(rate) = &mut self.rate {
             *rate += time;
         }
     }
 
-    /// When the stream is too slow. [LIM-3] Slower than `header-timeout`, `body-timeout` or `body-rate-min`.
+    /// [LIM-3] Returns when the stream violates `header-timeout`, `body-timeout` or
+    /// `body-rate-min`.
     pub(crate) fn expires_at(&self, body_is_open: bool) -> Instant {
         match self.rate {
             Some(rate) if body_is_open => self.timeout.min(rate),
@@ -69,7 +72,7 @@ mod tests {
         assert_eq!(deadline.expires_at(true), after(9));
         deadline.paused(Duration::from_secs(2));
         assert_eq!(deadline.expires_at(true), after(11));
-        // Without a body that is open only the end of the stream is waited for.
+        // Once the body is closed, only the end of the stream is awaited.
         assert_eq!(deadline.expires_at(false), after(61));
         deadline.received(1_000_000, &limits);
         assert_eq!(deadline.expires_at(true), after(61));

@@ -1,4 +1,4 @@
-//! Whose request is judged next where many wait: one of each address in turn. `cmtp-spec/spec/15-limits.md`.
+//! Fair queueing of requests by address: `cmtp-spec/spec/15-limits.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -9,16 +9,17 @@ use tokio::task::yield_now;
 
 use crate::share::pool::Account;
 
-/// The order in which requests go on once their heads are there: those of one listener, whose runtime they share.
+/// A round-robin queue for requests whose heads have arrived. Each listener, and so each runtime,
+/// has one.
 #[derive(Debug, Default)]
 pub(crate) struct FairQueue(Mutex<Queues>);
 
-/// Of addresses that had a turn in this round or have to wait for a later one; empty between rounds.
+/// The addresses that had a turn in this round or wait for a later one. Empty between rounds.
 type Queues = BTreeMap<IpAddr, AddressQueue>;
 
 #[derive(Debug, Default)]
 struct AddressQueue {
-    /// What its last requests cost, less what the rounds since then gave it.
+    /// The cost of the address's recent requests, minus the credit of the rounds since.
     debt: usize,
     waiting: VecDeque<Waiter>,
 }
@@ -30,18 +31,18 @@ struct Waiter {
 }
 
 impl FairQueue {
-    /// [LIM-14] Waits until it is the turn of a request whose head has so many bytes.
+    /// [LIM-14] Waits for the turn of a request whose head is `bytes` long.
     pub(crate) async fn take(self: &Arc<Self>, account: &Account, bytes: usize) {
         if account.is_alone() {
             return;
         }
         if let Some(receiver) = self.go_or_queue(account.address(), bytes.max(QUANTUM)) {
-            // The sender is kept until it has sent.
+            // The sender is never dropped before it sends.
             let _came = receiver.await;
         }
     }
 
-    /// `None` where it may go on at once.
+    /// Queues the request, or returns `None` if it may proceed at once.
     fn go_or_queue(
         self: &Arc<Self>,
         address: IpAddr,
@@ -64,7 +65,7 @@ impl FairQueue {
         }
     }
 
-    /// Gives each address its turn, and lets the runtime do what is ready between two rounds, until nobody waits.
+    /// Gives each address a turn per round until the queues are empty, and yields between rounds.
     async fn run_rounds(self: Arc<Self>) {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         loop {
@@ -78,20 +79,20 @@ impl FairQueue {
     }
 
     fn queues(&self) -> MutexGuard<'_, Queues> {
-        // Each change is a single step, so a poisoned one is sound.
+        // Each change is a single step, so poisoned queues are still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl AddressQueue {
-    /// Lets requests go on that cost so much, and says whether the address has to be remembered.
+    /// Releases requests up to a cost of `share`. Returns whether the address must stay in the map.
     fn take_turn(&mut self, share: usize) -> bool {
         let mut left = share.saturating_sub(self.debt);
         self.debt = self.debt.saturating_sub(share);
         while self.debt == 0
             && let Some(next) = self.waiting.pop_front()
         {
-            // Who does not wait any more costs nothing.
+            // A cancelled request costs nothing.
             if next.turn.send(()).is_ok() {
                 self.debt = next.cost.saturating_sub(left);
                 left = left.saturating_sub(next.cost);
@@ -101,8 +102,8 @@ impl AddressQueue {
     }
 }
 
-/// What a request costs at least, and what an address has for each thread in a round: most heads are smaller, and those
-/// that are larger cost as much as they are long.
+/// The minimum cost of a request, and an address's credit per thread and round. Most heads are
+/// smaller, and a larger one costs its length in bytes.
 const QUANTUM: usize = 4 * 1024;
 
 #[cfg(test)]
@@ -118,7 +119,8 @@ mod tests {
         [1, 2].map(|last| budget.account([192, 0, 2, last].into()))
     }
 
-    /// In which order requests go on, each by its address and the length of its head.
+    /// Returns the order in which requests are served. Each is an address and the length of its
+    /// head.
     async fn order(requests: &[(u8, usize)]) -> Vec<u8> {
         let (fair, accounts) = (Arc::new(FairQueue::default()), accounts());
         let served = Mutex::new(Vec::new());
@@ -159,7 +161,7 @@ mod tests {
         drop(given_up);
         fair.take(&alice, 1).await;
         fair.take(&bob, 1).await;
-        // Nobody waits, and so nothing runs.
+        // With no waiters left, the background task exits.
         while !fair.queues().is_empty() {
             yield_now().await;
         }

@@ -1,7 +1,7 @@
-//! Who may begin a connection: `cmtp-spec/spec/15-limits.md`.
+//! Connection admission: `cmtp-spec/spec/15-limits.md`.
 //!
-//! Nothing here is told apart by what a peer claims: an address that was not validated may be anybody's, so that only a
-//! few such handshakes run at a time, and the others are asked to prove their address (QUIC Retry), which costs nothing.
+//! An unvalidated source address may be forged. Only a few such handshakes run at a time. Further
+//! peers must prove their address with a QUIC Retry, which costs the node no state.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -28,17 +28,18 @@ struct Counts {
     handshakes: u64,
     unvalidated: u64,
     by_address: HashMap<IpAddr, u64>,
-    /// When it was last said that somebody was sent away, microseconds since 1970.
+    /// The time of the last warning about rejected connections, in microseconds since 1970.
     warned_at: u64,
 }
 
-/// A connection's place; given back when it is dropped.
+/// A connection's slot, released on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     gate: Arc<Gate>,
     address: IpAddr,
     handshake: Option<Handshake>,
-    /// Whether its address has so many others that the first requests on all of them would be more than it may have.
+    /// Whether the address has so many connections that their initial streams would exceed its
+    /// limit.
     is_crowded: bool,
 }
 
@@ -47,12 +48,12 @@ struct Handshake {
     is_validated: bool,
 }
 
-/// What becomes of a connection that wants to begin.
+/// The decision on an incoming connection.
 #[derive(Debug)]
 enum GateDecision {
     Accept(ConnectionSlot),
     Retry,
-    /// For this limit.
+    /// The key of the limit that was reached.
     Reject(&'static str),
 }
 
@@ -61,7 +62,7 @@ impl Gate {
         Self { limits, counts: Mutex::default() }
     }
 
-    /// Lets a connection begin, or sends it away.
+    /// Accepts an incoming connection, or rejects it or sends Retry.
     pub(crate) fn admit(
         self: &Arc<Self>,
         incoming: Incoming,
@@ -69,7 +70,7 @@ impl Gate {
         unauthenticated: &Unauthenticated,
     ) -> Option<(ConnectionSlot, Connecting)> {
         let address = incoming.remote_address().ip();
-        // [QUI-29] And MUST refuse new connections from there until `bad-tokens-max` may be verified again.
+        // [QUI-29] The node MUST reject an address until it has `bad-tokens-max` attempts again.
         let bad_max = self.limits.bad_tokens_max;
         if !unauthenticated.addresses.allows_bad_tokens(address, bad_max, clock::now()) {
             incoming.refuse();
@@ -92,7 +93,7 @@ impl Gate {
                 }
             }
             GateDecision::Retry => {
-                // It fails for a validated address only, and then drops the attempt, which refuses it.
+                // This fails only for a validated address. Dropping the attempt then rejects it.
                 let _validated = incoming.retry();
                 Reason::AddressNotValidated
             }
@@ -110,7 +111,7 @@ impl Gate {
         let address = address_key(address);
         let mut counts = self.counts();
         let from_address = counts.by_address.get(&address).copied().unwrap_or_default();
-        // [LIM-6] Not more connections, in all and from one address, nor handshakes, than their limits.
+        // [LIM-6] Limits on connections, in total and per address, and on handshakes.
         let counted = [
             ("connections-max", counts.connections, self.limits.connections_max),
             ("handshakes-max", counts.handshakes, self.limits.handshakes_max),
@@ -119,7 +120,8 @@ impl Gate {
         if let Some((limit, ..)) = counted.into_iter().find(|(_, count, max)| count >= max) {
             return GateDecision::Reject(limit);
         }
-        // [LIM-7] With `handshakes-retry` unvalidated ones in progress, further ones are answered with Retry.
+        // [LIM-7] With `handshakes-retry` unvalidated handshakes in progress, further ones get
+        // Retry.
         if !is_validated && counts.unvalidated >= self.limits.handshakes_retry {
             return GateDecision::Retry;
         }
@@ -139,10 +141,10 @@ impl Gate {
         })
     }
 
-    /// Says which limit sends callers away; once a minute, however many come.
+    /// Logs the limit that causes rejections, at most once a minute.
     fn warn(&self, address: IpAddr, limit: &'static str, now: u64) {
         let mut counts = self.counts();
-        // A clock that was set back says it at once.
+        // If the clock was set back, warn at once.
         if now.abs_diff(counts.warned_at) < WARN_INTERVAL {
             return;
         }
@@ -152,13 +154,13 @@ impl Gate {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        // Counts are changed together and without a panic between, so poisoned ones are sound.
+        // Updates cannot panic halfway, so poisoned counts are still consistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ConnectionSlot {
-    /// To be called when the handshake is over.
+    /// Records that the handshake has finished.
     pub(crate) fn end_handshake(&mut self) {
         if let Some(Handshake { is_validated }) = self.handshake.take() {
             let mut counts = self.gate.counts();
@@ -213,7 +215,7 @@ mod tests {
         let limits =
             Limits { connections_max: 3, connections_per_address_max: 2, ..Limits::default() };
         let gate = gate(limits);
-        // [LIM-6] Of IPv6 the first 64 bits count; an IPv4 address is the same in both notations.
+        // [LIM-6] IPv6 is counted by /64. An IPv4 address is the same in both notations.
         let first = enter(&gate, "2001:db8::1", true);
         let _second = enter(&gate, "2001:db8::ffff:1", true);
         assert!(matches!(

@@ -1,4 +1,4 @@
-//! A request as it comes in, up to its end or an early refusal. `cmtp-spec/spec/09-quic.md`.
+//! Reads a request up to its end or an early rejection: `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Link, Part, Source};
 use cmtp_spec::{FrameType, Status};
@@ -15,7 +15,7 @@ use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
 use crate::share::pool::Portion;
 
-/// The request as it comes in.
+/// A reader for one request.
 pub(crate) struct Incoming<'a, 'n> {
     recv: &'a mut RecvStream,
     limits: &'n Limits,
@@ -33,7 +33,7 @@ pub(crate) struct Incoming<'a, 'n> {
 }
 
 impl<'a, 'n> Incoming<'a, 'n> {
-    /// Begins to read `recv`; what the body takes of the node's memory stays in `share` when the request is read.
+    /// Creates a reader for `recv`. The body's memory stays charged to `share` after reading.
     pub(crate) fn new(
         recv: &'a mut RecvStream,
         limits: &'n Limits,
@@ -74,24 +74,26 @@ impl<'a, 'n> Incoming<'a, 'n> {
         Ok(())
     }
 
-    /// Whether bytes or room were waited for since the head was read.
+    /// Whether the reader has waited for data or memory since the head was read.
     pub(crate) const fn has_waited(&self) -> bool {
         self.has_waited
     }
 
-    /// AUTH, if it came, and the origin, perhaps without its body yet.
+    /// Returns the request's head.
     pub(crate) fn head(&self) -> Result<RequestHead<'_>, Fault> {
         let origin =
             self.origin.as_deref().and_then(Link::layer).or_else(|| self.assembler.open_layer());
         Ok(RequestHead { auth: self.auth.as_ref(), origin: origin.ok_or(Fault::Internal)? })
     }
 
-    /// Takes a smaller body than the node's limit.
+    /// Lowers the body limit for this request.
     pub(crate) fn limit_body(&mut self, body_max: u64) {
         self.body_max = self.body_max.min(body_max);
     }
 
-    /// Reads the rest of the request, unless it is refused and its body is still to come: the origin, and a refusal that came up.
+    /// Reads the rest of the request, and returns the origin and any new rejection.
+    ///
+    /// The body of a rejected request is not awaited.
     pub(crate) async fn read_rest(
         &mut self,
         is_rejected: bool,
@@ -99,11 +101,11 @@ impl<'a, 'n> Incoming<'a, 'n> {
         loop {
             if let Some(open) = self.assembler.open_layer() {
                 let too_large = self.body_length > self.body_max;
-                // [QUI-17] A node MAY refuse an origin with a body before END came.
+                // [QUI-17] A node MAY reject an origin with a body before END arrives.
                 if is_rejected || too_large {
                     let mut origin = open.clone();
                     origin.close_unread();
-                    // [LIM-2] A body above the node's limit MAY be refused with status 413 instead.
+                    // [LIM-2] A body above the node's limit MAY be rejected with status 413.
                     let refusal = too_large.then(|| body_too_large(self.body_max));
                     return Ok((Box::new(origin.into()), refusal));
                 }
@@ -117,7 +119,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         Ok((self.origin.take().ok_or(Fault::Internal)?, None))
     }
 
-    /// Takes the next frame; `false` where it is not whole yet.
+    /// Processes the next frame. Returns `false` if it is incomplete.
     fn take_frame(&mut self) -> Result<bool, Fault> {
         let frame = match self.reader.next_frame() {
             Ok(Some(frame)) => frame,
@@ -127,7 +129,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         if let Frame::Body(data) = &frame {
             self.body_length += data.len() as u64;
             if self.body_length > self.body_max && self.assembler.open_layer().is_some() {
-                // It gets a refusal, where the assembler would end its stream.
+                // Bypass the assembler, which would reset the stream instead of sending a 413.
                 return Ok(true);
             }
         }
@@ -139,7 +141,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         Ok(true)
     }
 
-    /// Waits for more bytes; `false` at the end of the stream.
+    /// Waits for more bytes. Returns `false` at the end of the stream.
     async fn read(&mut self) -> Result<bool, Fault> {
         self.reserve_memory().await?;
         let ends = || {
@@ -161,8 +163,9 @@ impl<'a, 'n> Incoming<'a, 'n> {
         }
     }
 
-    /// [LIM-10] Waits until there is room for what is kept, and for the frame that is not whole yet; meanwhile the
-    /// stream is not read on, and QUIC's flow control holds its sender.
+    /// [LIM-10] Reserves memory for the data so far and for the incomplete frame.
+    ///
+    /// While this waits, the stream is not read and QUIC flow control blocks the sender.
     async fn reserve_memory(&mut self) -> Result<(), Fault> {
         let frame = self.reader.next_length().unwrap_or_default();
         if frame == 0 && self.body_length == 0 {
@@ -175,11 +178,11 @@ impl<'a, 'n> Incoming<'a, 'n> {
         };
         let reserved = if self.origin.is_some() || self.assembler.open_layer().is_some() {
             let body = usize::try_from(self.body_length).unwrap_or(usize::MAX);
-            // A body that is there waits for nobody to have its END read.
+            // A complete body must not wait for memory just to read its END.
             let more = if self.reader.next_type() == Some(FrameType::END) { 0 } else { frame };
             in_time(ends, self.body_memory.reserve(body.saturating_add(more))).await
         } else {
-            // By the whole frame, so that no two heads wait for each other with a half of their own in hand.
+            // Reserve the whole frame, so that two half-read heads cannot deadlock.
             in_time(ends, self.head_memory.reserve(frame)).await
         };
         if let Some(wait_start) = wait_start {
@@ -195,6 +198,6 @@ fn body_too_large(body_max: u64) -> Refusal {
     Refusal::new(Status::BODY_TOO_LARGE, detail)
 }
 
-/// Bytes taken from a stream at a time: a few datagrams' worth, so that one stream does not hold up the others. Beyond
-/// what it has room for a stream holds no more than this.
+/// Maximum bytes read from a stream at a time, so that one stream does not stall the others. It
+/// also bounds what a stream holds beyond its reservation.
 const READ_MAX: usize = 64 * 1024;

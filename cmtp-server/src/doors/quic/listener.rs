@@ -31,22 +31,23 @@ use crate::node_keys::NodeKeys;
 use crate::pipeline::fault::code;
 use crate::pipeline::unauthenticated::refusals::Reason;
 
-/// A node that listens.
+/// A node's QUIC endpoint.
 pub struct Listener {
     endpoint: Endpoint,
     node: Arc<Node>,
     gate: Arc<Gate>,
     resumption: Resumption,
     queue: Arc<FairQueue>,
-    /// What it began with for connections of an address that has many.
+    /// The initial configuration for connections from an address that already has many.
     crowded: Arc<ServerConfig>,
-    /// The key of the certificate that it began with.
+    /// The key of the initial certificate.
     certified: PublicKey,
 }
 
 /// A UDP socket of a node, bound and not yet served.
 ///
-/// A listener lives on the runtime that it is made on; so what is bound can be taken to the thread that is to serve it.
+/// A [`Listener`] is tied to the runtime that creates it. Move this value to the serving thread
+/// first, and call [`Bound::listen`] there.
 pub struct Bound {
     socket: UdpSocket,
     node: Arc<Node>,
@@ -55,8 +56,10 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Binds the UDP address so many times over, at least once. The system gives each client, by its address, to one of the
-    /// sockets; one whose address changes may come to another, which does not know its connection and tells it so.
+    /// Binds `count` sockets, at least one, to the same UDP address.
+    ///
+    /// The system assigns each client to a socket by its address. A client whose address changes
+    /// may reach another socket, which does not know the connection and resets it.
     ///
     /// # Errors
     /// [`ListenError::Bind`] names the address.
@@ -78,10 +81,10 @@ impl Bound {
         Ok(sockets.into_iter().map(bound).collect())
     }
 
-    /// Begins to listen, on the current runtime.
+    /// Starts listening on the current runtime.
     ///
     /// # Errors
-    /// [`ListenError`] says what is wrong with the key.
+    /// Returns [`ListenError`] if TLS or the socket cannot be set up.
     pub fn listen(self) -> Result<Listener, ListenError> {
         let Self { socket, node, gate, resumption } = self;
         let (keys, limits) = (node.pipeline().iam.keys.get(), &node.pipeline().limits);
@@ -99,16 +102,16 @@ impl Listener {
     /// Binds the UDP address, and listens on the current runtime.
     ///
     /// # Errors
-    /// [`ListenError`] names the address or what is wrong with the key.
+    /// Returns [`ListenError`] if the address cannot be bound or TLS cannot be set up.
     pub fn bind(node: Arc<Node>, listen: SocketAddr) -> Result<Self, ListenError> {
         let mut sockets = Bound::sockets(&node, listen, 1)?;
         sockets.pop().ok_or(ListenError::Socket(io::ErrorKind::NotFound.into()))?.listen()
     }
 
-    /// The address that was bound.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns the system's error if the address cannot be read.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.endpoint.local_addr()
     }
@@ -117,14 +120,14 @@ impl Listener {
     pub async fn run(&self) {
         let pipeline = self.node.pipeline();
         let mut keys = pipeline.iam.keys.watch();
-        // Those that it was made with may have been replaced since.
+        // The keys may have been rotated since the listener was created.
         keys.mark_changed();
         let mut certified = self.certified;
         let mut crowded = Arc::clone(&self.crowded);
         loop {
             let incoming = tokio::select! {
                 incoming = self.endpoint.accept() => incoming,
-                // The node has the sender, and the listener the node.
+                // The listener owns the node, which owns the sender, so the channel cannot close.
                 _kept = keys.changed() => {
                     let keys = Arc::clone(&keys.borrow_and_update());
                     if keys.tls_key() != certified {
@@ -158,9 +161,10 @@ impl Listener {
         }
     }
 
-    /// Shows new connections a certificate with the TLS key of now; what is for those of an address that has many is given back.
+    /// Switches new connections to the current TLS key. Returns the configuration for crowded
+    /// addresses.
     fn renew(&self, keys: &NodeKeys) -> Option<Arc<ServerConfig>> {
-        // A session that is resumed shows the certificate that it began with, which is not the node's any more.
+        // A resumed session would still use the old certificate, so invalidate all tickets.
         let limits = &self.node.pipeline().limits;
         let resumption = self.resumption.with_new_ticket_key();
         let config = resumption.and_then(|resumption| server_config(keys, limits, &resumption));
@@ -172,46 +176,48 @@ impl Listener {
         Some(crowded)
     }
 
-    /// Takes no more connections and requests, and waits until those that came are answered, `patience` at most; the
-    /// number that were not is given back.
+    /// Stops accepting connections and requests, and waits up to `timeout` for the requests in
+    /// progress.
+    ///
+    /// Returns the number that did not finish.
     pub async fn drain(&self, timeout: Duration) -> usize {
         self.node.pipeline().traffic.drain(timeout).await
     }
 
-    /// Ends all connections and waits until the peers were told.
+    /// Closes all connections, and waits until the peers have been notified.
     pub async fn close(&self) {
         self.endpoint.close(VarInt::from(code(CloseCode::NO_ERROR)), b"the node stops");
         self.endpoint.wait_idle().await;
     }
 }
 
-/// Why a node can't listen.
+/// An error that prevents a node from listening.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListenError {
-    /// The address.
+    /// The address cannot be bound.
     #[error(
         "can't listen on {listen}: {source}; choose another with --listen, port 0 takes a free one"
     )]
     Bind {
         /// The address.
         listen: SocketAddr,
-        /// What the system says.
+        /// The system's error.
         source: io::Error,
     },
-    /// A socket that was bound.
+    /// A bound socket cannot be used.
     #[error("UDP socket: {0}")]
     Socket(#[source] io::Error),
-    /// The key.
+    /// The TLS key cannot be created.
     #[error("TLS key: {0}")]
     Key(#[from] SignatureError),
-    /// The certificate.
+    /// The certificate cannot be created.
     #[error("TLS certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// TLS.
+    /// TLS cannot be configured.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// TLS without what QUIC needs.
+    /// TLS lacks the cipher suite that QUIC needs.
     #[error("TLS: {0}")]
     Cipher(#[from] quinn::crypto::rustls::NoInitialCipherSuite),
 }
@@ -222,7 +228,8 @@ fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     if count <= 1 {
         return Ok(vec![first]);
     }
-    // It was free. Sockets that share it must all say so, which would let them share it with another node's, too.
+    // The exclusive bind proved the address free. `SO_REUSEPORT` alone could share it with another
+    // node.
     let address = first.local_addr()?;
     drop(first);
     let shared = |_| {
@@ -234,7 +241,7 @@ fn sockets(listen: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     (0..count).map(shared).collect()
 }
 
-/// An endpoint on a socket whose buffers hold a burst until its thread gets to it.
+/// Creates an endpoint, with socket buffers large enough to absorb a burst.
 fn endpoint(
     config: EndpointConfig,
     server: ServerConfig,
@@ -242,7 +249,7 @@ fn endpoint(
 ) -> io::Result<Endpoint> {
     let buffers = SockRef::from(&socket);
     let wanted = usize::try_from(limits::SOCKET_BUFFER).unwrap_or(usize::MAX);
-    // The system may grant less (Linux: net.core.rmem_max), which costs speed and nothing else.
+    // The system may grant less (Linux: net.core.rmem_max), which only costs speed.
     let granted = buffers
         .set_recv_buffer_size(wanted)
         .and_then(|()| buffers.set_send_buffer_size(wanted))
@@ -251,7 +258,7 @@ fn endpoint(
     Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
-/// How a handshake that failed is counted.
+/// Returns the reason under which a failed handshake is counted.
 fn failure_reason(error: &ConnectionError) -> Reason {
     match error {
         ConnectionError::TransportError(error)
@@ -286,14 +293,15 @@ fn server_config(
     let mut config = ServerConfig::new(crypto, resumption.token_key.clone());
     config.validation_token_config(resumption.address_tokens());
     config.transport_config(Arc::new(transport(limits)));
-    // Attempts wait here only until the listener's loop takes them, which never waits for a peer.
+    // Attempts are queued only until the accept loop takes them, and it never waits for a peer.
     config.max_incoming(usize::try_from(limits.handshakes_max).unwrap_or(usize::MAX));
     config.incoming_buffer_size(INCOMING_BUFFER);
     config.incoming_buffer_size_total(limits.handshakes_max.saturating_mul(INCOMING_BUFFER));
     Ok(config)
 }
 
-/// The same for one more connection of an address that has many: before its token is accepted it has one request stream.
+/// Adapts `config` for an address with many connections: one request stream until a token is
+/// accepted.
 fn crowded(config: &ServerConfig, limits: &Limits) -> Arc<ServerConfig> {
     let (mut config, mut transport) = (config.clone(), transport(limits));
     transport.max_concurrent_bidi_streams(VarInt::from(1_u32));
@@ -301,13 +309,14 @@ fn crowded(config: &ServerConfig, limits: &Limits) -> Arc<ServerConfig> {
     Arc::new(config)
 }
 
-/// By what a client that comes back is spared a part of the handshake, whichever of the node's sockets it comes to.
+/// The keys for TLS tickets and address tokens, which shorten a returning client's handshake. All
+/// of the node's sockets share them.
 ///
-/// [IDY-10] A ticket and an address token hold nothing of a caller: keys of a TLS session, an IP address, a time. Neither is a
-/// sign of who calls.
+/// [IDY-10] Tickets and address tokens hold only TLS session keys, an IP address and a time.
+/// Neither identifies a caller.
 #[derive(Clone)]
 struct Resumption {
-    /// Sessions stand in the tickets that clients keep, so that they take no memory here.
+    /// Clients store their sessions in tickets, so sessions use no memory on the node.
     ticketer: Arc<dyn ProducesTickets>,
     token_key: Arc<hkdf::Prk>,
     used: Arc<BloomTokenLog>,
@@ -325,7 +334,7 @@ impl Resumption {
         })
     }
 
-    /// The same for sessions that begin from now on: none of before is resumed.
+    /// Returns a copy with a new ticket key, so that no existing session can be resumed.
     fn with_new_ticket_key(&self) -> Result<Self, ListenError> {
         Ok(Self { ticketer: Ticketer::new()?, ..self.clone() })
     }
@@ -337,29 +346,32 @@ impl Resumption {
     }
 }
 
-/// The same at every start: a client that sends to a node which was started again is told at once that its connection is
-/// gone (RFC 9000 section 10.3), and need not wait for `idle-timeout`.
+/// Derives the endpoint's keys from the node's, so that they survive a restart.
+///
+/// A client then gets a stateless reset at once (RFC 9000 section 10.3), instead of waiting for
+/// `idle-timeout`.
 fn endpoint_config(keys: &NodeKeys) -> EndpointConfig {
     let reset = keys.derived("stateless reset");
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset)));
     let [a, b, c, d, e, f, g, h, ..] = keys.derived("connection ids");
     let ids = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
-    // All clients ask at once after a start. Only ids that this node gave are answered, and with less than came.
+    // After a restart, all clients need a reset at once. Only ids that this node issued get one,
+    // and it is smaller than the packet that caused it.
     config.min_reset_interval(Duration::ZERO);
     config
 }
 
 fn transport(limits: &Limits) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    // [LIM-4] Not more than `request-streams` request streams open at a time.
+    // [LIM-4] At most `request-streams` request streams are open at a time.
     let streams = limits.request_streams.min(limits.stranger_streams);
-    // Widened once a token is accepted, as the windows are.
+    // Raised once a token is accepted, like the windows.
     transport.max_concurrent_bidi_streams(window(streams));
     transport.max_concurrent_uni_streams(VarInt::from(CLIENT_UNI_STREAMS));
     transport.max_idle_timeout(IdleTimeout::try_from(limits.idle_timeout).ok());
     transport.stream_receive_window(window(limits.stream_window));
-    // Widened once a token is accepted.
+    // Raised once a token is accepted.
     transport.receive_window(window(limits.stranger_window));
     transport.send_window(limits.stranger_window);
     transport.datagram_receive_buffer_size(None);
@@ -367,17 +379,17 @@ fn transport(limits: &Limits) -> TransportConfig {
     transport
 }
 
-/// For the next connection; it brings one for the one behind it.
+/// One token for the next connection, which in turn gets another.
 const ADDRESS_TOKENS: u32 = 1;
-/// As long as a TLS ticket is good.
+/// The same as the lifetime of a TLS ticket.
 const ADDRESS_TOKEN_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// Used tokens that are remembered, in two filters of half as much: with so many in a lifetime one in about 4,500 is wrongly
-/// taken for used, and its client asked to prove its address.
+/// Size of the two Bloom filters of used tokens together. With [`USED_TOKENS`] tokens per lifetime,
+/// about one in 4,500 is a false positive, and its client must prove its address.
 const USED_TOKENS_BYTES: usize = 1 << 20;
 const USED_TOKENS: u64 = 200_000;
-/// A control stream, and room for types that a later version brings.
+/// One control stream, plus spare streams for future stream types.
 const CLIENT_UNI_STREAMS: u32 = 4;
-/// Bytes kept of an attempt before it is taken: the rest of a ClientHello of two datagrams, twice.
+/// Bytes buffered per pending attempt: twice the rest of a two-datagram ClientHello.
 const INCOMING_BUFFER: u64 = 4 * 1200;
 /// TLS alert `no_application_protocol` (RFC 7301).
 const NO_APPLICATION_PROTOCOL: u8 = 120;

@@ -1,4 +1,4 @@
-//! Answers on their way out, to a client that may not take them. `cmtp-spec/spec/15-limits.md`.
+//! Tracking of sent responses until the client has read them: `cmtp-spec/spec/15-limits.md`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,18 +9,19 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::pipeline::outlet::reset_on_timeout;
 
-/// Finished answers of a connection that its client may not have all of yet: until then QUIC keeps the rest in memory.
+/// A connection's finished responses that may still be undelivered, and so occupy QUIC's buffers.
 ///
-/// Nobody waits for each: they are looked through when there are twice as many as were left the last time, and at times.
+/// No task waits for each response. They are swept periodically, and whenever their number has
+/// doubled since the last sweep.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(Mutex<OutboxState>);
 
 #[derive(Debug, Default)]
 struct OutboxState {
     responses: Vec<SentResponse>,
-    /// So many were left when they were last looked through.
+    /// Number of responses left after the last sweep.
     left: usize,
-    /// Exchanges that go on.
+    /// Number of exchanges in progress.
     expected: usize,
 }
 
@@ -28,20 +29,20 @@ struct OutboxState {
 struct SentResponse {
     stream: SendStream,
     at: Instant,
-    /// An exchange is over when the client has the answer: a node that drains waits for that, not for having sent it.
+    /// Keeps the exchange open until delivery, so that a draining node waits for that.
     _exchange: TaskTrackerToken,
 }
 
-/// How many answers came to an end.
+/// Counts of the responses that a sweep removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Deliveries {
     pub(crate) delivered: u64,
-    /// Not taken: stopped, too slow, or the connection is over.
+    /// Responses that were stopped, timed out, or lost with the connection.
     pub(crate) lost: u64,
 }
 
 impl Outbox {
-    /// Takes a finished stream, and looks through the others where there are many.
+    /// Adds a finished stream, and sweeps if there are many.
     pub(crate) fn put(
         &self,
         stream: SendStream,
@@ -55,36 +56,36 @@ impl Outbox {
         if state.responses.len() < SWEEP_MIN.max(2 * state.left) {
             return Deliveries::default();
         }
-        // The newest are on their way, and to ask for one that is costs more than for one that is over.
+        // The newest are still in transit, and polling those costs more than polling finished ones.
         state.sweep(at, answer_timeout, SWEEP_MIN / 2)
     }
 
-    /// Looks through all; whether more may come is given back, too.
+    /// Sweeps all responses. Also returns whether any exchange or response is still pending.
     pub(crate) fn sweep(&self, answer_timeout: Duration) -> (Deliveries, bool) {
         let mut state = self.state();
         let deliveries = state.sweep(Instant::now(), answer_timeout, 0);
         (deliveries, state.expected > 0 || !state.responses.is_empty())
     }
 
-    /// An exchange began.
+    /// Records the start of an exchange.
     pub(crate) fn begin(&self) {
         self.state().expected += 1;
     }
 
-    /// It ended without an answer.
+    /// Records that an exchange ended without a response.
     pub(crate) fn end(&self) {
         let mut state = self.state();
         state.expected = state.expected.saturating_sub(1);
     }
 
     fn state(&self) -> MutexGuard<'_, OutboxState> {
-        // Each answer is looked at by itself.
+        // Responses are independent of each other, so a poisoned list is still usable.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl OutboxState {
-    /// Looks at all but so many of the newest.
+    /// Removes delivered and lost responses, ignoring the `skip_newest` most recent ones.
     fn sweep(&mut self, now: Instant, answer_timeout: Duration, skip_newest: usize) -> Deliveries {
         let mut older = 0..self.responses.len().saturating_sub(skip_newest);
         let mut deliveries = Deliveries::default();
@@ -108,5 +109,6 @@ impl OutboxState {
     }
 }
 
-/// So many answers are left alone: about as many as are on their way to a busy client.
+/// Minimum number of responses that triggers a sweep: about as many as a busy client has in
+/// transit.
 const SWEEP_MIN: usize = 128;

@@ -1,4 +1,4 @@
-//! One request stream, from its first byte to its end. `cmtp-spec/spec/09-quic.md`.
+//! The life cycle of one request stream: `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_spec::{CloseCode, limits};
 use quinn::{RecvStream, SendStream, VarInt};
@@ -33,21 +33,21 @@ pub(crate) async fn serve(
     if let Err(fault) = result {
         tracing::debug!(%fault, "request stream ended without an answer");
         state.stream_failed();
-        // [QUI-8] An error on a request stream ends that stream, in both directions, with the code that names it.
+        // [QUI-8] An error closes the request stream in both directions, with the error's code.
         let code = VarInt::from(fault.code());
-        // What is closed already needs no closing.
+        // Either direction may be closed already.
         let _closed = send.reset(code);
         let _closed = recv.stop(code);
         return;
     }
-    // The stream was open a moment ago; if the caller closed it since, there is nobody to tell.
+    // The caller may have closed the stream in the meantime.
     let _closed = send.finish();
-    // After an early refusal the rest of the request is not wanted: [QUI-17].
+    // [QUI-17] After an early rejection, the rest of the request is not needed.
     let _closed = recv.stop(VarInt::from(code(CloseCode::REFUSED)));
     state.sent(send, exchange, &pipeline.limits);
 }
 
-/// Reads a request, has it judged when its head is there, and answered when all of it is, or is not wanted.
+/// Reads and evaluates the head, reads the rest unless it is rejected, and responds.
 async fn respond<'n>(
     pipeline: &'n Pipeline,
     state: &'n ConnectionState,
@@ -55,10 +55,10 @@ async fn respond<'n>(
     send: &mut SendStream,
     recv: &mut RecvStream,
 ) -> Result<(), Fault> {
-    // A request keeps the configuration that was in force when it came.
+    // A request uses the configuration that was in force when it arrived.
     let live = pipeline.live();
     let (limits, credentials) = (&pipeline.limits, &state.credentials);
-    // A block of its own: what it takes to read is not kept while the request is answered.
+    // The block drops the reader's state before the response is built.
     let (verdict, (origin, late_refusal), has_waited) = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
         request.read_head().await?;

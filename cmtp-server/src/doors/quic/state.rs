@@ -1,4 +1,4 @@
-//! How a connection behaves, and what it may have for it. `cmtp-spec/spec/15-limits.md`.
+//! Per-connection accounting and limits: `cmtp-spec/spec/15-limits.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,24 +14,24 @@ use crate::limits::Limits;
 use crate::pipeline::budget::{Budget, ConnectionMemory};
 use crate::pipeline::credentials::Credentials;
 
-/// A connection: what it proved, how many streams and how much memory it has for that, and what became of its answers.
+/// A connection's credentials, its stream and memory limits, and its undelivered responses.
 pub(crate) struct ConnectionState {
     pub(crate) credentials: Credentials,
     connection: Connection,
-    /// For requests whose head is not whole yet.
+    /// Memory for incomplete request heads.
     pub(crate) heads: ConnectionMemory,
     queue: Arc<FairQueue>,
     outbox: Outbox,
-    /// Its requests that only wait.
+    /// Number of waiting requests.
     waiting: AtomicU64,
     /// Whether a token was accepted.
     accepted: watch::Sender<bool>,
-    /// Streams without an answer taken, beyond those with one.
+    /// Excess of failed streams over those that delivered a response.
     failed_streams: Mutex<u64>,
 }
 
 impl ConnectionState {
-    /// `None` where TLS gives no exporter.
+    /// Creates the state, or returns `None` if TLS provides no exporter.
     pub(crate) fn new(
         connection: Connection,
         limits: &Limits,
@@ -45,7 +45,7 @@ impl ConnectionState {
         };
         let auth = exporter(binding::EXPORTER_LABEL_AUTH)?;
         let session = exporter(binding::EXPORTER_LABEL_SESSION);
-        // A packet from elsewhere may be forged.
+        // Keep the address of the handshake. A later packet's address may be forged.
         let address = connection.remote_address().ip();
         let account = budget.account(address);
         Some(Self {
@@ -62,52 +62,55 @@ impl ConnectionState {
 
     /// Waits until a token was accepted on the connection.
     pub(crate) async fn accepted(&self) {
-        // The sender is kept as long as this.
+        // `self` owns the sender, so the channel cannot close.
         let mut accepted = self.accepted.subscribe();
         let _never_closed = accepted.wait_for(|&accepted| accepted).await;
     }
 
-    /// Waits until it is the turn of a request whose head has so many bytes.
+    /// Waits in the fair queue with a request whose head is `bytes` long.
     pub(crate) async fn take_turn(&self, bytes: usize) {
         self.queue.take(&self.credentials.account, bytes).await;
     }
 
-    /// Why the connection is to be closed, if it is.
+    /// Returns the code to close the connection with, if it has exceeded a limit.
     pub(crate) fn close_code(&self, limits: &Limits) -> Option<CloseCode> {
         if *self.failed_streams() > limits.stream_resets_max {
-            // Answers that were taken meanwhile count, too.
+            // Responses that were delivered in the meantime count too.
             self.sweep(limits);
         }
-        // [QUI-14] A node MUST close a connection that showed too many bad tokens or proofs.
+        // [QUI-14] A node MUST close a connection that presented too many bad tokens or proofs.
         if self.credentials.has_too_many_bad_tokens() {
             return Some(CloseCode::AUTH_FAILED);
         }
-        // [LIM-8] Streams without an answer taken outnumber those with one by more than `stream-resets-max`.
+        // [LIM-8] Failed streams may outnumber delivered responses by `stream-resets-max` at most.
         (*self.failed_streams() > limits.stream_resets_max).then_some(CloseCode::LIMIT_EXCEEDED)
     }
 
-    /// A request stream was opened; it comes to [`ConnectionState::sent`] or [`ConnectionState::stream_failed`].
+    /// Registers a new request stream. [`ConnectionState::sent`] or
+    /// [`ConnectionState::stream_failed`] must follow.
     pub(crate) fn stream_opened(&self) {
         self.outbox.begin();
     }
 
-    /// Counts a request stream that is over without an answer.
+    /// Counts a request stream that ended without a response.
     ///
-    /// A peer that opens streams and resets them makes work without limit, because each reset frees a place for a new
-    /// one (HTTP/2's "rapid reset"); one that takes answers pays for what it asks.
+    /// Each reset frees a stream slot, so a peer that opens and resets streams could cause
+    /// unbounded work (HTTP/2's "rapid reset"). A peer that reads its responses pays for its
+    /// requests.
     pub(crate) fn stream_failed(&self) {
         self.outbox.end();
         self.count(Deliveries { delivered: 0, lost: 1 });
     }
 
-    /// Keeps a stream whose answer was sent until the client has all of it, and counts those that came to their end.
+    /// Tracks a finished stream until the client has the whole response, and counts completed
+    /// streams.
     pub(crate) fn sent(&self, stream: SendStream, exchange: TaskTrackerToken, limits: &Limits) {
         self.count(self.outbox.put(stream, exchange, limits.answer_timeout));
     }
 
-    /// Looks for answers that came to their end.
+    /// Counts the responses that were delivered or lost.
     ///
-    /// Whether any stream is not over yet is given back.
+    /// Returns whether any stream is still open.
     pub(crate) fn sweep(&self, limits: &Limits) -> bool {
         self.update_stream_limit(limits);
         let (deliveries, is_busy) = self.outbox.sweep(limits.answer_timeout);
@@ -115,18 +118,18 @@ impl ConnectionState {
         is_busy
     }
 
-    /// A request only waits from now on, and takes none of the connection's streams from others.
+    /// Counts a request as waiting, so that it no longer uses up the connection's share of streams.
     pub(crate) fn begin_wait(&self, limits: &Limits) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.update_stream_limit(limits);
     }
 
-    /// One that only waited is over.
+    /// Records the end of a waiting request.
     pub(crate) fn end_wait(&self) {
         self.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Gives a connection that has a token the room that only callers get.
+    /// Raises the stream limit and the windows once a token is accepted.
     pub(crate) fn raise_limits(&self, limits: &Limits) {
         if *self.accepted.borrow() {
             return;
@@ -139,11 +142,11 @@ impl ConnectionState {
         }
     }
 
-    /// Lets the connection have as many request streams as it may now.
+    /// Sets the connection's limit on request streams to its current share.
     fn update_stream_limit(&self, limits: &Limits) {
         if *self.accepted.borrow() {
             let account = &self.credentials.account;
-            // What waits for memory counts, too, for as long as it does.
+            // A request that is waiting for memory also holds a reference, and counts meanwhile.
             let connections = Arc::strong_count(account) as u64;
             let shares = if account.is_alone() { connections } else { 2 * connections };
             let waiting = self.waiting.load(Ordering::Relaxed);
@@ -166,12 +169,12 @@ impl ConnectionState {
     }
 }
 
-/// [LIM-13] Connections of one address MUST share the request streams that one may have; those that only wait are beside them.
+/// [LIM-13] Connections from one address MUST share one stream limit. Waiting requests are extra.
 fn stream_limit(max: u64, shares: u64, waiting: u64) -> u64 {
     ((max / shares).max(1) + waiting).min(max)
 }
 
-/// A QUIC window; all of ours are below 2^32.
+/// Converts a window size for QUIC. All of the node's windows are below 2^32.
 pub(crate) fn window(bytes: u64) -> VarInt {
     VarInt::from_u64(bytes).unwrap_or(VarInt::MAX)
 }

@@ -1,4 +1,4 @@
-//! What is copied as it is: policies, keys, and whatever the operator keeps beside them.
+//! Verbatim copies of policies, keys and the operator's own files.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::config::JOURNAL;
 use crate::node::backup::{BackupError, PRIVATE, at, is_transient};
 
-/// Copies what a folder holds, links as what they lead to, without what `skip` names.
+/// Copies a directory recursively, following links. Skips top-level names that match `skip`.
 pub(super) fn copy_dir(
     from: &Path,
     to: &Path,
@@ -28,7 +28,7 @@ pub(super) fn copy_dir(
         let target = to.join(&name);
         let copied = match fs::metadata(&path) {
             Ok(found) if found.is_file() => copy_file(&path, &target),
-            // A node's data that are kept here are not this node's, nor are its other copies.
+            // A nested data directory is another node's, or a backup, and is left out.
             Ok(found) if found.is_dir() && !path.join(JOURNAL).is_dir() => {
                 let is_deep = target.components().count() > DEPTH_MAX;
                 match fs::read_dir(&path) {
@@ -42,7 +42,7 @@ pub(super) fn copy_dir(
         };
         match copied {
             Err(BackupError::Io { source, path: of }) if of == path && !is_disk_error(&source) => {
-                // What is gone by now was to go.
+                // A file that has disappeared was deleted on purpose.
                 if path.symlink_metadata().is_ok() {
                     left_out.push(path);
                 }
@@ -51,16 +51,16 @@ pub(super) fn copy_dir(
         }
     }
     if is_new {
-        // Last, as its owner may not write to it.
+        // Last, because the mode may deny write access to the owner.
         let mode = fs::metadata(from).map_err(at(from))?.permissions();
         fs::set_permissions(to, mode).map_err(at(to))?;
     }
     Ok(())
 }
 
-/// Copies a file with its mode; an error is about the one of the two that it concerns.
+/// Copies a file with its mode. An error names whichever path caused it.
 pub(super) fn copy_file(from: &Path, to: &Path) -> Result<(), BackupError> {
-    // Who can't read it is told so before anything is written.
+    // Report an unreadable source before anything is written.
     File::open(from).map_err(at(from))?;
     fs::copy(from, to).map(drop).map_err(|source| match from.exists() {
         true => at(to)(source),
@@ -70,13 +70,13 @@ pub(super) fn copy_file(from: &Path, to: &Path) -> Result<(), BackupError> {
 
 pub(super) fn ignore_missing(error: BackupError) -> Result<(), BackupError> {
     match error {
-        // A root key may be kept elsewhere.
+        // The root key may be stored elsewhere.
         BackupError::Io { source, .. } if source.kind() == ErrorKind::NotFound => Ok(()),
         other => Err(other),
     }
 }
 
-/// Gives all below `folder` to whom the node's data belong, where root makes the copy, and says how much room it takes.
+/// Applies [`chown_like_data`] to a directory tree, and returns its disk usage in bytes.
 pub(super) fn chown_tree(dir: &Path, data: &Path) -> Result<u64, BackupError> {
     let (mut bytes, mut dirs) = (0, vec![dir.to_owned()]);
     while let Some(dir) = dirs.pop() {
@@ -95,7 +95,8 @@ pub(super) fn chown_tree(dir: &Path, data: &Path) -> Result<u64, BackupError> {
     Ok(bytes)
 }
 
-/// Gives one file or folder to whom the node's data belong, where root made it: the node has a user of its own.
+/// When running as root, gives `path` to the owner of `data`, because the node runs as its own
+/// user.
 pub(super) fn chown_like_data(path: &Path, data: &Path) -> Result<(), BackupError> {
     let owner = fs::metadata(data).map_err(at(data))?;
     if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
@@ -108,7 +109,7 @@ pub(super) fn create_private_dir(dir: &Path) -> Result<(), BackupError> {
     DirBuilder::new().mode(PRIVATE).create(dir).map_err(at(dir))
 }
 
-/// Whether the copy's disk is at fault, which no file can be left out for.
+/// Whether the destination disk caused `error`, which is no reason to skip a file.
 fn is_disk_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -116,5 +117,5 @@ fn is_disk_error(error: &io::Error) -> bool {
     )
 }
 
-/// A link may lead to a folder above it.
+/// Maximum path depth, because a link may point to one of its parent directories.
 const DEPTH_MAX: usize = 64;

@@ -1,4 +1,4 @@
-//! The journal's files, copied while the node may write to them.
+//! Copies the journal's files while the node may be writing to them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -17,18 +17,18 @@ use crate::node::backup::tree::LogCopy;
 use crate::node::backup::{BackupError, at};
 use crate::storage::journal::{EntryBytes, JournalOpenError};
 
-/// The journal's files, in their order.
+/// A copy of the journal in progress.
 pub(super) struct JournalCopy<'a> {
     pub(super) from: PathBuf,
     pub(super) to: PathBuf,
     pub(super) node: PublicKey,
     pub(super) tree: &'a mut LogCopy,
-    /// When a message was erased last, of those that were copied; microseconds since 1970.
+    /// The time of the latest erasure among the copied entries, in microseconds since 1970.
     pub(super) erased: u64,
 }
 
 impl JournalCopy<'_> {
-    /// Copies all of them; the number of entries is given back.
+    /// Copies all files in order, and returns the number of entries.
     pub(super) fn all(&mut self) -> Result<u64, BackupError> {
         let (mut next, mut last) = (0, None);
         loop {
@@ -36,7 +36,8 @@ impl JournalCopy<'_> {
             let first = match (files.range(next..).find(|first| Some(**first) != last), last) {
                 (None, Some(_)) => return Ok(next),
                 (Some(&first), _) if first == next => first,
-                // The node went on with the last log after it was read, and then began another.
+                // The node appended to the last write-ahead log after it was read, then started
+                // another.
                 (Some(_), Some(last)) => last,
                 (found, None) => {
                     let path = found.map_or(self.from.clone(), |first| self.path(*first, ENTRIES));
@@ -52,7 +53,7 @@ impl JournalCopy<'_> {
         }
     }
 
-    /// The index of the first entry of each file.
+    /// Returns the index of the first entry of each file.
     fn files(&self) -> Result<BTreeSet<u64>, BackupError> {
         let mut files = BTreeSet::new();
         for entry in fs::read_dir(&self.from).map_err(at(&self.from))? {
@@ -65,12 +66,13 @@ impl JournalCopy<'_> {
         Ok(files)
     }
 
-    /// Copies what begins with the entry `first`, and says which entry comes next.
+    /// Copies the segment or write-ahead log that starts at entry `first`. Returns the next entry's
+    /// index.
     fn file(&mut self, first: u64) -> Result<u64, BackupError> {
         for _ in 0..ATTEMPTS {
             let is_moved = self.path(first, ENTRIES).exists();
             match if is_moved { self.moved(first) } else { self.log(first) } {
-                // The node moved it meanwhile.
+                // The node moved the file in the meantime.
                 Err(BackupError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 copied => return copied,
             }
@@ -84,7 +86,7 @@ impl JournalCopy<'_> {
             copy_file(&self.path(first, extension), &to)?;
             File::open(&to).and_then(|file| file.sync_all()).map_err(at(&to))?;
         }
-        // It may have been copied as a log before.
+        // It may have been copied as a write-ahead log before.
         let _none = fs::remove_file(self.to.join(name(first, WAL)));
         let path = self.to.join(name(first, ENTRIES));
         let entries = fs::read(&path).map_err(at(&path))?;
@@ -108,7 +110,7 @@ impl JournalCopy<'_> {
             let mut options = OpenOptions::new();
             let mut file = options.create(true).truncate(true).write(true).mode(0o600).open(&to)?;
             file.write_all(&bytes[..usize::try_from(end).unwrap_or(bytes.len())])?;
-            // The node that goes on with it sets the room aside.
+            // Keep the preallocated size, which the restored node expects.
             file.set_len(bytes.len() as u64)?;
             file.set_permissions(fs::metadata(&path)?.permissions())?;
             file.sync_all()
@@ -128,11 +130,11 @@ impl JournalCopy<'_> {
         let mut attempts = 0;
         loop {
             let bytes = Bytes::from(fs::read(path).map_err(at(path))?);
-            // A log that was moved loses its name before it is written over for the next: what still has it was read whole.
+            // A log is renamed before it is reused. If it still has its name, the read was intact.
             fs::metadata(path).map_err(at(path))?;
             match scan(&bytes, &self.node, first) {
                 Ok(scanned) => return Ok((bytes, scanned)),
-                // The node may have written a commit while it was read, and the next one before its end was: that looks alike.
+                // A read that overlaps two commits can look like damage, so retry.
                 Err(_) if attempts < ATTEMPTS => attempts += 1,
                 Err(damage) => {
                     let path = path.to_owned();
@@ -152,11 +154,11 @@ fn name(first: u64, extension: &str) -> String {
     format!("{first:020}.{extension}")
 }
 
-/// Endings of a journal's files.
+/// Extensions of the journal's files.
 const WAL: &str = "wal";
 const ENTRIES: &str = "entries";
 const RECORDS: &str = "records";
 const KEYS: &str = "keys";
-/// A node moves a log once, and writes a commit in less time than passes between two looks.
+/// Enough, because a node moves a log only once and writes a commit within one retry delay.
 const ATTEMPTS: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_millis(20);

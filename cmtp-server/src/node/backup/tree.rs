@@ -1,4 +1,4 @@
-//! The copy's transparency log.
+//! The transparency log of a backup.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::storage::journal::EntryBytes;
 use crate::storage::log::edge::{Edge, TileFile};
 use crate::storage::log::{CHECKPOINT, Checkpointed, LogError, read};
 
-/// The log's tree, made anew of the entries that are copied, up to its last checkpoint.
+/// The log's tree up to its last checkpoint, rebuilt from the copied entries.
 pub(super) struct LogCopy {
     dir: PathBuf,
     edge: Edge,
@@ -18,7 +18,7 @@ pub(super) struct LogCopy {
 }
 
 impl LogCopy {
-    /// That of the log `number` of the node whose data are in `data`; its files are made below `to`.
+    /// Reads the checkpoint of log `number` in `data`. The log's files will be created under `to`.
     pub(super) fn open(
         data: &Path,
         to: &Path,
@@ -35,7 +35,7 @@ impl LogCopy {
         Ok(Self { dir: to.join(relative), edge: Edge::default(), signed })
     }
 
-    /// Takes entries, the first of which has the index `first`; those that it has are passed over.
+    /// Appends entries that start at index `first`, skipping those that the tree already has.
     pub(super) fn take(&mut self, first: u64, entries: &[EntryBytes]) -> Result<(), BackupError> {
         let size = self.signed.as_ref().map_or(0, |signed| signed.size);
         let mut full = Vec::new();
@@ -47,7 +47,8 @@ impl LogCopy {
         full.iter().try_for_each(|file| self.write(file))
     }
 
-    /// Writes what is not full, and the checkpoint, where it is of these entries; its size is given back.
+    /// Verifies the tree against the checkpoint, and writes the partial tiles and the checkpoint.
+    /// Returns the checkpoint's size.
     pub(super) fn finish(&self, entries: u64) -> Result<u64, BackupError> {
         let Some(Checkpointed { size, root, note }) = &self.signed else { return Ok(0) };
         if entries < *size {

@@ -1,4 +1,4 @@
-//! A message as it grows: its chain, and what of it the journal and the caller do not have yet.
+//! The hash chain and encoded frames of a message under construction.
 
 use std::mem;
 
@@ -13,26 +13,27 @@ use crate::services::service::{Dispatched, Served};
 use crate::share::offload::Offload;
 use crate::storage::journal::hide;
 
-/// The layers so far.
+/// The layers of a message so far.
 ///
-/// Frames are written once, and read by two: the journal, which wants the origin, too, and the caller, who has it.
+/// Frames are encoded once for two readers. The journal gets all of them, and the caller gets all
+/// but the origin.
 pub(super) struct MessageBuffer {
     pub(super) chain: Chain,
-    /// Of the last layer that has one.
+    /// The status of the last layer that has one.
     pub(super) status: Status,
     frames: BytesMut,
-    /// Where those begin that no entry covers yet.
+    /// Offset of the first frame that is not journalled yet.
     unrecorded: usize,
-    /// Where those begin that were not sent yet. The origin's are not among them.
+    /// Offset of the first unsent frame. The origin's frames are never sent.
     unsent: usize,
-    /// Of the layers that no entry covers yet.
+    /// The cores of the layers that are not journalled yet.
     cores: BytesMut,
-    /// What the journal gets in place of those frames, where bodies are withheld from it.
+    /// The journal's copy of the frames, if bodies are withheld from it.
     withheld: Option<BytesMut>,
     after_dispatch: Option<Box<RewindPoint>>,
 }
 
-/// A place that can be gone back to, as long as nothing that came after it was journalled.
+/// A position that the message can rewind to, as long as nothing after it was journalled.
 #[derive(Clone, Copy)]
 struct RewindPoint {
     chain: Chain,
@@ -42,7 +43,7 @@ struct RewindPoint {
 }
 
 impl MessageBuffer {
-    /// No layer yet, and room for an answer to this origin.
+    /// Creates an empty buffer with capacity for `origin` and a short response.
     #[inline]
     pub(super) fn new(origin: &Layer) -> Self {
         Self::with_capacity(
@@ -65,19 +66,21 @@ impl MessageBuffer {
         }
     }
 
-    /// Takes an origin as layer 0, and gives its hash.
+    /// Adds `origin` as layer 0, and returns its hash.
     pub(super) fn begin(&mut self, origin: &Layer, is_verified: bool) -> Result<Digest, Fault> {
         let hash = match is_verified {
-            // [LAY-9] A broken signature is no refusal: the layer is invalid and the stream ends with `bad-chain`.
+            // [LAY-9] A bad signature gets no response: the stream is reset with `bad-chain`.
             true => self.chain.push_layer(origin).map_err(Fault::BadChain)?,
-            // What is refused for its rate is not worth a look: [SES-4].
+            // [SES-4] A rate-limited request is not verified.
             false => self.chain.append(origin)?,
         };
         self.store_origin(origin);
         Ok(hash)
     }
 
-    /// Has work on so many bytes of the message done on another thread. Boxed: it is rare, and each exchange would carry its future.
+    /// Runs `work`, which processes `bytes` bytes of the message, on another thread.
+    ///
+    /// The future is boxed because this is rare and would otherwise enlarge every exchange.
     pub(super) fn offload<'a, T: Send + 'static>(
         &'a mut self,
         offload: &'a Offload,
@@ -96,17 +99,17 @@ impl MessageBuffer {
         })
     }
 
-    /// Appends a layer of the node's own.
+    /// Appends one of the node's own layers.
     pub(super) fn append(&mut self, layer: &Layer) -> Result<(), Fault> {
         self.chain.append(layer)?;
         self.store(layer);
         Ok(())
     }
 
-    /// Appends the layer of a layered service, as it is.
+    /// Appends a layered service's layer unchanged.
     pub(super) fn append_served(&mut self, Served { answer, chain }: Served) -> Result<(), Fault> {
         let continues = chain.core().map(|core| core.prev) == Some(self.chain.head());
-        // It was verified to continue the dispatch layer, after which nothing was appended.
+        // The layer was verified to follow the dispatch layer, which must still be the last.
         if !continues {
             return Err(Fault::Internal);
         }
@@ -115,32 +118,33 @@ impl MessageBuffer {
         Ok(())
     }
 
-    /// The seal or interim seal that is sent next.
+    /// Appends a seal or an interim seal.
     pub(super) fn append_frame(&mut self, frame: &Frame) {
         frame.encode(&mut self.frames);
     }
 
-    /// The frames that no entry covers yet.
+    /// Returns the frames that are not journalled yet.
     pub(super) fn unrecorded(&self) -> &[u8] {
         self.withheld.as_deref().unwrap_or(&self.frames[self.unrecorded..])
     }
 
-    /// Those frames and their cores as the journal keeps them, under this seal.
+    /// Converts the unjournalled frames and their cores to the journal's stored form, under `seal`.
     pub(super) fn hide(&self, seal: &Digest) -> Result<Hidden, Fault> {
         Ok(hide(&self.cores, self.unrecorded(), seal)?)
     }
 
-    /// The journal gets the hashes of the bodies that are appended from now on, and not their bytes.
+    /// Journals only the hashes of bodies that are appended from now on.
     pub(super) fn withhold_bodies(&mut self) {
         self.withheld = Some(self.unrecorded().into());
     }
 
-    /// What a layered service gets: all until its dispatch layer, of which nothing is journalled yet.
+    /// Returns the frames for a layered service, up to the dispatch layer. None may be journalled
+    /// yet.
     pub(super) fn dispatched(&self) -> Dispatched {
         Dispatched { frames: Bytes::copy_from_slice(self.unrecorded()), chain: self.chain }
     }
 
-    /// The journal has all until here.
+    /// Marks all frames so far as journalled.
     pub(super) fn recorded(&mut self) {
         self.drop_origin();
         self.unrecorded = self.frames.len();
@@ -148,12 +152,12 @@ impl MessageBuffer {
         self.withheld.iter_mut().for_each(BytesMut::clear);
     }
 
-    /// It has the intent of a dispatch, to which can be gone back.
+    /// Saves the position after a journalled intent as the point to rewind to.
     pub(super) fn intent_recorded(&mut self) {
         self.after_dispatch = Some(Box::new(self.rewind_point()));
     }
 
-    /// Frames to be sent, which end with a seal; they are not given again.
+    /// Removes and returns the unsent frames, the last of which is a seal.
     pub(super) fn take_unsent(&mut self) -> Bytes {
         self.drop_origin();
         let mut frames = mem::take(&mut self.frames);
@@ -162,26 +166,26 @@ impl MessageBuffer {
         frames.freeze()
     }
 
-    /// Has these sent in place of all that was not sent yet.
+    /// Replaces the unsent frames with `frames`.
     pub(super) fn replace_unsent(&mut self, frames: &[u8]) {
         (self.frames, self.unsent) = (BytesMut::from(frames), 0);
     }
 
-    /// Forgets what came after the dispatch layer of a journalled intent; `false` where there is none.
+    /// Discards the layers after the dispatch layer. Returns `false` if no intent was journalled.
     pub(super) fn rewind_to_dispatch(&mut self) -> bool {
         let Some(point) = self.after_dispatch.take() else { return false };
         self.rewind_to(*point);
         true
     }
 
-    /// Forgets all that the node appended.
+    /// Discards all layers that the node appended.
     pub(super) fn rewind_to_origin(&mut self, origin: &Layer) {
         let chain = Chain::ending_with(origin.core(0, Digest::ZERO));
         self.rewind_to(RewindPoint { chain, status: Status::NONE, frames: 0, cores: 0 });
         self.store_origin(origin);
     }
 
-    /// Nothing after the mark was sent, or the mode of the journal would not matter any more.
+    /// Truncates the message to `point`. Nothing after it may have been sent.
     fn rewind_to(&mut self, point: RewindPoint) {
         (self.chain, self.status) = (point.chain, point.status);
         self.frames.truncate(point.frames);
@@ -194,9 +198,9 @@ impl MessageBuffer {
         self.unsent = self.frames.len();
     }
 
-    /// Keeps frames and core of the layer that the chain took last.
+    /// Encodes the frames and the core of the layer that was last added to the chain.
     fn store(&mut self, layer: &Layer) {
-        // Once, for a body and for the seal behind it.
+        // Reserve once, for the body and the seal after it.
         self.frames.reserve(layer.data().map_or(0, |data| data.len() + OVERHEAD));
         layer.encode(&mut self.frames);
         if let Some(core) = self.chain.core() {
@@ -215,7 +219,7 @@ impl MessageBuffer {
         }
     }
 
-    /// A large origin is not kept for as long as service and caller take.
+    /// Frees a large origin, so that it is not held while waiting for the service or the caller.
     fn drop_origin(&mut self) {
         if self.unsent > FRAMES_CAPACITY {
             let unsent = &self.frames[mem::take(&mut self.unsent)..];
@@ -235,9 +239,9 @@ impl MessageBuffer {
     }
 }
 
-/// Bytes of the frames of an answer that is short: what most need is set aside once.
+/// Initial bytes for frames, enough for a typical short response.
 const FRAMES_CAPACITY: usize = 2048;
-/// Bytes of the cores of four layers, two of them signed.
+/// Initial bytes for cores, enough for four layers of which two are signed.
 const CORES_CAPACITY: usize = 768;
-/// Bytes of a short layer without its body, and of a seal.
+/// Bytes of a seal and of a short layer without its body.
 const OVERHEAD: usize = 704;

@@ -1,4 +1,4 @@
-//! What an address may still cost the node before it has a token: `[SES-4]`, `[QUI-29]`.
+//! Per-address rate limits for unauthenticated callers: `[SES-4]`, `[QUI-29]`.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use crate::share::is_fair;
 use crate::share::networks::Network;
 use crate::storage::lock;
 
-/// What each address has left. Bounded; an address that has all left is not kept.
+/// Token buckets by address. Their number is bounded, and full buckets are evicted.
 #[derive(Debug)]
 pub(crate) struct AddressLimits {
     requests: Mutex<Buckets>,
@@ -23,27 +23,27 @@ pub(crate) struct AddressLimits {
 #[derive(Debug)]
 struct Buckets {
     size: BucketSize,
-    /// When the bucket of a network will be full again, microseconds since 1970: the fuller the sooner.
+    /// The time at which each network's bucket is full again, in microseconds since 1970.
     full_at: HashMap<Network, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct BucketSize {
-    /// What a bucket holds.
+    /// Capacity of a bucket.
     burst: u64,
-    /// Microseconds in which one comes back.
+    /// Microseconds to refill one unit.
     refill: u64,
 }
 
-/// Consents that may be taken, from wider and wider networks, and by the node in all.
+/// Rate limits on consents, for each network size and for the node as a whole.
 #[derive(Debug)]
 struct ConsentBuckets {
     /// The narrowest first.
     networks: [Buckets; 3],
     all: BucketSize,
-    /// When the node's own bucket will be full again.
+    /// The time at which the node-wide bucket is full again.
     full_at: u64,
-    /// What each network took lately, which counts where the node has few left.
+    /// Each network's recent consents, which matter when the node-wide bucket runs low.
     recent: Buckets,
 }
 
@@ -63,17 +63,18 @@ impl Default for AddressLimits {
 }
 
 impl AddressLimits {
-    /// Takes one request of the handshake; `false` where the address has none left.
+    /// Charges one handshake request. Returns `false` if the address is over its limit.
     pub(crate) fn take_request(&self, address: IpAddr, now: u64) -> bool {
         lock(&self.requests).take_for_address(address, now)
     }
 
-    /// Takes one consent.
+    /// Charges one consent.
     pub(crate) fn take_consent(&self, address: IpAddr, now: u64) -> bool {
         lock(&self.consents).take(address, now)
     }
 
-    /// Takes one recovery statement: whoever used up the consents of an address keeps nobody from revoking.
+    /// Charges one recovery statement. The bucket is separate, so that consents cannot block a
+    /// revocation.
     pub(crate) fn take_statement(&self, address: IpAddr, now: u64) -> bool {
         lock(&self.statements).take_for_address(address, now)
     }
@@ -83,7 +84,7 @@ impl AddressLimits {
         lock(&self.bad_tokens).take_for_address(address, now);
     }
 
-    /// Whether so many bad tokens of the address may still be verified.
+    /// Whether `count` more bad tokens from `address` may be verified.
     pub(crate) fn allows_bad_tokens(&self, address: IpAddr, count: u64, now: u64) -> bool {
         let buckets = lock(&self.bad_tokens);
         Network::of(address).next().is_none_or(|address| buckets.has(address, count, now))
@@ -99,7 +100,7 @@ impl Buckets {
         self.size.left(self.full_at.get(&network).copied().unwrap_or_default(), now) >= count
     }
 
-    /// Takes one of the address itself.
+    /// Charges one unit to the narrowest network of `address`.
     fn take_for_address(&mut self, address: IpAddr, now: u64) -> bool {
         Network::of(address).next().is_some_and(|address| self.take(address, now))
     }
@@ -124,18 +125,19 @@ impl Buckets {
 }
 
 impl BucketSize {
-    /// What a bucket holds at `now` that will be full at `full_at`.
+    /// Returns the units left at `now` in a bucket that is full at `full_at`.
     fn left(self, full_at: u64, now: u64) -> u64 {
         self.burst.saturating_sub(self.taken(full_at, now))
     }
 
     fn taken(self, full_at: u64, now: u64) -> u64 {
         let taken = full_at.saturating_sub(now).div_ceil(self.refill);
-        // Nobody took more than there is: the clock was set back, and an hour of that is no hour without a session.
+        // A deficit far above the capacity means that the clock was set back. That must not block
+        // sessions.
         if taken / 2 > self.burst { 0 } else { taken }
     }
 
-    /// When it will be full where one is taken.
+    /// Returns the time at which the bucket is full again after one more unit is taken.
     fn take(self, full_at: u64, now: u64) -> u64 {
         let full_at = if self.taken(full_at, now) == 0 { now } else { full_at };
         full_at.saturating_add(self.refill)
@@ -144,7 +146,7 @@ impl BucketSize {
 
 impl ConsentBuckets {
     fn new(all: BucketSize) -> Self {
-        // [SES-20] A wider network has more, but not as much as all that is in it.
+        // [SES-20] A wider network gets more, but less than the sum of its parts.
         let network = |wider: u32| {
             let more = limits::WIDER_NETWORK.pow(wider);
             let refill = SECOND * limits::GRANT_INTERVAL / more;
@@ -162,7 +164,7 @@ impl ConsentBuckets {
             self.recent.size.taken(full_at, now)
         };
         let mut networks = self.networks.iter().zip(Network::of(address));
-        // [SES-20] Where the node has few left, networks go first that took few.
+        // [SES-20] When the node runs low, networks with few recent consents go first.
         if !networks
             .all(|(it, network)| it.has(network, 1, now) && is_fair(recent(network), 1, left))
         {
@@ -207,7 +209,7 @@ mod tests {
         assert!(has(&buckets, there, 3, 1_020));
         assert!(buckets.take_for_address(there, 1_020));
         assert_eq!(taken(&mut buckets, 9_000), 3);
-        // Of IPv6 the first 64 bits count.
+        // IPv6 addresses are counted by their first 64 bits.
         let neighbours = ["2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8::4"];
         assert_eq!(
             neighbours.iter().filter(|it| buckets.take_for_address(ip(it), 9_000)).count(),
@@ -229,7 +231,7 @@ mod tests {
         assert_eq!(left, limits::SESSION_BURST - 2, "and counts go on");
     }
 
-    /// How many consents are taken, one for each address in turn, until none is.
+    /// Charges consents to the addresses in turn until all fail, and returns how many succeeded.
     fn take(consents: &mut ConsentBuckets, now: u64, addresses: impl Fn(u64) -> String) -> u64 {
         let all: Vec<_> = (0..2_000).map(|host| ip(&addresses(host))).collect();
         let round = |consents: &mut ConsentBuckets| {
@@ -271,7 +273,7 @@ mod tests {
         let mut consents = ConsentBuckets::new(BucketSize { burst: 256, refill });
         let many = |it: u64| format!("198.{}.{}.1", 18 + it % 100 / 50, it % 50);
         assert_eq!(take(&mut consents, 0, many), 253, "a hundred networks");
-        // They wait for each other, and leave something to who comes for the first time.
+        // The busy networks compete with each other, and leave enough for a newcomer.
         let mut now = 0;
         for newcomer in 0..100 {
             now += refill;

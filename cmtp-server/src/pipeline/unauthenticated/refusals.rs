@@ -1,7 +1,7 @@
-//! Counts of what was refused before a token was accepted: `cmtp-spec/spec/10-admission.md`.
+//! Counts of rejections before a token was accepted: `cmtp-spec/spec/10-admission.md`.
 //!
-//! Such a refusal costs no entry of its own, so that whoever floods a node with them writes nothing to its disk; what
-//! is kept is how many there were of each kind. The wire never shows the kind.
+//! These rejections get no journal entry of their own, so a flood of them causes no disk writes.
+//! Only the count for each reason is stored. The reason is never sent to the peer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,30 +11,32 @@ use crate::services::iam::Lapse;
 use crate::services::iam::sessions::SessionFault;
 use crate::services::iam::token::TokenError;
 
-/// Refusals by reason, since they were last taken.
+/// Rejection counts by reason, since the last call to [`Refusals::take`].
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<Reason, u64>>);
 
 impl Refusals {
-    /// Counts one.
+    /// Counts one rejection.
     pub(crate) fn count(&self, reason: Reason) {
         let mut counts = self.counts();
         let count = counts.entry(reason).or_default();
         *count = count.saturating_add(1);
     }
 
-    /// The counts, each above 0; counting begins anew.
+    /// Returns the non-zero counts, and resets them.
     pub fn take(&self) -> Vec<(Reason, u64)> {
         std::mem::take(&mut *self.counts()).into_iter().collect()
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<Reason, u64>> {
-        // Every change under the lock is a single step, so a poisoned map is a sound one.
+        // Each change is a single step, so a poisoned map is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Why somebody without an accepted token was refused. Shown as one word; new ones come with new checks.
+/// The reason for rejecting a caller without an accepted token.
+///
+/// It is displayed as one word. New checks may add variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Reason {
@@ -42,29 +44,29 @@ pub enum Reason {
     NoToken,
     /// A token digest that the connection does not know: 401, resend-token.
     UnknownDigest,
-    /// A token that was verified, outside of its times: 401.
+    /// A verified token outside its validity period: 401.
     OutsideTimes,
-    /// The proof of the token's key: 401.
+    /// An invalid proof of possession of the token's key: 401.
     Proof,
     /// The origin's actor is not the token's holder: 401.
     Actor,
-    /// Not verified, because the connection showed too many bad tokens already: 401.
+    /// Not verified, because the connection presented too many bad tokens: 401.
     Exhausted,
-    /// The token itself, by the check that failed: 401.
+    /// An invalid token, with the check that failed: 401.
     Token(TokenError),
     /// A token that was revoked, or whose grant has ended: 401.
     Revoked,
-    /// A message of the session handshake, by the check that failed.
+    /// An invalid session handshake message, with the check that failed.
     Session(SessionFault),
     /// A handshake without our ALPN.
     Alpn,
     /// A handshake that failed or took longer than `header-timeout`.
     Handshake,
-    /// A handshake that was asked to come again with a validated address (Retry).
+    /// A handshake that was told to validate its address first (Retry).
     AddressNotValidated,
-    /// A connection for which there was no place.
+    /// A connection beyond the limits on connections or handshakes.
     NoPlace,
-    /// A connection from an address that showed too many bad tokens.
+    /// A connection from an address that presented too many bad tokens.
     BadAddress,
 }
 
