@@ -231,7 +231,9 @@ impl Config {
                 .map_err(|error| ConfigError::Name { name: name.clone(), error });
             let parsed = parsed.map_err(at(target.span()))?;
             if !is_name(&name) {
-                config.remarks.push(format!("names.{name:?}: nobody can call it; {NAME_RULES}"));
+                config
+                    .remarks
+                    .push(format!("names.{name:?}: this name cannot be called; {NAME_RULES}"));
             }
             config.names.insert(name, parsed);
         }
@@ -268,8 +270,8 @@ impl Config {
         self.body_max = requested.unwrap_or(most).min(most);
         if let Some(requested) = requested.filter(|requested| *requested > most) {
             self.remarks.push(format!(
-                "body-max = {requested}: {most} is in force, the least of limits.body-max and limits.body-memory-max; set limits.body-max to as \
-                 much, {} at most",
+                "body-max = {requested}: capped at {most}, the lower of limits.body-max and limits.body-memory-max; \
+                 raise limits.body-max to match (at most {})",
                 limits::BODY_CEILING
             ));
         }
@@ -511,7 +513,7 @@ impl JournalTable {
     }
 }
 
-const NAME_RULES: &str = "a name has no blank, quote, colon, bracket, * or %, and is no opcode such as 0xS: choose another";
+const NAME_RULES: &str = "choose a name without spaces, quotes, colons, brackets, * or % that is not an opcode such as 0xS";
 /// Maximum size of a configuration file in bytes, enough for half a million names.
 const FILE_MAX: u64 = 64 << 20;
 /// 64 MiB holds tens of thousands of exchanges, and takes a tenth of a second to move.
@@ -541,12 +543,12 @@ mod tests {
         let again = Config::from_toml(&config.to_toml()).unwrap();
         assert_eq!(again.log, config.log);
         for (bad, expected) in [
-            (table(NoteKind::Ed25519, " http://x "), "that of w is of a log"),
+            (table(NoteKind::Ed25519, " http://x "), "w is a log's key"),
             (table(NoteKind::Cosignature, "x:1"), "expected http://ADDRESS:PORT"),
             (table(NoteKind::Cosignature, "http:///x"), "expected http://ADDRESS:PORT"),
             (table(NoteKind::Cosignature, "http://a:b@x"), "without a password"),
             ("[[log.witness]]\nkey = \"w\"".to_owned(), "missing field `url`"),
-            (good.clone() + &good["[log]\nmerge-delay = 9\n".len()..].repeat(16), "16 at most"),
+            (good.clone() + &good["[log]\nmerge-delay = 9\n".len()..].repeat(16), "at most 16"),
         ] {
             let error = Config::from_toml(&bad).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
@@ -585,13 +587,13 @@ mod tests {
             |count| (0..count).map(|i| format!("a{i} = \"x\"")).collect::<Vec<_>>().join(",");
         // [ISS-5] [ISS-9], and other mistakes.
         let rows = [
-            (table(&[("name", "\"Corp\"")]), 1, "issuer \"Corp\": a name is 1 to 32"),
-            (table(&[("name", "\"\"")]), 1, "a name is 1 to 32"),
-            (table(&[("name", &format!("{:?}", "x".repeat(33)))]), 1, "a name is 1 to 32"),
-            (two("iss", "\"x\""), 11, "another issuer with this name"),
-            (two("name", "\"x\""), 11, "another issuer with this iss"),
-            (table(&[("iss", "\"\"")]), 1, "iss is a text of 1 to 1024"),
-            (table(&[("audience", "\"\"")]), 1, "audience is a text of 1 to 1024"),
+            (table(&[("name", "\"Corp\"")]), 1, "issuer \"Corp\": name must have 1 to 32"),
+            (table(&[("name", "\"\"")]), 1, "name must have 1 to 32"),
+            (table(&[("name", &format!("{:?}", "x".repeat(33)))]), 1, "name must have 1 to 32"),
+            (two("iss", "\"x\""), 11, "another issuer has the same name"),
+            (two("name", "\"x\""), 11, "another issuer has the same iss"),
+            (table(&[("iss", "\"\"")]), 1, "iss must have 1 to 1024"),
+            (table(&[("audience", "\"\"")]), 1, "audience must have 1 to 1024"),
             (table(&[("algorithms", "[]")]), 1, "such as [\"RS256\"]"),
             (table(&[("algorithms", "[\"none\"]")]), 1, "\"none\": expected RS256"),
             (table(&[("algorithms", "[\"HS256\"]")]), 1, "\"HS256\": expected RS256"),
@@ -604,8 +606,8 @@ mod tests {
             (table(&[("jwks", "\"ftp://127.0.0.1/k\"")]), 1, "ftp://127.0.0.1/k"),
             (table(&[("groups", "\"\"")]), 1, "such as \"groups\""),
             (table(&[("attributes", "{ \"De pt\" = \"d\" }")]), 1, "attribute \"De pt\""),
-            (table(&[("attributes", "{ dept = \"\" }")]), 1, "a claim's name has 1 to 1024"),
-            (table(&[("attributes", &format!("{{ {} }}", many(65)))]), 1, "64 attributes at most"),
+            (table(&[("attributes", "{ dept = \"\" }")]), 1, "a claim name must have 1 to 1024"),
+            (table(&[("attributes", &format!("{{ {} }}", many(65)))]), 1, "at most 64"),
             (table(&[("bind", "\"cookie\"")]), 1, "bind \"cookie\": expected \"nonce\""),
             (table(&[("max-age", "0")]), 1, "max-age 0: choose 1 to 86400"),
             (table(&[("max-age", "86401")]), 1, "max-age 86401: choose"),
@@ -616,7 +618,7 @@ mod tests {
                     .map(|i| table(&[("name", &format!("\"{i}\"")), ("iss", &format!("\"{i}\""))]))
                     .collect(),
                 161,
-                "16 issuers at most",
+                "too many issuers: at most 16",
             ),
         ];
         for (text, line, expected) in rows {
@@ -637,7 +639,7 @@ mod tests {
             ("body-max = \"16 MiB\"", 1, "16 MiB", "such as 1000"),
             ("[session]\ngrant-seconds = \"30d\"", 2, "30d", "expected a whole number"),
             ("[journal]\nsegment-bytes = 1e6", 2, "1e6", "expected a whole number"),
-            ("listen = “127.0.0.1:1”", 1, "listen", "the quotes are those of a word processor"),
+            ("listen = “127.0.0.1:1”", 1, "listen", "replace the curly quotes"),
             ("http = \"127.0.0.1:1\"", 1, "127.0.0.1:1", "such as [http]"),
             ("[names]\nhello.mcom = \"0xS:a\"", 2, "hello.mcom", "\"helloworld.mcom\" = "),
             ("\n\nbus = \"kafka\"", 3, "kafka", "nats://127.0.0.1:4222"),
@@ -648,11 +650,11 @@ mod tests {
             ("\n[journal]\nmode = \"fast\"", 2, "fast", "\"wal\""),
             ("[journal]\nsegment-bytes = 5", 1, "segment-bytes 5", "at least 65536"),
             ("\n[log]\nmerge-delay = 1", 2, "log.merge-delay 1", "at least 2"),
-            ("[log]\ninterval-ms = 0", 1, "log.interval-ms", "not 0"),
+            ("[log]\ninterval-ms = 0", 1, "log.interval-ms", "must not be 0"),
             ("[policy]\nfolders = \"x\"", 2, "folders", "`folder`"),
             ("\n[audit]\nstrem = true", 3, "strem", "`stream`"),
-            ("[audit]\nstream-max-bytes = 1", 1, "audit.stream-max-bytes 1", "1048576 at least"),
-            ("[audit]\nstream-max-days = 0", 1, "audit.stream-max-days 0", "1 at least"),
+            ("[audit]\nstream-max-bytes = 1", 1, "audit.stream-max-bytes 1", "at least 1048576"),
+            ("[audit]\nstream-max-days = 0", 1, "audit.stream-max-days 0", "at least 1,"),
             (
                 "[[log.witness]]\nkey = \"x\"\nurl = \"http://x\"",
                 1,
@@ -716,7 +718,7 @@ mod tests {
                 "[[route]]\ntarget = \"0xS:**\"\nto = \"nats:x\"\nheaders = [\"nats-msg-id\"]",
                 4,
                 "nats-msg-id",
-                "never pass",
+                "never forwarded",
             ),
         ];
         for (text, line, culprit, fix) in table {
@@ -788,9 +790,12 @@ mod tests {
         assert_eq!(config.body_max, limits::BODY_MAX);
         assert!(config.to_toml().contains(&format!("body-max = {}\n", limits::BODY_MAX)));
         let [body, names @ ..] = &config.remarks[..] else { unreachable!("there are remarks") };
-        assert!(body.contains("body-max = 100000000: 16777216 is in force"), "{body}");
+        assert!(body.contains("body-max = 100000000: capped at 16777216"), "{body}");
         for (remark, name) in names.iter().zip(["\" a\"", "\"0xS\"", "\"a:b\""]) {
-            assert!(remark.starts_with(&format!("names.{name}: nobody can call it")), "{remark}");
+            assert!(
+                remark.starts_with(&format!("names.{name}: this name cannot be called")),
+                "{remark}"
+            );
         }
         assert_eq!(names.len(), 3);
         assert!(Config::from_toml("body-max = 9").unwrap().remarks.is_empty());

@@ -144,7 +144,7 @@ impl FileValue for Duration {
 
 /// A limit outside its allowed range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("limits.{key} is {value}: choose {least} to {most}; cmtp-spec allows no more")]
+#[error("limits.{key} is {value}, which is out of range: choose {least} to {most}")]
 #[non_exhaustive]
 pub struct LimitError {
     /// The key in the file.

@@ -131,7 +131,7 @@ impl Node {
         });
         let text: String = lines.collect();
         if let Err(error) = self.pipeline.ledger.note_refusals(&text).await {
-            tracing::warn!(%error, "a summary of refusals can't be journalled");
+            tracing::warn!(%error, "cannot journal the summary of rejections");
         }
     }
 

@@ -17,10 +17,10 @@ use super::{HttpRouteError, IssuerSettingsError, SEGMENT_BYTES, SEGMENT_BYTES_MI
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file cannot be read, or is not text.
-    #[error("the configuration: {0}")]
+    #[error("configuration file: {0}")]
     File(#[from] TextError),
     /// The file's path is invalid.
-    #[error("the configuration {0}")]
+    #[error("configuration file {0}")]
     FilePath(#[from] BadPath),
     /// A path that only a shell could expand.
     #[error("{key} {error}")]
@@ -56,7 +56,7 @@ pub enum ConfigError {
     },
     /// A route's timeout is 0.
     #[error(
-        "route target {target:?}: with timeout-ms = 0 no service could answer; give at least 1"
+        "route target {target:?}: timeout-ms = 0 leaves no time to reply; set it to at least 1"
     )]
     Timeout {
         /// The pattern.
@@ -92,9 +92,7 @@ pub enum ConfigError {
     },
     /// A route leads to State under another opcode than State's own, so its writes could not be
     /// replayed.
-    #[error(
-        "route target {target:?}: local:state keeps what is written by 0xSW and read by 0xS only"
-    )]
+    #[error("route target {target:?}: local:state supports only the opcodes 0xS and 0xSW")]
     State {
         /// The pattern.
         target: String,
@@ -127,7 +125,7 @@ pub enum ConfigError {
     },
     /// The HTTP endpoints would be exposed to the network without `http.allow-remote`.
     #[error(
-        "http.listen {listen}: anybody could read it; use a loopback address, or set http.allow-remote = true"
+        "http.listen {listen}: this exposes the HTTP endpoints to the network; use a loopback address, or set http.allow-remote = true"
     )]
     Remote {
         /// The configured address.
@@ -135,21 +133,21 @@ pub enum ConfigError {
     },
     /// An entry of `http.hosts` is not a host name.
     #[error(
-        "http.hosts {host:?}: expected a name such as \"node.example\", without scheme and port"
+        "http.hosts {host:?}: expected a host name such as \"node.example\", without scheme and port"
     )]
     HttpHost {
         /// The configured value.
         host: String,
     },
     /// An unknown journal mode.
-    #[error("journal mode {mode:?}: expected \"wal\" (durable before the answer) or \"async\"")]
+    #[error("journal mode {mode:?}: expected \"wal\" (durable before the response) or \"async\"")]
     JournalMode {
         /// The configured value.
         mode: String,
     },
     /// The number of threads is out of range.
     #[error(
-        "threads = {threads}: choose 1 to {THREADS_MAX}; one serves some ten thousand requests a second"
+        "threads = {threads}: choose 1 to {THREADS_MAX}; one thread serves tens of thousands of requests a second"
     )]
     Threads {
         /// The configured value.
@@ -157,7 +155,7 @@ pub enum ConfigError {
     },
     /// `journal.segment-bytes` is too small.
     #[error(
-        "journal.segment-bytes {bytes}: a log file has at least {SEGMENT_BYTES_MIN} bytes; leave it out for {SEGMENT_BYTES}"
+        "journal.segment-bytes {bytes}: must be at least {SEGMENT_BYTES_MIN}; omit it for the default of {SEGMENT_BYTES}"
     )]
     SegmentBytes {
         /// The configured value.
@@ -165,7 +163,7 @@ pub enum ConfigError {
     },
     /// `log.merge-delay` is too short for the checkpoint interval, or the interval is 0.
     #[error(
-        "log.merge-delay {merge_delay}: it is a promise, in seconds, and has to be at least {least}, twice log.interval-ms, which is not 0"
+        "log.merge-delay {merge_delay}: must be at least {least} (in seconds, twice log.interval-ms), and log.interval-ms must not be 0"
     )]
     MergeDelay {
         /// The configured value, in seconds.
@@ -190,7 +188,7 @@ pub enum ConfigError {
         most: u64,
     },
     /// A limit of the audit stream is too low to store anything.
-    #[error("audit.{key} {value}: choose {least} at least, or leave it out for no limit")]
+    #[error("audit.{key} {value}: choose at least {least}, or omit it for no limit")]
     AuditLimit {
         /// The key.
         key: &'static str,
@@ -201,7 +199,7 @@ pub enum ConfigError {
     },
     /// `retention.age` is invalid or too short.
     #[error(
-        "retention.age {age:?}: expected hours or days, such as \"36h\" or \"30d\"; \"2h\" at least, since a write may be sent again for so long"
+        "retention.age {age:?}: expected hours or days, such as \"36h\" or \"30d\"; the minimum is \"2h\", because a write can be retried for that long"
     )]
     RetentionAge {
         /// The configured value.
@@ -209,21 +207,21 @@ pub enum ConfigError {
     },
     /// `retention.versions` is 0.
     #[error(
-        "retention.versions 0: choose 1 at least, which keeps the value that a key has, or leave it out for no limit"
+        "retention.versions 0: choose at least 1, which keeps only the current value, or omit it for no limit"
     )]
     RetentionVersions,
     /// `retention.clock-wait` is not a duration.
     #[error("retention.clock-wait: {0}")]
     RetentionClockWait(cmtp_client::text::BadDuration),
     /// A witness's key is invalid.
-    #[error("log.witness, key: {error}; it is the line of: cmtpd witness --vkey")]
+    #[error("log.witness key: {error}; use the output of: cmtpd witness --vkey")]
     WitnessKey {
         /// The cause.
         error: VerifierKeyError,
     },
     /// A log's key was given instead of a witness's.
     #[error(
-        "log.witness, key: that of {name} is of a log, not of a witness (type 0x04); a witness's is the line of: cmtpd witness --vkey"
+        "log.witness key: {name} is a log's key, not a witness's (type 0x04); use the output of: cmtpd witness --vkey"
     )]
     WitnessKind {
         /// The key's name.
@@ -231,14 +229,14 @@ pub enum ConfigError {
     },
     /// A witness's URL is invalid.
     #[error(
-        "log.witness, url {url:?}: expected http://ADDRESS:PORT or https://HOST, without a password, and what stands before /add-checkpoint"
+        "log.witness url {url:?}: expected http://ADDRESS:PORT or https://HOST with any path before /add-checkpoint, and without a password"
     )]
     WitnessUrl {
         /// The configured value, without any password.
         url: String,
     },
     /// More witnesses than a checkpoint can hold.
-    #[error("log.witness: {max} at most")]
+    #[error("log.witness: too many witnesses; at most {max} are allowed")]
     Witnesses {
         /// The maximum.
         max: usize,
@@ -279,7 +277,7 @@ pub enum ConfigError {
     },
     /// A route's `actors` is empty.
     #[error(
-        "route target {target:?}: `actors` names nobody; name who may answer, or leave it away for a plain service"
+        "route target {target:?}: `actors` is empty; list the DIDs that may reply, or omit it for a plain service"
     )]
     NoActors {
         /// The pattern.
@@ -287,7 +285,7 @@ pub enum ConfigError {
     },
     /// A route has a key that only routes to layered services may have.
     #[error(
-        "route target {target:?}: {key} is for a layered service, whose route has `to = \"nats…\"`, `actors`, and no `headers`"
+        "route target {target:?}: {key} is for a layered service, whose route has `to = \"nats…\"`, `actors` and no `headers`"
     )]
     NotLayered {
         /// The pattern.
@@ -297,7 +295,7 @@ pub enum ConfigError {
     },
     /// An unknown `bus-auth` scheme.
     #[error(
-        "route bus-auth {auth:?}: expected \"mac\", \"signature\" (evidence by the service's own key) or \"none\""
+        "route bus-auth {auth:?}: expected \"mac\", \"signature\" (the service signs with its own key) or \"none\""
     )]
     BusAuth {
         /// The configured value.
@@ -305,20 +303,22 @@ pub enum ConfigError {
     },
     /// A route to a layered service has no authentication, and the operator did not opt in.
     #[error(
-        "route target {target:?}: bus-auth = \"none\" lets whoever is on the bus forge callers and answers; use \"mac\", or start cmtpd serve with --insecure-bus"
+        "route target {target:?}: bus-auth = \"none\" lets any NATS client forge callers and responses; use \"mac\", or start cmtpd serve with --insecure-bus"
     )]
     InsecureBus {
         /// The pattern.
         target: String,
     },
     /// A route's `about` is not a single short line.
-    #[error("route target {target:?}: about is one line of at most 200 characters")]
+    #[error("route target {target:?}: about must be one line of at most 200 characters")]
     About {
         /// The pattern.
         target: String,
     },
     /// A header that may not be forwarded.
-    #[error("route header {header:?}: names are lower case, and nats-* and cmtp-* never pass")]
+    #[error(
+        "route header {header:?}: names must be lower case, and nats-* and cmtp-* are never forwarded"
+    )]
     Header {
         /// The name.
         header: String,
@@ -332,7 +332,7 @@ impl ConfigError {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
         if line.contains(['“', '”', '„', '‘', '’']) {
-            message.push_str("; the quotes are those of a word processor, and TOML's are \"");
+            message.push_str("; replace the curly quotes with straight ones (\")");
         }
         let message = Self::Toml { message };
         match error.span() {
@@ -399,17 +399,17 @@ fn plain_message(message: &str) -> String {
     };
     let expected = match expected {
         "u64" | "u32" | "u16" | "usize" => {
-            "a whole number in digits alone, such as 1000, without quotes, unit or point"
+            "a whole number such as 1000, without quotes, unit or decimal point"
         }
         "a string" if found == "map" => {
-            "a string; a name with a dot stands in quotes: \"helloworld.mcom\" = \"0xS:hello\""
+            "a string; put a name that contains a dot in quotes: \"helloworld.mcom\" = \"0xS:hello\""
         }
         "a boolean" => "true or false, without quotes",
         "path string" => "a path in quotes",
         table if table.starts_with("struct ") => {
-            "a table, which has lines of its own below such as [http]"
+            "a table: a header such as [http], with its keys on the lines below"
         }
         other => other,
     };
-    format!("this is {found}, expected {expected}")
+    format!("found {found}, expected {expected}")
 }

@@ -152,28 +152,28 @@ impl HttpRoute {
 pub enum HttpRouteError {
     /// `to` is not a valid service URL.
     #[error(
-        "`to` is such as http://127.0.0.1:8080/orders/, https://HOST/ or unix:/run/orders.sock:/orders/, without query"
+        "`to` must be a URL without a query, such as http://127.0.0.1:8080/orders/, https://HOST/ or unix:/run/orders.sock:/orders/"
     )]
     Url,
     /// A password in the URL.
     #[error(
-        "a password does not stand in `to`, which is journalled; put the header into a file: send = {{ authorization = {{ file = \"…\" }} }}"
+        "`to` must not contain a password, because the configuration is journalled; put the header in a file: send = {{ authorization = {{ file = \"…\" }} }}"
     )]
     Password,
     /// Unencrypted HTTP to another machine, without `plain = true`.
     #[error(
-        "http to another machine can be read and changed on the way; use https, or say plain = true, and the evidence says so"
+        "http to another machine can be read and altered in transit; use https, or set plain = true, which the evidence records"
     )]
     Plain,
     /// `methods` is empty, or does not match whether the route reads or writes.
-    #[error("methods of a route for {}", if *serves_writes { "writes are such as POST, PUT, PATCH and DELETE" } else { "reads are GET and HEAD; others are writes, whose target is spelled 0xSW" })]
+    #[error("invalid methods: {}", if *serves_writes { "a write route needs methods such as POST, PUT, PATCH and DELETE" } else { "a read route allows only GET and HEAD; for other methods, use a write target such as 0xSW:…" })]
     Methods {
         /// Whether the route is for writes.
         serves_writes: bool,
     },
     /// A header that may not be forwarded.
     #[error(
-        "header {header:?} never passes: names are lower case, and the node or the connection has this one for itself"
+        "header {header:?} cannot be forwarded: names must be lower case, and not reserved for the node or the connection"
     )]
     Header {
         /// The header's name.
@@ -181,7 +181,7 @@ pub enum HttpRouteError {
     },
     /// An unknown value of `refusals`.
     #[error(
-        "refusals is \"no-effect\", where an answer of 400 to 499 means that the service did nothing, or left out"
+        "refusals must be \"no-effect\" or omitted; set it if a status of 400 to 499 means that the service changed nothing"
     )]
     Refusals,
     /// A path that only a shell could expand.
@@ -196,20 +196,20 @@ pub enum HttpRouteError {
     #[error("{0}")]
     File(#[from] TextError),
     /// A file's content is not a valid header value.
-    #[error("{}: expected one line of text, and not an empty one", path.display())]
+    #[error("{}: expected one non-empty line of text", path.display())]
     NoLine {
         /// The file.
         path: PathBuf,
     },
     /// A secret is short enough to be guessed.
-    #[error("{}: a secret has at least 32 characters; make one with: openssl rand -hex 32", path.display())]
+    #[error("{}: the secret must have at least 32 characters; generate one with: openssl rand -hex 32", path.display())]
     Short {
         /// The file.
         path: PathBuf,
     },
     /// Both `secret` and `sign = true` are set.
     #[error(
-        "the node signs by `secret`, which the service has, too, or by its own key (sign = true), not by both"
+        "`secret` and sign = true conflict; choose either the shared secret or the node's own key"
     )]
     TwoKeys,
     /// The node's signing key cannot be created.
@@ -219,9 +219,7 @@ pub enum HttpRouteError {
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
     /// A key for HTTP services is set on another kind of route.
-    #[error(
-        "{key} is for a service that speaks HTTP, whose route has `to = \"http…\"` or \"unix:…\""
-    )]
+    #[error("{key} is for an HTTP service, whose route has `to = \"http…\"` or \"unix:…\"")]
     Misplaced {
         /// The key.
         key: &'static str,
@@ -376,18 +374,18 @@ mod tests {
         let to = "to = \"http://127.0.0.1:8080\"";
         let table = [
             ("to = \"http://orders:8080/\"".to_owned(), "plain = true"),
-            ("to = \"http://ann:secret@127.0.0.1/\"".to_owned(), "put the header into a file"),
-            ("to = \"http://127.0.0.1/?a=b\"".to_owned(), "without query"),
-            ("to = \"http://127.0.0.1:99999/\"".to_owned(), "`to` is such as"),
-            ("to = \"https:/a\"".to_owned(), "`to` is such as"),
-            ("to = \"unix:run/a.sock\"".to_owned(), "`to` is such as"),
+            ("to = \"http://ann:secret@127.0.0.1/\"".to_owned(), "put the header in a file"),
+            ("to = \"http://127.0.0.1/?a=b\"".to_owned(), "without a query"),
+            ("to = \"http://127.0.0.1:99999/\"".to_owned(), "`to` must be a URL"),
+            ("to = \"https:/a\"".to_owned(), "`to` must be a URL"),
+            ("to = \"unix:run/a.sock\"".to_owned(), "`to` must be a URL"),
             (format!("{to}\nmethods = [\"POST\"]"), "GET and HEAD"),
             (format!("{to}\nmethods = []"), "GET and HEAD"),
-            (format!("{to}\nheaders = [\"host\"]"), "\"host\" never passes"),
-            (format!("{to}\nheaders = [\"x_forwarded_for\"]"), "never passes"),
-            (format!("{to}\nsend = {{ cmtp-caller = {{ file = \"a\" }} }}"), "never passes"),
+            (format!("{to}\nheaders = [\"host\"]"), "\"host\" cannot be forwarded"),
+            (format!("{to}\nheaders = [\"x_forwarded_for\"]"), "cannot be forwarded"),
+            (format!("{to}\nsend = {{ cmtp-caller = {{ file = \"a\" }} }}"), "cannot be forwarded"),
             (format!("{to}\nrefusals = \"none\""), "\"no-effect\""),
-            (format!("{to}\nsign = true\nsecret = {{ file = \"a\" }}"), "not by both"),
+            (format!("{to}\nsign = true\nsecret = {{ file = \"a\" }}"), "sign = true conflict"),
             (format!("{to}\nactors = []"), "actors is for"),
             ("to = \"nats\"\nmethods = [\"GET\"]".to_owned(), "methods is for"),
         ];

@@ -231,32 +231,32 @@ impl fmt::Display for Binding {
 #[non_exhaustive]
 pub enum IssuerSettingsError {
     /// Too many identity providers.
-    #[error("there are {ISSUERS_MAX} issuers at most")]
+    #[error("too many issuers: at most {ISSUERS_MAX} are allowed")]
     TooMany,
     /// The name is not valid as a prefix for groups.
     #[error(
-        "a name is 1 to {NAME_MAX} of a-z, 0-9 and -, such as \"corp\"; groups become corp/GROUP"
+        "name must have 1 to {NAME_MAX} characters from a-z, 0-9 and -, such as \"corp\"; its groups become corp/GROUP"
     )]
     Name,
     /// Two providers have the same `name` or `iss`.
-    #[error("there is another issuer with this {key}; each has its own")]
+    #[error("another issuer has the same {key}; each must be unique")]
     Twice {
         /// The duplicated key.
         key: &'static str,
     },
     /// A value is empty or too long.
-    #[error("{key} is a text of 1 to {TEXT_MAX} bytes, as the issuer's tokens have it")]
+    #[error("{key} must have 1 to {TEXT_MAX} bytes, and match the value in the issuer's tokens")]
     Text {
         /// The key.
         key: &'static str,
     },
     /// `algorithms` is empty.
-    #[error("algorithms names none; name what the issuer signs with, such as [\"RS256\"]")]
+    #[error("algorithms is empty; list the issuer's signature algorithms, such as [\"RS256\"]")]
     NoAlgorithms,
     /// An unsupported algorithm.
     #[error(
-        "algorithm {algorithm:?}: expected RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; with \"none\" \
-         anybody could make tokens, and with HS256 and its like whoever checks them"
+        "algorithm {algorithm:?}: expected RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; \"none\" would let \
+         anyone forge tokens, and shared-secret algorithms such as HS256 would let any verifier forge them"
     )]
     Algorithm {
         /// The configured value.
@@ -264,7 +264,7 @@ pub enum IssuerSettingsError {
     },
     /// The key set's location is invalid or insecure.
     #[error(
-        "jwks {jwks:?}: expected a file, or https://HOST/PATH without a password; http:// to a loopback address only"
+        "jwks {jwks:?}: expected a file, or https://HOST/PATH without a password; use http:// to a loopback address only"
     )]
     Jwks {
         /// The configured value, without any password.
@@ -272,23 +272,23 @@ pub enum IssuerSettingsError {
     },
     /// A claim name is empty or too long.
     #[error(
-        "a claim's name has 1 to {TEXT_MAX} bytes, such as \"groups\" or \"realm_access.roles\""
+        "a claim name must have 1 to {TEXT_MAX} bytes, such as \"groups\" or \"realm_access.roles\""
     )]
     Claim,
     /// An attribute name that policies could not refer to.
     #[error(
-        "attribute {attribute:?}: expected 1 to {NAME_MAX} of a-z, 0-9, - and _, such as department"
+        "attribute {attribute:?}: expected 1 to {NAME_MAX} characters from a-z, 0-9, - and _, such as department"
     )]
     Attribute {
         /// The configured name.
         attribute: String,
     },
     /// More attributes than a grant may have.
-    #[error("there are {} attributes at most", limits::ATTRIBUTES_MAX)]
+    #[error("too many attributes: at most {} are allowed", limits::ATTRIBUTES_MAX)]
     Attributes,
     /// An unknown binding.
     #[error(
-        "bind {bind:?}: expected \"nonce\" (a token is for one persona), or \"none\" (whoever has it may show it)"
+        "bind {bind:?}: expected \"nonce\" (a token is bound to one persona) or \"none\" (any holder can use it)"
     )]
     Bind {
         /// The configured value.

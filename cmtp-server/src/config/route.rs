@@ -193,7 +193,7 @@ impl RouteEntry {
         };
         if self.sign.is_some() && !has_choice {
             let message = format!(
-                "route target {:?}: sign is for a plain service, whose route has `to = \"nats…\"` and no `actors`, and for one that speaks HTTP",
+                "route target {:?}: sign is for a plain service (`to = \"nats…\"` without `actors`) or an HTTP service; remove it",
                 self.target
             );
             return Err(ConfigError::Toml { message });

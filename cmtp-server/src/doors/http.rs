@@ -155,8 +155,8 @@ fn log(root: &Path) -> Router<Arc<Node>> {
     Router::new().fallback_service(files).layer(from_fn(set_log_headers)).layer(compression)
 }
 
-const FOREIGN_HOST: &str = "on a loopback address this answers to localhost and IP addresses only; \
-    a name that a proxy passes on has to stand in http.hosts of the configuration\n";
+const FOREIGN_HOST: &str = "unknown host: on a loopback address, only localhost and IP addresses \
+    are accepted; add the name that your proxy forwards to http.hosts in the configuration\n";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -224,7 +224,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
 #[non_exhaustive]
 pub enum BackupError {
     /// A file cannot be read or written.
-    #[error("{}: {source}; nothing is left of the copy", path.display())]
+    #[error("{}: {source}; the partial backup was removed", path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -232,27 +232,27 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The destination is not empty.
-    #[error("{}: the folder is not empty, and nothing in it is written over; name one that is not there yet", path.display())]
+    #[error("{}: the directory is not empty; choose an empty or new one", path.display())]
     NotEmpty {
         /// The destination.
         path: PathBuf,
     },
     /// The destination's parent directory does not exist.
-    #[error("{}: there is no such folder; make it first, or mount its disk", path.display())]
+    #[error("{}: no such directory; create it first, or mount its disk", path.display())]
     NoFolder {
         /// The parent directory.
         path: PathBuf,
     },
     /// The destination contains an unfinished backup.
     #[error(
-        "{}: another backup is being made there, or was cut off; if it was, remove this folder, or name another", path.display()
+        "{}: another backup is in progress or was interrupted; if it was interrupted, remove this directory, or else choose another destination", path.display()
     )]
     Cut {
         /// The unfinished backup.
         path: PathBuf,
     },
     /// The destination is inside the data directory.
-    #[error("{}: this is in the node's data directory, which would hold its own copies; name a folder elsewhere, best on another disk", path.display())]
+    #[error("{}: the destination is inside the node's data directory; choose one outside it, preferably on another disk", path.display())]
     Inside {
         /// The destination.
         path: PathBuf,
@@ -265,7 +265,7 @@ pub enum BackupError {
     Log(#[from] LogError),
     /// A message was erased during the backup, and erasing it in the copy failed.
     #[error(
-        "a message was erased while the copy was made, and stands in it: {0}; make another copy"
+        "a message was erased during the backup and could not be erased from the copy: {0}; run the backup again"
     )]
     Erasure(#[from] EraseError),
     /// The node's keys cannot be loaded.

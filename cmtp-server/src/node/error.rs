@@ -33,7 +33,7 @@ pub enum NodeError {
     #[error(transparent)]
     Rebuild(#[from] RebuildError),
     /// The connection to NATS failed.
-    #[error("bus {url}: {source}; is a nats-server running there?")]
+    #[error("cannot connect to NATS at {url}: {source}; check that nats-server is running there")]
     Bus {
         /// The NATS URL.
         url: String,
@@ -41,7 +41,7 @@ pub enum NodeError {
         source: ConnectError,
     },
     /// The subscription for replies from NATS failed.
-    #[error("bus {url}: {source}")]
+    #[error("cannot subscribe to replies from NATS at {url}: {source}")]
     Inbox {
         /// The NATS URL.
         url: String,
@@ -49,11 +49,11 @@ pub enum NodeError {
         source: SubscribeError,
     },
     /// The system's random number generator failed.
-    #[error("no random numbers from the system")]
+    #[error("the system's random number generator failed")]
     NoEntropy,
     /// A route leads to NATS, but `bus` is not set.
     #[error(
-        "route {target} leads to NATS and the node has no bus: start it with --bus nats://HOST:4222, or give the file bus = \"nats://HOST:4222\""
+        "route {target} leads to NATS, but no bus is configured; pass --bus nats://HOST:4222, or set bus = \"nats://HOST:4222\" in the configuration"
     )]
     NoBus {
         /// The route's target.
@@ -61,7 +61,7 @@ pub enum NodeError {
     },
     /// The audit stream is enabled, but `bus` is not set.
     #[error(
-        "audit.stream = true and the node has no bus: start it with --bus nats://HOST:4222, or give the file bus = \"nats://HOST:4222\""
+        "audit.stream = true needs NATS, but no bus is configured; pass --bus nats://HOST:4222, or set bus = \"nats://HOST:4222\" in the configuration"
     )]
     NoBusForAudit,
     /// The configuration is invalid.
@@ -71,9 +71,7 @@ pub enum NodeError {
     #[error(transparent)]
     Issuer(#[from] IssuerOpenError),
     /// A route leads to an unknown local service.
-    #[error(
-        "a route leads to local:{name}, and there is no such service in this node: there are {known}"
-    )]
+    #[error("a route leads to the unknown service local:{name}; choose one of {known}")]
     NoService {
         /// The unknown name.
         name: String,

@@ -110,20 +110,20 @@ impl Monitor {
     }
 
     fn register_health(&self, registry: &mut Registry) {
-        let help = "When the node started, since 1970";
+        let help = "Start time of the node since the Unix epoch";
         registry.register_with_unit("start_time", help, Unit::Seconds, gauge(self.started));
-        let help = "Whether requests are served: /healthz says why not";
+        let help = "Whether the node serves requests; if not, /healthz gives the reason";
         registry.register("healthy", help, gauge(self.trouble().is_none().into()));
-        let help = "What is wrong and keeps the node from nothing else: /healthz names it";
+        let help = "Number of active warnings, which /healthz lists";
         registry.register("warnings", help, gauge(self.warnings().len() as u64));
-        let help = "Whether the journal takes entries";
+        let help = "Whether the journal accepts entries";
         registry.register("journal_writable", help, gauge(self.journal_trouble().is_none().into()));
         // Querying a stalled disk would block the scrape too.
         let journal = &self.pipeline.ledger.journal;
         let is_stalled = journal.condition().stall().is_some();
         let disk = if is_stalled { None } else { journal.reserve().disk() };
         if let Some(Disk { free, size }) = disk {
-            let help = "Free on the journal's disk";
+            let help = "Free space on the journal's disk";
             registry.register_with_unit("disk_free", help, Unit::Bytes, gauge(free));
             let help = "Size of the journal's disk";
             registry.register_with_unit("disk_size", help, Unit::Bytes, gauge(size));
@@ -133,11 +133,11 @@ impl Monitor {
     fn register_log(&self, registry: &mut Registry) {
         let (durable, tree) =
             (self.pipeline.ledger.journal.follow().durable(), self.pipeline.log.checkpoint());
-        let help = "Entries that the journal has";
+        let help = "Number of durable entries in the journal";
         registry.register("journal_length", help, gauge(durable));
-        let help = "Entries that the transparency log's last checkpoint is over";
+        let help = "Number of entries that the transparency log's last checkpoint covers";
         registry.register("log_length", help, gauge(tree.size));
-        let help = "Durable entries that no checkpoint is over yet";
+        let help = "Number of durable entries that no checkpoint covers yet";
         registry.register("log_lag", help, gauge(durable.saturating_sub(tree.size)));
         if self.witnesses.is_empty() {
             return;

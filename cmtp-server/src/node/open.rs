@@ -193,7 +193,7 @@ fn read(
 fn open_index(config: &Config, found: &FoundJournal) -> Index {
     let path = config.data.join(INDEX);
     Index::open(&path, found.seals()).unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %path.display(), "the index is kept in memory only");
+        tracing::warn!(%error, path = %path.display(), "cannot open the index file; keeping the index in memory until the next restart");
         Index::default()
     })
 }
@@ -242,10 +242,10 @@ async fn open_log(
     let (number, text) = past.next(number, &journal.follow(), keys)?;
     tracing::warn!(
         number,
-        "the data were restored: a new log is begun, and no writes are served for an hour; --follow-log is for one start only"
+        "restored from a backup: starting a new log and rejecting writes for an hour; use --follow-log for one start only"
     );
     tracing::warn!(
-        "values erased and sessions revoked after the backup are back; repeat those runs of cmtpd erase and cmtpd hangup"
+        "values erased and sessions revoked after the backup are back; repeat those runs of cmtpd erase and cmtpd revoke"
     );
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
     journal.record(opened).await.map_err(RebuildError::from)?;
@@ -266,7 +266,7 @@ const fn writes_resume_at(followed: u64) -> u64 {
 pub(super) fn unless_full(error: RebuildError) -> Result<(), RebuildError> {
     match error {
         RebuildError::Journal(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
-            tracing::warn!(%error, "what a crash left open stays open for now");
+            tracing::warn!(%error, "cannot write to the journal; unfinished messages and notes stay pending");
             Ok(())
         }
         other => Err(other),

@@ -109,7 +109,7 @@ impl Node {
         let noted = self.pipeline.ledger.journal.noted().await.map_err(RebuildError::from);
         noted.or_else(unless_full)?;
         self.retire(&newer).await?;
-        tracing::info!(number, "the keys of a new list are in use");
+        tracing::info!(number, "switched to a new key list");
         Ok(true)
     }
 

@@ -47,7 +47,7 @@ impl Node {
         let before = self.monitor.warnings.set(subject, warning.clone());
         match (before, warning) {
             (None, Some(warning)) => tracing::warn!("{warning}"),
-            (Some(before), None) => tracing::info!("no more: {before}"),
+            (Some(before), None) => tracing::info!("resolved: {before}"),
             _ => {}
         }
     }
@@ -88,8 +88,8 @@ pub(crate) fn clock_behind(now: u64, last: u64) -> String {
 /// Logs that new keys were loaded after the old layer key had expired.
 pub(super) fn warn_late_keys(ended: u64, last: u64) {
     tracing::warn!(
-        "the new keys came late: the layer key of before ended at {}, and sealed until {}. What callers saved of the time between \
-         does not verify any more; the journal has it",
+        "the new keys were loaded late: the old layer key expired at {} but sealed responses until {}; callers' saved \
+         responses from that period no longer verify, but the journal has them",
         time(ended),
         time(last)
     );

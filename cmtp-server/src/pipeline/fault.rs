@@ -9,17 +9,17 @@ use crate::storage::journal::JournalError;
 /// The reason why a request stream is reset without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("not a request: {0}")]
+    #[error("malformed request: {0}")]
     Malformed(DecodeErrorKind),
-    #[error("the origin does not verify: {0}")]
+    #[error("invalid origin: {0}")]
     BadChain(LinkError),
-    #[error("too slow")]
+    #[error("timed out")]
     Timeout,
-    #[error("the caller went away")]
+    #[error("cancelled by the caller")]
     Gone,
     #[error("{0}")]
     Journal(#[from] JournalError),
-    #[error("the node's own fault")]
+    #[error("internal error")]
     Internal,
 }
 

@@ -198,7 +198,7 @@ async fn reject(
     exchange: &mut Exchange<'_, '_>,
     rejection: &HandshakeRejection,
 ) -> Result<(), Fault> {
-    tracing::debug!(reason = %rejection.fault, "handshake refused");
+    tracing::debug!(reason = %rejection.fault, "session handshake rejected");
     exchange.pipeline.unauthenticated.refusals.count(Reason::Session(rejection.fault));
     admit(exchange, Err(&rejection.refusal))?;
     exchange.answer.finish_rejected(false).await

@@ -80,14 +80,14 @@ impl RequestMetrics {
     /// Registers the metrics, with `in_flight` as the current number of requests in progress.
     pub(crate) fn register(&self, registry: &mut Registry, in_flight: usize) {
         let Self { requests, seconds, refusals, connections, .. } = self.clone();
-        registry.register("requests", "Requests that were answered", requests);
-        let help = "From a request that was read to its answer on the way";
+        registry.register("requests", "Requests that received a response", requests);
+        let help = "Time from reading a request to sending its response";
         registry.register_with_unit("request", help, Unit::Seconds, seconds);
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(in_flight).unwrap_or(i64::MAX));
-        registry.register("requests_in_flight", "Requests that are being answered", gauge);
-        registry.register("connections", "Connections", connections);
-        registry.register("refusals", "Refused before a token was accepted", refusals);
+        registry.register("requests_in_flight", "Requests in progress", gauge);
+        registry.register("connections", "Open QUIC connections", connections);
+        registry.register("refusals", "Rejections before a token was accepted", refusals);
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn text(register: impl FnOnce(&mut Registry)) -> String {
     let mut registry = Registry::with_prefix("cmtpd");
     register(&mut registry);
     let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-    registry.register("build", "What runs here", version);
+    registry.register("build", "Version of the running node", version);
     let mut text = String::new();
     // Writing to a string does not fail.
     if encode(&mut text, &registry).is_err() {

@@ -367,7 +367,7 @@ impl<'a> ResponseBuilder<'a> {
                 Ok(message) => message.answer_frames().ok_or(Fault::Internal)?,
                 Err(ReadError::Record(RecordError::Erased)) => return Ok(false),
                 Err(error) => {
-                    tracing::error!(%error, ?pieces, "a recorded answer can't be read");
+                    tracing::error!(%error, ?pieces, "cannot read a recorded response");
                     return Err(Fault::Internal);
                 }
             };

@@ -63,7 +63,7 @@ pub(crate) async fn serve(listener: TcpListener, pages: Router, bounds: Bounds) 
             // Usually too many open files. Warn once, and keep retrying.
             Err(error) => {
                 if !is_failing {
-                    tracing::warn!(%error, "HTTP connections can't be accepted for now");
+                    tracing::warn!(%error, "cannot accept HTTP connections; retrying");
                 }
                 is_failing = true;
                 evict_idlest(&mut open, |_| true).await;
@@ -209,7 +209,11 @@ mod tests {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         let mut response = Vec::new();
         while !response.ends_with(b"here") {
-            assert_ne!(stream.read_buf(&mut response).await.unwrap(), 0, "an answer");
+            assert_ne!(
+                stream.read_buf(&mut response).await.unwrap(),
+                0,
+                "closed without a response"
+            );
         }
         String::from_utf8(response).unwrap()
     }

@@ -38,7 +38,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
     let mut control = match Control::open(&pipeline, &connection, &initial_keys).await {
         Ok(control) => control,
         Err(error) => {
-            tracing::debug!(%error, "connection ended before its control stream was written");
+            tracing::debug!(%error, "connection closed before its control stream was written");
             return;
         }
     };
@@ -220,7 +220,7 @@ async fn checkpoint(
     log.heard_of(known);
     let before = known.min(tree.size);
     let growth = tokio::task::spawn_blocking(move || log.growth(&tree, before)).await.ok()?;
-    growth.inspect_err(|error| tracing::warn!(%error, "the transparency log can't be shown")).ok()
+    growth.inspect_err(|error| tracing::warn!(%error, "cannot send the log's checkpoint")).ok()
 }
 
 /// [QUI-22] Requests on streams from GOAWAY's id on were not processed and may be sent again freely.

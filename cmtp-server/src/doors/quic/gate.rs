@@ -87,7 +87,7 @@ impl Gate {
                 match accepted {
                     Ok(connecting) => return Some((slot, connecting)),
                     Err(error) => {
-                        tracing::debug!(%error, "not a handshake");
+                        tracing::debug!(%error, "invalid handshake");
                         Reason::Handshake
                     }
                 }
@@ -150,7 +150,7 @@ impl Gate {
         }
         counts.warned_at = now;
         drop(counts);
-        tracing::warn!(%address, "connections are refused: limits.{limit} is reached");
+        tracing::warn!(%address, "rejecting connections: limits.{limit} is reached");
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {

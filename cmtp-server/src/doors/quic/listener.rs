@@ -168,8 +168,7 @@ impl Listener {
         let limits = &self.node.pipeline().limits;
         let resumption = self.resumption.with_new_ticket_key();
         let config = resumption.and_then(|resumption| server_config(keys, limits, &resumption));
-        let error =
-            |error: &_| tracing::error!(%error, "new connections are shown the old certificate");
+        let error = |error: &_| tracing::error!(%error, "cannot renew the TLS certificate; new connections get the old one");
         let config = config.inspect_err(error).ok()?;
         let crowded = crowded(&config, limits);
         self.endpoint.set_server_config(Some(config));
@@ -197,7 +196,7 @@ impl Listener {
 pub enum ListenError {
     /// The address cannot be bound.
     #[error(
-        "can't listen on {listen}: {source}; choose another with --listen, port 0 takes a free one"
+        "can't listen on {listen}: {source}; choose another address with --listen (port 0 selects a free port)"
     )]
     Bind {
         /// The address.

@@ -31,7 +31,7 @@ pub(crate) async fn serve(
         state.end_wait();
     }
     if let Err(fault) = result {
-        tracing::debug!(%fault, "request stream ended without an answer");
+        tracing::debug!(%fault, "request stream closed without a response");
         state.stream_failed();
         // [QUI-8] An error closes the request stream in both directions, with the error's code.
         let code = VarInt::from(fault.code());

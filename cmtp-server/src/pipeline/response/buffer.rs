@@ -92,7 +92,7 @@ impl MessageBuffer {
             let ran = offload.run(bytes, move || (work(&mut message), message)).await;
             let done;
             (done, *self) = ran.map_err(|error| {
-                tracing::error!(%error, "a large body can't be hashed or encrypted");
+                tracing::error!(%error, "cannot hash or encrypt a large body");
                 Fault::Internal
             })?;
             done
