@@ -531,7 +531,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_witness_has_a_key_of_its_kind_and_a_url() {
+    fn a_witness_needs_a_cosignature_key_and_a_url() {
         let key = cmtp_codec::SigningKey::from_seed(&[7; 32]).unwrap().public();
         let table = |kind, url: &str| {
             let key = VerifierKey::new("w", kind, key).unwrap();
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issuer_is_named_and_its_keys_come_safely() {
+    fn issuer_settings_are_validated() {
         let good = [
             ("name", "\"corp\""),
             ("iss", "\"https://login.example\""),
@@ -629,7 +629,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_configuration_names_line_culprit_and_cure() {
+    fn an_error_names_the_line_the_value_and_the_fix() {
         let table = [
             ("\nlisden = \"127.0.0.1:1\"", 2, "lisden", "expected one of `listen`"),
             ("listen = \"localhost:1\"", 1, "localhost:1", "such as \"127.0.0.1:4433\""),
@@ -730,7 +730,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_force_can_be_read_again() {
+    fn a_configuration_round_trips_through_toml() {
         let text = "[audit]\nstream = true\nstream-max-days = 30\n[names]\na = \"0xS:b\"\n[[route]]\ntarget = \"0xSW:x:*\"\nto = \"nats:x\"";
         let config = Config::from_toml(text).unwrap();
         let again = Config::from_toml(&config.to_toml()).unwrap();
@@ -738,7 +738,7 @@ mod tests {
         assert!(again.routes[0].serves_writes && again.names.contains_key("a"));
     }
     #[test]
-    fn a_file_is_read_as_people_save_it() {
+    fn common_line_endings_and_whitespace_are_accepted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node.toml");
         let read = |bytes: &[u8]| {
@@ -774,7 +774,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_begins_at_home_and_never_makes_a_folder_called_so() {
+    fn the_home_directory_is_expanded_in_paths() {
         let home = PathBuf::from(std::env::var_os("HOME").unwrap());
         let config = Config::from_toml("data = \"~/a\"\n[policy]\nfolder = \"$HOME/b\"").unwrap();
         assert_eq!((config.data, config.policy), (home.join("a"), Some(home.join("b"))));
@@ -783,7 +783,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_has_anything_of_is_remarked() {
+    fn ineffective_settings_produce_remarks() {
         let text = "body-max = 100000000\n[names]\n\" a\" = \"0xS:b\"\n\"a:b\" = \"0xS:b\"\n\"0xS\" = \"0xS:b\"\n\"a.b\" = \"0xS:b\"";
         let config = Config::from_toml(text).unwrap();
         // The printed value is the effective one.

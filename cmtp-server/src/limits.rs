@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_lowered_and_raised_where_it_has_a_ceiling() {
+    fn a_limit_can_be_raised_only_up_to_its_ceiling() {
         // [LIM-11]
         let table = [
             ("header-timeout-ms = 9999", None),

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_has_half_and_each_behind_it_half_of_the_rest() {
+    fn each_holder_gets_half_of_the_remainder() {
         // [LIM-9]
         let mut free = 4096;
         for share in [2048, 1024, 512, 256, 128, 64, 32, 16, 8, 4, 2, 1, 1] {
@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_nothing_gets_whatever_fits() {
+    fn a_new_holder_gets_whatever_fits() {
         let table = [
             ((0, 1, 1), true),
             ((0, 100, 100), true),

@@ -23,7 +23,7 @@ fn no_import_points_upwards() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let (mut problems, mut imports) = (Vec::new(), 0);
     for file in files(&sources) {
-        let relative = file.strip_prefix(&sources).expect("a file of the folder").to_owned();
+        let relative = file.strip_prefix(&sources).expect("the file is under src").to_owned();
         let part = relative.iter().next().and_then(|part| part.to_str()).expect("a name");
         let part = part.trim_end_matches(".rs");
         // The binaries, the re-exports and the tests may import anything.
@@ -31,10 +31,10 @@ fn no_import_points_upwards() {
             continue;
         }
         let Some(row) = row(part) else {
-            problems.push(format!("{part} has no place in the order of {}", file!()));
+            problems.push(format!("{part} is missing from ORDER in {}", file!()));
             continue;
         };
-        for other in imported(&fs::read_to_string(&file).expect("a source is text")) {
+        for other in imported(&fs::read_to_string(&file).expect("the source is UTF-8")) {
             imports += 1;
             if other != part && self::row(&other).is_none_or(|other| other <= row) {
                 problems.push(format!("{} imports {other}", relative.display()));
@@ -49,10 +49,11 @@ fn no_import_points_upwards() {
 fn quic_stays_in_its_door() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let importers = files(&sources).into_iter().filter(|file| {
-        live(&fs::read_to_string(file).expect("a source is text")).any(|it| it.contains("quinn::"))
+        live(&fs::read_to_string(file).expect("the source is UTF-8"))
+            .any(|it| it.contains("quinn::"))
     });
     let mut elsewhere: Vec<_> = importers
-        .map(|file| file.strip_prefix(&sources).expect("a file of the folder").to_owned())
+        .map(|file| file.strip_prefix(&sources).expect("the file is under src").to_owned())
         .filter(|relative| !relative.starts_with("doors/quic") && !relative.starts_with("bin"))
         .collect();
     elsewhere.sort();
@@ -84,7 +85,7 @@ fn live(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).expect("a folder of sources");
+    let entries = fs::read_dir(dir).expect("the directory is readable");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn the_evidence_says_who_is_on_the_way() {
+    fn the_url_determines_the_recorded_transport() {
         let table = [
             ("http://127.0.0.1:8080", BusAuth::LOOPBACK, "/"),
             ("http://[::1]:8080/a/", BusAuth::LOOPBACK, "/a/"),
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_route_is_named() {
+    fn an_invalid_route_reports_its_cause() {
         // [HTP-2] [HTP-5]
         let to = "to = \"http://127.0.0.1:8080\"";
         let table = [

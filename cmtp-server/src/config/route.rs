@@ -277,7 +277,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn no_spelling_of_a_name_passes_what_the_node_says() {
+    fn reserved_headers_are_blocked_in_every_spelling() {
         // [NAT-3]
         for name in [
             "cmtp-caller",
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_goes_without_a_signature_where_it_says_so() {
+    fn the_sign_key_overrides_the_default() {
         // [NAT-23]
         let config =
             |more: &str| Config::from_toml(&format!("[[route]]\ntarget = \"0xS:x\"\n{more}"));

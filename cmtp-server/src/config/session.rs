@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_nobody_judges_a_stranger_may_ask_for_an_echo_and_the_time() {
+    fn without_policies_the_default_scope_is_echo_and_time() {
         let target = |text| Fqmn::parse(text).unwrap();
         let covers = |has_policies, text| {
             let scope = SessionSettings::offered(has_policies).parse().unwrap();

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_others_lead_here_is_foreign() {
+    fn only_addresses_and_configured_hosts_are_allowed() {
         let named = ["node.example".to_owned()];
         for own in [
             "localhost",

@@ -134,7 +134,7 @@ fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
+async fn a_start_from_the_index_matches_a_full_replay() {
     // A server that accepts requests and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
@@ -245,7 +245,7 @@ async fn a_start_from_the_index_knows_what_the_whole_journal_says() {
         running.stop().await;
         skipped = skipped.max(assert_same_state(folder.path(), &keys));
     }
-    assert!(skipped > 100, "the index spared {skipped} entries");
+    assert!(skipped > 100, "the index saved {skipped} entries");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

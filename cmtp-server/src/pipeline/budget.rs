@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_shared_by_addresses() {
+    fn slots_are_shared_fairly_between_addresses() {
         // [LIM-9]
         let budget = budget(Limits { in_flight_max: 8, ..Limits::default() });
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_place_serves_one_after_the_other() {
+    fn a_single_slot_serves_requests_in_turn() {
         let budget = budget(Limits { in_flight_max: 1, ..Limits::default() });
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
         let (mut first, mut second) = (budget.share(&alice), budget.share(&bob));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_memory_holds_up_no_other_address() {
+    fn waiting_for_memory_does_not_block_other_addresses() {
         // [LIM-10]
         let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_up_waiting_leaves_nothing_behind() {
+    fn a_cancelled_wait_leaks_nothing() {
         let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
         let mut first = budget.share(&alice);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_body_of_those_that_have_a_part_each_comes_to_its_end() {
+    fn partly_received_bodies_do_not_deadlock() {
         // [LIM-10]
         let budget = budget(Limits { body_memory_max: 256, ..Limits::default() });
         let alice = account(&budget, ALICE);
@@ -253,12 +253,12 @@ mod tests {
                     }
                 }
             }
-            assert_ne!((ended, sizes), before, "all wait for each other");
+            assert_ne!((ended, sizes), before, "deadlock");
         }
     }
 
     #[test]
-    fn a_body_may_be_as_large_as_the_pot() {
+    fn a_body_may_be_as_large_as_the_pool() {
         let budget = budget(Limits { body_memory_max: 100, ..Limits::default() });
         let alice = account(&budget, ALICE);
         let mut share = budget.share(&alice);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_dropped_while_it_waits_for_room() {
+    fn a_value_is_dropped_while_it_waits_for_memory() {
         // [LIM-10]
         let budget = budget(Limits { answer_memory_max: 100, ..Limits::default() });
         let alice = account(&budget, ALICE);
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn each_service_pot_counts_its_own_holders() {
+    fn each_service_pool_counts_its_own_holders() {
         // [LIM-15]
         let budget = budget(Limits::default());
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_meant_is_spelled_almost_so_and_does_the_same() {
+    fn a_suggestion_has_a_similar_spelling_and_the_same_action() {
         let callable =
             |target: &str, does| Callable { target: target.to_owned(), does, about: String::new() };
         let callables = [

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_older_format_calls_a_counter_as_its_samples() {
+    fn the_older_format_names_a_counter_like_its_samples() {
         let metrics = RequestMetrics::default();
         metrics.record_response(Opcode::S, Status::OK, Duration::from_millis(1));
         let text = plain(&super::text(|registry| metrics.register(registry, 0)));

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_has_few_others_that_are_meant_by_it() {
+    fn misspellings_cover_number_case_and_dashes() {
         let table = [
             ("order", vec!["orders"]),
             ("orders", vec!["order"]),

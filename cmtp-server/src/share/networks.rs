@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_its_networks_with_its_neighbours() {
+    fn neighbouring_addresses_share_their_wider_networks() {
         let shared = |one: &str, other: &str| {
             let [one, other] = [one, other].map(|it| Network::of(it.parse().unwrap()));
             one.zip(other).map(|(one, other)| one == other).collect::<Vec<_>>()

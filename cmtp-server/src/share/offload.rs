@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_has_one_large_body_does_not_wait_behind_who_has_many() {
+    async fn a_busy_address_does_not_delay_a_light_one() {
         let (busy, light) = (Offload::default(), Offload::default());
         let (done, many) = (Arc::new(Mutex::new(0)), 20 * *THREADS);
         let count = || {

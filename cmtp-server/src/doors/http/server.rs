@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_on_which_nothing_happens_is_closed() {
+    async fn an_idle_connection_is_closed() {
         let bounds = Bounds { idle_timeout: SHORT, ..Bounds::default() };
         let address = start(page(), bounds).await;
         closed(TcpStream::connect(address).await.unwrap()).await;
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_does_not_take_its_answer_is_left() {
+    async fn a_peer_that_does_not_read_its_response_is_dropped() {
         // The response body holds the permit until it is dropped.
         let sending = Arc::new(Semaphore::new(1));
         let held = Arc::clone(&sending);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_quietest_makes_room() {
+    async fn the_idlest_connection_is_evicted() {
         let bounds = Bounds { connections: 3, by_address: 2, idle_timeout: LONG };
         let address = start(page(), bounds).await;
         let mut first = TcpStream::connect(address).await.unwrap();

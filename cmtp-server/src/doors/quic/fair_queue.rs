@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_little_does_not_wait_behind_who_asks_much() {
+    async fn a_busy_address_does_not_delay_a_light_one() {
         // [LIM-14]
         let requests = [vec![(0, 100); 50], vec![(1, 100); 5]].concat();
         let order = order(&requests).await;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_waiting_takes_no_turn() {
+    async fn a_cancelled_request_takes_no_turn() {
         let (fair, [alice, bob]) = (Arc::new(FairQueue::default()), accounts());
         let mut given_up: Vec<_> = (0..9).map(|_| Box::pin(fair.take(&alice, 1))).collect();
         for waits in &mut given_up {

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_counted_by_address_and_given_back() {
+    fn slots_are_counted_by_address_and_released() {
         let limits =
             Limits { connections_max: 3, connections_per_address_max: 2, ..Limits::default() };
         let gate = gate(limits);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn many_connections_of_an_address_begin_with_little() {
+    fn further_connections_of_an_address_are_crowded() {
         // [LIM-13]
         let gate = gate(Limits { request_streams: 32, stranger_streams: 16, ..Limits::default() });
         let slots: Vec<_> = (0..4).map(|_| enter(&gate, "192.0.2.1", true)).collect();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn unvalidated_handshakes_are_asked_to_come_again() {
+    fn excess_unvalidated_handshakes_get_retry() {
         let limits = Limits { handshakes_retry: 1, handshakes_max: 2, ..Limits::default() };
         let gate = gate(limits);
         let mut first = enter(&gate, "192.0.2.1", false);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_a_burst_and_gets_it_back() {
+    fn a_bucket_allows_a_burst_and_refills() {
         // [SES-4] [QUI-29]
         let mut buckets = Buckets::new(BucketSize { burst: 3, refill: 10 });
         let (here, there) = (ip("192.0.2.1"), ip("192.0.2.2"));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_keeps_nobody_waiting() {
+    fn setting_the_clock_back_blocks_no_address() {
         // [SES-4]
         let (addresses, here) = (AddressLimits::default(), ip("192.0.2.1"));
         let hour = 3_600 * SECOND;
@@ -228,7 +228,7 @@ mod tests {
             assert!(addresses.allows_bad_tokens(here, limits::BAD_TOKENS_MAX, now), "{now}");
         }
         let left = (0..1_000).filter(|_| addresses.take_request(here, hour + 1)).count() as u64;
-        assert_eq!(left, limits::SESSION_BURST - 2, "and counts go on");
+        assert_eq!(left, limits::SESSION_BURST - 2, "counting continues");
     }
 
     /// Charges consents to the addresses in turn until all fail, and returns how many succeeded.
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wider_network_has_more_consents_and_not_all_of_its_addresses() {
+    fn a_wider_network_gets_more_consents_but_less_than_its_parts() {
         // [SES-4] [SES-20]
         let consents = || {
             ConsentBuckets::new(BucketSize {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_used_up_the_consents_of_an_address_keeps_nobody_there_from_revoking() {
+    fn exhausted_consents_do_not_block_revocation() {
         // [SES-4]
         let (addresses, here) = (AddressLimits::default(), ip("192.0.2.1"));
         let taken = (0..100).filter(|_| addresses.take_consent(here, 0)).count() as u64;
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_node_takes_few_consents_those_go_first_who_had_none() {
+    fn newcomers_go_first_when_consents_are_scarce() {
         // [SES-20]
         let refill = SECOND * limits::NODE_GRANT_INTERVAL;
         let mut consents = ConsentBuckets::new(BucketSize { burst: 256, refill });
