@@ -9,7 +9,7 @@ use crate::node_keys::NodeKeysError;
 use crate::services::Services;
 use crate::services::iam::issuers::IssuerOpenError;
 use crate::services::routes::RouteError;
-use crate::storage::journal::JournalOpenError;
+use crate::storage::journal::{JournalError, JournalOpenError};
 use crate::storage::ledger::RebuildError;
 use crate::storage::log::LogError;
 
@@ -100,5 +100,19 @@ impl From<RouteError> for NodeError {
             RouteError::NoService { name, known } => Self::NoService { name, known },
             RouteError::Http { target, error } => ConfigError::Http { target, error }.into(),
         }
+    }
+}
+
+/// [JRN-4] Ignores a full disk or a lack of descriptors, neither of which prevents a start.
+///
+/// With a full disk, the node responds with 507 until there is space. An unfinished message is
+/// closed when its write is retried, or at the next start.
+pub(super) fn unless_full(error: RebuildError) -> Result<(), RebuildError> {
+    match error {
+        RebuildError::Journal(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
+            tracing::warn!(%error, "cannot write to the journal; unfinished messages and notes stay pending");
+            Ok(())
+        }
+        other => Err(other),
     }
 }

@@ -10,7 +10,7 @@ use crate::clock::now;
 use crate::config::{Config, INDEX, JOURNAL, LOG};
 use crate::node::Node;
 use crate::node::backup;
-use crate::node::error::NodeError;
+use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::{Counters, Monitor};
 use crate::node::rebuilt::{Known, NodeNotes, learn};
 use crate::node::reload::{Backends, digest, live};
@@ -32,7 +32,7 @@ use crate::services::registrar::Registrar;
 use crate::services::state::{self, State};
 use crate::services::{Local, Services, Shared};
 use crate::storage::index::Index;
-use crate::storage::journal::{Draft, FoundJournal, Journal, JournalConfig, JournalError};
+use crate::storage::journal::{Draft, FoundJournal, Journal, JournalConfig};
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::log::{Cosigners, Log, LogConfig, LogError, Past};
 use crate::storage::quota::Quota;
@@ -257,18 +257,4 @@ async fn open_log(
 /// [LOG-19] Returns the time by which all ids in the lost part of the journal have expired.
 const fn writes_resume_at(followed: u64) -> u64 {
     followed.saturating_add(limits::ID_WINDOW * 1_000_000)
-}
-
-/// [JRN-4] Ignores a full disk or a lack of descriptors, neither of which prevents a start.
-///
-/// With a full disk, the node responds with 507 until there is space. An unfinished message is
-/// closed when its write is retried, or at the next start.
-pub(super) fn unless_full(error: RebuildError) -> Result<(), RebuildError> {
-    match error {
-        RebuildError::Journal(error @ (JournalError::Full | JournalError::NoDescriptor)) => {
-            tracing::warn!(%error, "cannot write to the journal; unfinished messages and notes stay pending");
-            Ok(())
-        }
-        other => Err(other),
-    }
 }
