@@ -1,6 +1,7 @@
 //! The request pipeline: evaluates a request's head, then responds once the request is complete.
 
 pub(crate) mod admit;
+mod admitted;
 mod assemble;
 pub(crate) mod budget;
 pub(crate) mod claim;

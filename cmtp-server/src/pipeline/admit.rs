@@ -10,6 +10,7 @@ use cmtp_spec::{
 };
 
 use crate::clock::on_calendar;
+pub(crate) use crate::pipeline::admitted::Admitted;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{is_named_state_key, missing, with_suggestion};
@@ -19,7 +20,7 @@ use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
-use crate::services::iam::access::{Access, not_covered};
+use crate::services::iam::access::not_covered;
 use crate::services::iam::policies::{Asker, denied};
 use crate::services::iam::token::Token;
 use crate::storage::writes;
@@ -57,40 +58,6 @@ struct PolicyDenial {
     decided: String,
     /// Whether a policy forbids the request, as opposed to none permitting it.
     is_forbidden: bool,
-}
-
-/// An admitted request.
-///
-/// Requests with the same token and target can share this value until the policies change.
-pub(crate) struct Admitted {
-    pub(crate) caller: PublicKey,
-    pub(crate) target: Fqmn,
-    pub(crate) token: Arc<Token>,
-    /// The principal, for authorizing the targets that names resolve to.
-    pub(crate) asker: Asker,
-    /// The pattern that covers the target.
-    pattern: String,
-    /// The fields of the admit layer.
-    fields: Vec<Field>,
-}
-
-impl Admitted {
-    /// The token and the policies of the admission, for authorizing further targets.
-    pub(crate) fn access(&self) -> Access<'_> {
-        Access { token: &self.token, asker: &self.asker }
-    }
-
-    /// Whether this admission was made for the given token, policies and target.
-    pub(crate) fn matches(
-        &self,
-        token: &Arc<Token>,
-        policies: &Arc<Decider>,
-        target: &str,
-    ) -> bool {
-        Arc::ptr_eq(&self.token, token)
-            && Arc::ptr_eq(&self.asker.policies, policies)
-            && self.target.target() == target
-    }
 }
 
 impl Admission {

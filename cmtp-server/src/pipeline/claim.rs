@@ -8,7 +8,8 @@ use cmtp_spec::{FieldIndex, Status, limits, remedies};
 
 use crate::clock;
 use crate::pipeline::Pipeline;
-use crate::pipeline::admit::{self, Admission, Admitted};
+use crate::pipeline::admit::{self, Admission};
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::exchange::{Exchange, RETRY_AFTER, unrecorded};
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;

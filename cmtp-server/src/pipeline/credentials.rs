@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use cmtp_codec::{Auth, Digest, Signature};
 use cmtp_spec::uses;
 
-use crate::pipeline::admit::Admitted;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::Iam;

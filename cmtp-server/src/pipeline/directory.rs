@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::config::spelled;
-use crate::pipeline::admit::Admitted;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;

@@ -9,7 +9,8 @@ use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status, Step};
 use tokio::time::Instant;
 
 use crate::clock::in_time;
-use crate::pipeline::admit::{self, Admitted};
+use crate::pipeline::admit;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::assemble::ContractInvocation;
 use crate::pipeline::directory::{is_named_state_key, with_suggestion};
 use crate::pipeline::exchange::Exchange;

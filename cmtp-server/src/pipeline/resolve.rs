@@ -5,7 +5,7 @@ use std::{iter, slice};
 use cmtp_codec::Fqmn;
 use cmtp_spec::{Status, Step};
 
-use crate::pipeline::admit::Admitted;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::directory::with_suggestion;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;

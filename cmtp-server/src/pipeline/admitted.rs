@@ -1,0 +1,44 @@
+//! The result of a successful admission.
+
+use std::sync::Arc;
+
+use cmtp_client::policy::Decider;
+use cmtp_codec::{Field, Fqmn, PublicKey};
+
+use crate::services::iam::access::Access;
+use crate::services::iam::policies::Asker;
+use crate::services::iam::token::Token;
+
+/// An admitted request.
+///
+/// Requests with the same token and target can share this value until the policies change.
+pub(crate) struct Admitted {
+    pub(crate) caller: PublicKey,
+    pub(crate) target: Fqmn,
+    pub(crate) token: Arc<Token>,
+    /// The principal, for authorizing the targets that names resolve to.
+    pub(crate) asker: Asker,
+    /// The pattern that covers the target.
+    pub(super) pattern: String,
+    /// The fields of the admit layer.
+    pub(super) fields: Vec<Field>,
+}
+
+impl Admitted {
+    /// The token and the policies of the admission, for authorizing further targets.
+    pub(crate) fn access(&self) -> Access<'_> {
+        Access { token: &self.token, asker: &self.asker }
+    }
+
+    /// Whether this admission was made for the given token, policies and target.
+    pub(crate) fn matches(
+        &self,
+        token: &Arc<Token>,
+        policies: &Arc<Decider>,
+        target: &str,
+    ) -> bool {
+        Arc::ptr_eq(&self.token, token)
+            && Arc::ptr_eq(&self.asker.policies, policies)
+            && self.target.target() == target
+    }
+}
