@@ -1,9 +1,12 @@
 //! The node's configuration: one TOML file, validated before anything starts.
 
 mod audit;
+mod bus;
 mod error;
+mod http;
 mod http_route;
 mod issuers;
+mod journal;
 mod log;
 mod paths;
 mod retention;
@@ -12,30 +15,28 @@ mod session;
 mod state;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
-use cmtp_client::bus::{BusUrl, BusUrlError};
 use cmtp_client::text;
-use cmtp_client::without_password;
 use cmtp_codec::{Element, Fqmn};
-use cmtp_spec::{BusAuth, JournalMode, Opcode, binding, limits};
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use cmtp_spec::{BusAuth, Opcode, binding, limits};
+use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
+pub use crate::config::bus::Bus;
 pub use crate::config::error::ConfigError;
+use crate::config::http::{HttpTable, address};
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
 pub(crate) use crate::config::http_route::{HttpServer, is_for_others, is_read};
 use crate::config::issuers::IssuerTable;
 pub use crate::config::issuers::{
     Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,
 };
+use crate::config::journal::{JournalSettings, JournalTable};
 use crate::config::log::LogTable;
 pub use crate::config::log::{LogSettings, WitnessSettings};
 pub(crate) use crate::config::paths::INDEX;
@@ -343,62 +344,6 @@ impl Default for Config {
     }
 }
 
-/// The transport to services outside the process.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Bus {
-    /// No NATS connection.
-    Local,
-    /// The NATS server at this URL.
-    Nats(BusUrl),
-}
-
-impl FromStr for Bus {
-    type Err = ConfigError;
-
-    fn from_str(text: &str) -> Result<Self, ConfigError> {
-        let text = text::value(text);
-        if text == "local" {
-            return Ok(Self::Local);
-        }
-        text.parse().map(Self::Nats).map_err(|error| match error {
-            BusUrlError::Server { .. } => ConfigError::Bus { bus: without_password(text) },
-            error => ConfigError::BusUrl { error },
-        })
-    }
-}
-
-/// Journal settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct JournalSettings {
-    /// The default mode, used unless a route or the caller requests another.
-    pub mode: JournalMode,
-    /// Size of a write-ahead log file in bytes. It is preallocated, and moved to a segment as a
-    /// whole.
-    pub segment_bytes: u64,
-}
-
-impl Default for JournalSettings {
-    fn default() -> Self {
-        Self { mode: JournalMode::WAL, segment_bytes: SEGMENT_BYTES }
-    }
-}
-
-impl fmt::Display for Bus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Local => f.write_str("local"),
-            Self::Nats(url) => write!(f, "nats={url}"),
-        }
-    }
-}
-
-fn journal_mode(name: &str) -> Result<JournalMode, ConfigError> {
-    JournalMode::from_name(name)
-        .filter(|mode| *mode != JournalMode::NONE)
-        .ok_or_else(|| ConfigError::JournalMode { mode: name.to_owned() })
-}
-
 /// Whether `name` can be written in a target.
 fn is_name(name: &str) -> bool {
     let target = Fqmn::parse_target(&format!("{}:{name}", Opcode::R));
@@ -451,77 +396,17 @@ fn spanned<T>(value: T) -> Spanned<T> {
     Spanned::new(0..0, value)
 }
 
-fn address<'de, D: Deserializer<'de>>(value: D) -> Result<Option<SocketAddr>, D::Error> {
-    let text = String::deserialize(value)?;
-    let address = text.parse().map_err(|_syntax| {
-        D::Error::custom("expected an IP address and a port, such as \"127.0.0.1:4433\"")
-    });
-    address.map(Some)
-}
-
-#[derive(Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct HttpTable {
-    #[serde(default, deserialize_with = "address")]
-    listen: Option<SocketAddr>,
-    allow_remote: Option<bool>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    hosts: Vec<String>,
-}
-
-impl HttpTable {
-    fn settings(self) -> Result<(Option<SocketAddr>, Vec<String>), ConfigError> {
-        let is_name = |host: &String| !host.is_empty() && !host.contains([':', '/', ' ']);
-        if let Some(host) = self.hosts.iter().find(|host| !is_name(host)) {
-            return Err(ConfigError::HttpHost { host: host.clone() });
-        }
-        match self.listen {
-            Some(listen) if !listen.ip().is_loopback() && self.allow_remote != Some(true) => {
-                Err(ConfigError::Remote { listen })
-            }
-            listen => Ok((listen, self.hosts)),
-        }
-    }
-}
-
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct PolicyTable {
     folder: Option<PathBuf>,
 }
 
-#[derive(Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct JournalTable {
-    mode: Option<String>,
-    segment_bytes: Option<u64>,
-}
-
-impl JournalTable {
-    fn settings(self) -> Result<JournalSettings, ConfigError> {
-        let mut settings = JournalSettings::default();
-        if let Some(mode) = self.mode {
-            settings.mode = journal_mode(&mode)?;
-        }
-        if let Some(bytes) = self.segment_bytes {
-            if bytes < SEGMENT_BYTES_MIN {
-                return Err(ConfigError::SegmentBytes { bytes });
-            }
-            settings.segment_bytes = bytes;
-        }
-        Ok(settings)
-    }
-}
-
 const NAME_RULES: &str = "choose a name without spaces, quotes, colons, brackets, * or % that is not an opcode such as 0xS";
 /// Maximum size of a configuration file in bytes, enough for half a million names.
 const FILE_MAX: u64 = 64 << 20;
-/// 64 MiB holds tens of thousands of exchanges, and takes a tenth of a second to move.
-const SEGMENT_BYTES: u64 = 64 << 20;
 /// Maximum number of threads. Each has its own socket on the same address.
 const THREADS_MAX: usize = 256;
-/// Enough for a few commits.
-const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -10,7 +10,8 @@ use cmtp_codec::log::VerifierKeyError;
 use cmtp_codec::session::ScopeError;
 use cmtp_codec::{DidError, FqmnError, PatternError, SubjectError};
 
-use super::{HttpRouteError, IssuerSettingsError, SEGMENT_BYTES, SEGMENT_BYTES_MIN, THREADS_MAX};
+use super::journal::{SEGMENT_BYTES, SEGMENT_BYTES_MIN};
+use super::{HttpRouteError, IssuerSettingsError, THREADS_MAX};
 
 /// An invalid configuration.
 #[derive(Debug, thiserror::Error)]

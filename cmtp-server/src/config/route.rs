@@ -7,8 +7,9 @@ use cmtp_codec::{Pattern, PublicKey, check_subject};
 use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
 
+use super::ConfigError;
 use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
-use super::{ConfigError, journal_mode};
+use super::journal::journal_mode;
 
 /// A route from a pattern of targets to a service.
 #[derive(Clone, Debug)]
