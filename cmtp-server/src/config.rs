@@ -91,7 +91,7 @@ pub struct Config {
     pub journal: JournalSettings,
     /// Expiry of journalled messages.
     pub retention: RetentionSettings,
-    /// How long the clock must run steadily before retention follows a forward jump.
+    /// Time that the clock must run steadily before retention follows a forward jump.
     pub retention_clock_wait: std::time::Duration,
     /// The keys that State accepts.
     pub state: StateSettings,

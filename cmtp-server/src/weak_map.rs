@@ -24,7 +24,8 @@ impl<K: Eq + Hash, V> WeakMap<K, V> {
         if let Some(value) = map.get(&key).and_then(Weak::upgrade) {
             return value;
         }
-        // Dead keys are dropped only when the table would grow, which spreads the cost over the insertions.
+        // Dead keys are dropped only when the table would grow, which spreads the cost over the
+        // insertions.
         if map.len() == map.capacity() {
             map.retain(|_, value| value.strong_count() > 0);
             let live = map.len();

@@ -1,10 +1,12 @@
-//! A clock for decisions that cannot be undone. It follows a forward jump of the wall clock only after the new time has lasted.
+//! A clock for decisions that cannot be undone. It follows a forward jump of the wall clock only
+//! after the new time has lasted.
 
 use std::time::{Duration, Instant};
 
 use crate::clock::micros;
 
-/// Wall time that advances no faster than the monotonic clock, until the wall clock has run steadily for a while.
+/// Wall time that advances no faster than the monotonic clock, until the wall clock has run
+/// steadily for a while.
 #[derive(Debug)]
 pub(crate) struct SteadyClock {
     /// Microseconds since 1970.
@@ -28,7 +30,8 @@ impl SteadyClock {
         Self { time, last: now, steady_since: now.monotonic }
     }
 
-    /// Returns the time, which is never ahead of the wall clock. It catches up once that has been steady for `wait`.
+    /// Returns the time, which is never ahead of the wall clock. It catches up once that has been
+    /// steady for `wait`.
     pub(crate) fn advance(&mut self, now: Reading, wait: Duration) -> u64 {
         let elapsed = micros(now.monotonic - self.last.monotonic);
         if now.wall.abs_diff(self.last.wall.saturating_add(elapsed)) > JUMP {

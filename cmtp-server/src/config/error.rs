@@ -356,7 +356,8 @@ impl ConfigError {
         Self::OnLine { line: number + 1, shown, source: Box::new(self) }
     }
 
-    /// Points to the line of the wrong key in the route that starts at byte `table`, or else to the route's first line.
+    /// Points to the line of the wrong key in the route that starts at byte `table`, or else to the
+    /// route's first line.
     pub(super) fn in_route(self, text: &str, table: usize) -> Self {
         let mut lines = text.get(table..).unwrap_or_default().split_inclusive('\n');
         let mut at = table + lines.next().map_or(0, str::len);
@@ -369,7 +370,8 @@ impl ConfigError {
         self.on_line_of(text, table)
     }
 
-    /// The key of a route that this error is about. Never `to`, whose line may have a password in any form.
+    /// The key of a route that this error is about. Never `to`, whose line may have a password in
+    /// any form.
     const fn route_key(&self) -> Option<&'static str> {
         Some(match self {
             Self::Target { .. } | Self::State { .. } | Self::WriteOpcode { .. } => "target",

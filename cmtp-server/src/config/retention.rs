@@ -31,7 +31,8 @@ pub(super) struct RetentionTable {
 }
 
 impl RetentionTable {
-    /// The default of `clock-wait`: time synchronisation usually corrects a wrong clock within minutes.
+    /// The default of `clock-wait`: time synchronisation usually corrects a wrong clock within
+    /// minutes.
     pub(super) const CLOCK_WAIT: Duration = Duration::from_secs(HOUR);
 
     /// `None` if every key has its default.
@@ -63,7 +64,8 @@ impl RetentionTable {
     }
 }
 
-/// Rejects `600m` and `36500`: read as minutes or seconds, an age that meant months or days would destroy data.
+/// Rejects `600m` and `36500`: read as minutes or seconds, an age that meant months or days would
+/// destroy data.
 fn age(text: &str) -> Option<Duration> {
     let unit = text.trim().trim_start_matches(|it: char| !it.is_alphabetic());
     let is_ambiguous = unit.is_empty() || unit.eq_ignore_ascii_case("m");

@@ -63,7 +63,8 @@ impl RouteConfig {
         if entry.to == "local:state" && !spelled.starts_with("0xS:") {
             return Err(ConfigError::State { target: entry.target });
         }
-        // The journal's readers find these writes by their opcode, so under any other they would be lost.
+        // The journal's readers find these writes by their opcode, so under any other they would be
+        // lost.
         let opcodes =
             [("local:channels", Opcode::EW, "0xE:"), ("local:registrar", Opcode::RW, "0xR:")];
         for (service, opcode, prefix) in opcodes {
@@ -74,7 +75,7 @@ impl RouteConfig {
         let to = match entry.to.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
             Some(("nats", subject)) => {
-                // [NAT-2] A subject MUST NOT begin with `$` or `_INBOX`, nor hold a wildcard.
+                // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
                 check_subject(subject)
                     .map_err(|error| ConfigError::Subject { subject: subject.into(), error })?;
                 Destination::Nats(Some(subject.to_owned()))

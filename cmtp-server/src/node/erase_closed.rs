@@ -59,7 +59,8 @@ pub async fn erase_closed(
     let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
     let shared = (Arc::clone(&journal), Arc::new(writes), State::new(rows, journal.follow()));
     let eraser = Eraser::new(keys.public(), shared, None);
-    // [ERA-9] This process keeps its index in memory, so the file would keep the erased names. The next start rebuilds it.
+    // [ERA-9] This process keeps its index in memory, so the file would keep the erased names. The
+    // next start rebuilds it.
     let path = data.join(INDEX);
     let erased = match Index::remove(&path) {
         Ok(()) => {

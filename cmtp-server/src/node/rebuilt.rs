@@ -162,7 +162,8 @@ struct ErasedProgress<'a> {
 }
 
 impl ErasedProgress<'_> {
-    /// If `piece` notes the erasure of a write to a name, finds the rows that it may remove. This saves a scan of all names.
+    /// If `piece` notes the erasure of a write to a name, finds the rows that it may remove. This
+    /// saves a scan of all names.
     fn hint_names(&self, index: &Index, piece: &Record) -> io::Result<()> {
         if piece.entry.opcode != Opcode::RW || Degree::of(piece.entry.entry_type).is_none() {
             return Ok(());

@@ -48,7 +48,8 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// [IDM-9] Replaces the remedy `new-id` in the rejection of a write that an earlier attempt may have executed.
+    /// [IDM-9] Replaces the remedy `new-id` in the rejection of a write that an earlier attempt may
+    /// have executed.
     fn amend_remedy(&self, refusal: &Refusal) -> Option<Refusal> {
         let target = self.answer.origin.text(FieldIndex::TARGET).unwrap_or_default();
         let is_write = || Fqmn::parse_target(target).is_ok_and(|target| target.is_write());
@@ -60,7 +61,8 @@ impl Exchange<'_, '_> {
         let was_known = self.check_lost().is_ok();
         // A rejected request's body may be unread, so a record with another hash counts too.
         let claim = self.pipeline.ledger.writes.claim(from, id, origin);
-        // Records may be dropped or restored during the lookup, so this is checked on both sides of it.
+        // Records may be dropped or restored during the lookup, so this is checked on both sides of
+        // it.
         let is_known = was_known && self.check_lost().is_ok();
         if is_known && matches!(claim, Ok(Claim::Fresh(_) | Claim::Full)) {
             return None;

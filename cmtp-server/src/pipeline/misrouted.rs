@@ -44,7 +44,8 @@ pub(crate) fn stray(
         if prefixes.iter().any(|prefix| prefix == word) {
             return None;
         }
-        // [STT-12] A node that confines State MUST reject a write to a new key outside its addresses and prefixes.
+        // [STT-12] A node that confines State MUST reject a write to a new key outside its
+        // addresses and prefixes.
         let hint = intended_service(routes, target, word, &is_permitted)
             .map(|intended| format!("; did you mean {}?", intended.target()));
         let hint = hint.unwrap_or_else(|| {

@@ -74,7 +74,8 @@ impl Exchange<'_, '_> {
         let Some(resolved) = names.resolve(target, seen)? else { return Ok(None) };
         // A name gives no authority.
         access.check(&resolved).map_err(|mut refusal| {
-            // [POL-16] The caller did not spell this target, so it learns it only if the policies permit it.
+            // [POL-16] The caller did not spell this target, so they learn it only if the policies
+            // permit it.
             if access.check_policies(&resolved).is_err() {
                 refusal.detail = refusal.detail.replacen(resolved.target(), "the name's target", 1);
             }

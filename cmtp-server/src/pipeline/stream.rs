@@ -25,7 +25,8 @@ use crate::share::pool::Portion;
 pub(super) struct Stream<'a, 'p> {
     pub(super) standing: Standing,
     pub(super) segments: Segments,
-    /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to send yet.
+    /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
+    /// send yet.
     pub(super) seals_head: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) budget: &'a mut Portion<'p>,
@@ -33,11 +34,12 @@ pub(super) struct Stream<'a, 'p> {
 
 /// A service's bytes, cut into segments.
 ///
-/// The service may hold locks that other streams need until it yields a chunk. So it is polled until it does, even while the
-/// caller is not reading.
+/// The service may hold locks that other streams need until it yields a chunk. So it is polled
+/// until it does, even while the caller is not reading.
 struct SegmentSource {
     segments: Segments,
-    /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to its owner.
+    /// The unsent part of the last chunk. It is not copied, so the chunk's memory stays charged to
+    /// its owner.
     rest: Bytes,
     /// The end, which follows those bytes.
     end: Option<StreamEnd>,
@@ -119,7 +121,8 @@ impl Stream<'_, '_> {
                 tokio::select! {
                     biased;
                     sent = &mut sending => sent,
-                    // A caller that has stopped reading must not keep a group's events after it lost the right to them.
+                    // A caller that has stopped reading must not keep a group's events after it
+                    // lost the right to them.
                     why = lapsed => {
                         source.close(why.into());
                         sending.await

@@ -36,7 +36,8 @@ pub(crate) struct Account {
     /// Number of connected addresses.
     connected: Arc<AtomicU64>,
     pub(crate) offload: Offload,
-    /// Held by the one stream of this address that is queued to read the journal, so that addresses take turns.
+    /// Held by the one stream of this address that is queued to read the journal, so that addresses
+    /// take turns.
     pub(crate) read_turn: tokio::sync::Mutex<()>,
 }
 

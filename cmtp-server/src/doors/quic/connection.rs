@@ -32,7 +32,8 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
         close(&connection, CloseCode::INTERNAL);
         return;
     };
-    // The control stream stays open as long as the connection: a client that sees it end must close.
+    // The control stream stays open as long as the connection: a client that sees it end must
+    // close.
     let mut keys = pipeline.iam.keys.watch();
     let initial_keys = Arc::clone(&keys.borrow_and_update());
     let mut control = match Control::open(&pipeline, &connection, &initial_keys).await {
@@ -223,7 +224,8 @@ async fn checkpoint(
     growth.inspect_err(|error| tracing::warn!(%error, "cannot send the log's checkpoint")).ok()
 }
 
-/// [QUI-22] Requests on streams from GOAWAY's id on were not processed and may be sent again freely.
+/// [QUI-22] Requests on streams from GOAWAY's id on were not processed and may be sent again
+/// freely.
 fn reject_stream(mut send: SendStream, mut recv: RecvStream) {
     let code = VarInt::from(code(CloseCode::NOT_PROCESSED));
     // Either direction may be closed already.

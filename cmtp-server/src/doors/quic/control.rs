@@ -12,7 +12,8 @@ use crate::pipeline::Pipeline;
 pub(crate) struct Control(SendStream);
 
 impl Control {
-    /// [QUI-6] The node MUST open one control stream at once, and send SETTINGS and then KEYS on it.
+    /// [QUI-6] The node MUST open one control stream at once, and send SETTINGS and then KEYS on
+    /// it.
     pub(crate) async fn open(
         pipeline: &Pipeline,
         connection: &Connection,

@@ -275,7 +275,8 @@ fn server_config(
     resumption: &Resumption,
 ) -> Result<ServerConfig, ListenError> {
     let pkcs8 = PrivatePkcs8KeyDer::from(keys.tls_pkcs8()?);
-    // [QUI-3] The certificate holds one of the node's TLS keys as an Ed25519 key; clients know it by the key.
+    // [QUI-3] The certificate holds one of the node's TLS keys as an Ed25519 key; clients know it
+    // by the key.
     let certificate = CertificateParams::new(vec!["cmtp.invalid".to_owned()])?
         .self_signed(&KeyPair::try_from(&pkcs8)?)?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
