@@ -267,11 +267,11 @@ impl Config {
     /// Sets `body_max` to the requested size, capped by the limits.
     fn limit_body(&mut self, requested: Option<u64>) {
         // A body that cannot fit in memory would wait until it times out.
-        let most = self.limits.body_max.min(self.limits.body_memory_max);
-        self.body_max = requested.unwrap_or(most).min(most);
-        if let Some(requested) = requested.filter(|requested| *requested > most) {
+        let max = self.limits.body_max.min(self.limits.body_memory_max);
+        self.body_max = requested.unwrap_or(max).min(max);
+        if let Some(requested) = requested.filter(|requested| *requested > max) {
             self.remarks.push(format!(
-                "body-max = {requested}: capped at {most}, the lower of limits.body-max and limits.body-memory-max; \
+                "body-max = {requested}: capped at {max}, the lower of limits.body-max and limits.body-memory-max; \
                  raise limits.body-max to match (at most {})",
                 limits::BODY_CEILING
             ));

@@ -172,7 +172,7 @@ impl Pipeline {
             live,
             credentials,
             share,
-            begun: Instant::now(),
+            started: Instant::now(),
             answer: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };
         match verdict {

@@ -400,8 +400,8 @@ mod tests {
 
     #[test]
     fn the_configuration_names_files_and_holds_no_secret() {
-        let folder = tempfile::tempdir().unwrap();
-        let (key, short) = (folder.path().join("key"), folder.path().join("short"));
+        let dir = tempfile::tempdir().unwrap();
+        let (key, short) = (dir.path().join("key"), dir.path().join("short"));
         std::fs::write(&key, "Bearer 0123456789abcdef0123456789abcdef\n").unwrap();
         std::fs::write(&short, "1234").unwrap();
         let text = |secret: &Path| {

@@ -101,17 +101,17 @@ pub(crate) fn settle(data: &Path) -> io::Result<()> {
 
 /// Creates `to`, or checks that it is empty. Returns whether it was created.
 fn prepare_destination(data: &Path, to: &Path) -> Result<bool, BackupError> {
-    let folder = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let own = fs::canonicalize(data).map_err(at(data))?;
-    match fs::canonicalize(folder) {
-        Ok(folder) if folder.starts_with(own) => {
+    match fs::canonicalize(dir) {
+        Ok(dir) if dir.starts_with(own) => {
             return Err(BackupError::Inside { path: to.to_owned() });
         }
         // Do not create the parent: the intended disk may not be mounted.
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Err(BackupError::NoFolder { path: folder.to_owned() });
+            return Err(BackupError::NoFolder { path: dir.to_owned() });
         }
-        found => drop(found.map_err(at(folder))?),
+        found => drop(found.map_err(at(dir))?),
     }
     match DirBuilder::new().mode(PRIVATE).create(to) {
         Ok(()) => return Ok(true),
@@ -169,9 +169,9 @@ fn copy(data: &Path, to: &Path, keys: &Arc<NodeKeys>) -> Result<BackedUp, Backup
         fs::write(&note, copied_note(entries)).map_err(at(&note))?;
     }
     let bytes = chown_tree(to, data)?;
-    let folder = File::open(to).map_err(at(to))?;
+    let dir = File::open(to).map_err(at(to))?;
     // There are many tiles. One `syncfs` takes a second, and one sync per file takes minutes.
-    rustix::fs::syncfs(&folder).map_err(|error| at(to)(error.into()))?;
+    rustix::fs::syncfs(&dir).map_err(|error| at(to)(error.into()))?;
     Ok(BackedUp { node, entries, logged, bytes, is_running, left_out })
 }
 
@@ -187,7 +187,7 @@ fn publish(staging: &Path, to: &Path) -> Result<(), BackupError> {
     }
     fs::remove_dir(staging).map_err(at(staging))?;
     let above = to.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let synced = [to, above].into_iter().try_for_each(|folder| File::open(folder)?.sync_all());
+    let synced = [to, above].into_iter().try_for_each(|dir| File::open(dir)?.sync_all());
     synced.map_err(at(to))
 }
 

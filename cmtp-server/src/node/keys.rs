@@ -41,7 +41,7 @@ pub fn rotate(
     rotation: &Rotation,
     now: u64,
 ) -> Result<Verified<KeyList>, RotateError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let log = if rotation.at_once && NodeKeys::is_in(data) {
         newest_mark(&data.join(LOG), &NodeKeys::load(data)?)
             .map_err(|error| RotateError::Marked(error.into()))?
@@ -49,7 +49,7 @@ pub fn rotate(
         EMPTY_MARK
     };
     // Add the time spent waiting for the log, so that the node gets its full time to switch keys.
-    let now = now.saturating_add(begun.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
+    let now = now.saturating_add(started.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
     node_keys::rotate(data, root, rotation, log, moment(data, &root.public(), now))
 }
 
@@ -62,12 +62,13 @@ fn moment(data: &Path, node: &PublicKey, now: u64) -> Moment {
 /// Returns the log's next checkpoint, or its last if no new one appears. It covers all responses so
 /// far.
 fn newest_mark(root: &Path, keys: &NodeKeys) -> Result<Mark, LogError> {
-    let look = || Ok::<_, LogError>(newest_checkpoint(root, keys)?.map(|(_, tree)| tree));
-    let (begun, before) = (Instant::now(), look()?);
+    let read_checkpoint =
+        || Ok::<_, LogError>(newest_checkpoint(root, keys)?.map(|(_, tree)| tree));
+    let (started, before) = (Instant::now(), read_checkpoint()?);
     let mut newest = before.clone();
-    while newest == before && begun.elapsed() < CHECKPOINT_WAIT {
+    while newest == before && started.elapsed() < CHECKPOINT_WAIT {
         sleep(POLL_INTERVAL);
-        newest = look()?;
+        newest = read_checkpoint()?;
     }
     Ok(newest.map_or(EMPTY_MARK, |tree| Mark { size: tree.size, root: tree.root }))
 }

@@ -138,13 +138,13 @@ async fn a_start_from_the_index_matches_a_full_replay() {
     // A server that accepts requests and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let config = format!(
         "listen = \"127.0.0.1:0\"\n[journal]\nsegment-bytes = {LOG}\n[[route]]\ntarget = \"0xSW:silent:*\"\nto = \"{to}\"\n"
     );
     let mut config = Config::from_toml(&config).unwrap();
-    config.data = folder.path().to_owned();
-    let keys = NodeKeys::load_or_create(folder.path()).unwrap();
+    config.data = dir.path().to_owned();
+    let keys = NodeKeys::load_or_create(dir.path()).unwrap();
     let [owner, guest] = [(); 2].map(|()| Arc::new(Identity::ephemeral().unwrap()));
     let all =
         || ["0xS:**", "0xE:**", "0xR:**", "0xI:**"].map(|it| Pattern::parse(it).unwrap()).to_vec();
@@ -190,10 +190,10 @@ async fn a_start_from_the_index_matches_a_full_replay() {
         let four = ["one", "two", "three", "four"];
         let left = [Status::OK, Status::NOT_FOUND, Status::ERASED, Status::OK];
         assert_eq!(statuses(four).await, left);
-        skipped = skipped.max(assert_same_state(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(dir.path(), &keys));
         running.erase(&second, Degree::Forget).await;
         assert_eq!(statuses(four).await, [Status::ERASED; 4]);
-        skipped = skipped.max(assert_same_state(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(dir.path(), &keys));
 
         // Two sessions: one stays open, and one is revoked.
         let address = running.listener.address().unwrap();
@@ -212,8 +212,8 @@ async fn a_start_from_the_index_matches_a_full_replay() {
             }
         }
         let rotation = Rotation { uses: vec![KeyUse::LAYER], at_once: false };
-        let root = RootKey::in_data(folder.path()).unwrap();
-        keys::rotate(folder.path(), &root, &rotation, now()).unwrap();
+        let root = RootKey::in_data(dir.path()).unwrap();
+        keys::rotate(dir.path(), &root, &rotation, now()).unwrap();
         assert!(running.node.renew_keys().await.unwrap());
         config.names.insert(format!("round{round}"), Fqmn::parse("0xS:echo").unwrap());
         running.node.reload(&config).await.unwrap();
@@ -230,8 +230,8 @@ async fn a_start_from_the_index_matches_a_full_replay() {
             move || silent.accept().unwrap()
         });
         let accepted = accepted.await.unwrap();
-        skipped = skipped.max(assert_same_state(folder.path(), &keys));
-        let crashed = image(folder.path());
+        skipped = skipped.max(assert_same_state(dir.path(), &keys));
+        let crashed = image(dir.path());
         let (_, known, _) = rows(crashed.path(), &keys, true);
         assert_eq!(known.unfinished.len(), 2, "{:?}", known.unfinished);
         // [JRN-6] The next start closes both, and leaves a valid journal.
@@ -243,7 +243,7 @@ async fn a_start_from_the_index_matches_a_full_replay() {
         drop((accepted, stream));
         open.abort();
         running.stop().await;
-        skipped = skipped.max(assert_same_state(folder.path(), &keys));
+        skipped = skipped.max(assert_same_state(dir.path(), &keys));
     }
     assert!(skipped > 100, "the index saved {skipped} entries");
 }
@@ -251,9 +251,9 @@ async fn a_start_from_the_index_matches_a_full_replay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     // [NAM-5]
-    let folder = TempDir::new().unwrap();
-    let config = Config { listen: "127.0.0.1:0".parse().unwrap(), ..Config::new(folder.path()) };
-    let keys = NodeKeys::load_or_create(folder.path()).unwrap();
+    let dir = TempDir::new().unwrap();
+    let config = Config { listen: "127.0.0.1:0".parse().unwrap(), ..Config::new(dir.path()) };
+    let keys = NodeKeys::load_or_create(dir.path()).unwrap();
     let owner = Arc::new(Identity::ephemeral().unwrap());
     let scope = Scope::new(vec![], vec![Pattern::parse("0xR:**").unwrap()]).unwrap();
     let grant = Grant { to: owner.did(), scope, lifetime: Duration::from_secs(900) };
@@ -263,12 +263,12 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let release = running.call("0xRW:release:shop.example", "").await;
     running.erase(&release, Degree::Forget).await;
     running.stop().await;
-    assert_same_state(folder.path(), &keys);
+    assert_same_state(dir.path(), &keys);
     // A name that claims to come from the erased write. Only a scan finds it.
     let entry = release.replay().message.seal.receipt.as_ref().unwrap().index().unwrap();
     let index = Arc::new(Index::default());
     index.merge([(entry, Row { key: b"ndecoy".to_vec(), value: Some(Vec::new()) })], 0);
-    let image = image(folder.path());
+    let image = image(dir.path());
     let found = FoundJournal::look(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
     Known::read(&found, &Rows::of_node(&index, &keys), now()).unwrap();
     let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();

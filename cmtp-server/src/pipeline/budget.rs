@@ -57,7 +57,7 @@ impl Budget {
             in_flight: Pot::new(Kind::InFlight, limits.in_flight_max),
             waiting: Pot::new(Kind::Waiting, limits.waiting_max),
             bodies: Pot::new(Kind::Bodies, limits.body_memory_max),
-            responses: Pot::new(Kind::Answers, limits.answer_memory_max),
+            responses: Pot::new(Kind::Responses, limits.answer_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
         }
@@ -289,8 +289,8 @@ mod tests {
         let budget = budget(Limits::default());
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
         let (shop, bank) = (Pot::new(Kind::Service, 8), Pot::new(Kind::Service, 8));
-        let take = |pot: &Pot, account| -> Vec<_> {
-            (0..8).filter_map(|_| pot.place(account).now_or_never()).collect()
+        let take = |pool: &Pot, account| -> Vec<_> {
+            (0..8).filter_map(|_| pool.place(account).now_or_never()).collect()
         };
         let held = [take(&shop, &alice), take(&bank, &alice), take(&shop, &bob)];
         assert_eq!(held.each_ref().map(Vec::len), [4, 4, 2]);

@@ -22,7 +22,7 @@ pub(crate) enum IdClaim {
     Claimed(Claimed),
     Recorded(Vec<u64>),
     Erased,
-    Refused(Refusal),
+    Rejected(Refusal),
 }
 
 impl Exchange<'_, '_> {
@@ -31,7 +31,7 @@ impl Exchange<'_, '_> {
         let admitted = match &admission.outcome {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                return self.amend_remedy(refusal).map_or(IdClaim::NoWrite, IdClaim::Refused);
+                return self.amend_remedy(refusal).map_or(IdClaim::NoWrite, IdClaim::Rejected);
             }
         };
         let Admitted { target, caller, .. } = &**admitted;
@@ -44,7 +44,7 @@ impl Exchange<'_, '_> {
         let checked = if is_repeatable { self.check_reserve(*caller) } else { self.check_lost() };
         match checked {
             Ok(()) => Box::pin(self.claim(*caller, is_repeatable)).await,
-            Err(refusal) => IdClaim::Refused(refusal),
+            Err(refusal) => IdClaim::Rejected(refusal),
         }
     }
 
@@ -111,7 +111,7 @@ impl Exchange<'_, '_> {
             // [IDM-2] A write with a known id and the same L_0 MUST NOT be executed again.
             let claim = match self.pipeline.ledger.writes.claim(from, id, origin) {
                 Ok(claim) => claim,
-                Err(error) => return IdClaim::Refused(unreadable(&error)),
+                Err(error) => return IdClaim::Rejected(unreadable(&error)),
             };
             match claim {
                 Claim::Fresh(claimed) => return IdClaim::Claimed(claimed),
@@ -119,7 +119,7 @@ impl Exchange<'_, '_> {
                 Claim::Erased => return IdClaim::Erased,
                 Claim::Other => {
                     let detail = "this message id belongs to another request of yours";
-                    return IdClaim::Refused(Refusal::new(Status::ID_REUSED, detail));
+                    return IdClaim::Rejected(Refusal::new(Status::ID_REUSED, detail));
                 }
                 // [IDM-2] If it is running, the node waits or responds with 409.
                 Claim::Running(mut running) => {
@@ -127,14 +127,14 @@ impl Exchange<'_, '_> {
                     if tokio::time::timeout_at(deadline, running.changed()).await.is_err() {
                         let detail = "the same request is still being executed";
                         let refusal = Refusal::new(Status::RUNNING, detail).after(RETRY_AFTER);
-                        return IdClaim::Refused(refusal);
+                        return IdClaim::Rejected(refusal);
                     }
                 }
                 // [IDM-2] A dispatched write without an outcome is closed as `outcome-unknown`.
                 Claim::Unknown(claimed, pieces) => {
                     return match self.pipeline.ledger.close_write(claimed, &pieces).await {
                         Ok(closed) => IdClaim::Recorded(closed),
-                        Err(short) => IdClaim::Refused(unrecorded(short)),
+                        Err(short) => IdClaim::Rejected(unrecorded(short)),
                     };
                 }
                 // [IDM-7] A repeatable write MUST NOT be rejected for lack of a record.
@@ -144,7 +144,7 @@ impl Exchange<'_, '_> {
                 // [IDM-4] Beyond the limit, writes are rejected with 503.
                 Claim::Full => {
                     let refusal = Refusal::new(Status::UNAVAILABLE, FULL).after(FULL_RETRY_AFTER);
-                    return IdClaim::Refused(refusal);
+                    return IdClaim::Rejected(refusal);
                 }
             }
         }

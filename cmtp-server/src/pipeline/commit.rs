@@ -19,10 +19,10 @@ impl Exchange<'_, '_> {
     ) -> Result<(), Fault> {
         let reply = match reply {
             Ok(mut reply) => {
-                let (effect, refused) = (reply.effect.take(), reply.refused());
+                let (effect, rejected) = (reply.effect.take(), reply.refused());
                 match self.answer.append_reply(reply).await {
                     Err(Fault::Malformed(kind)) => Err(unusable(kind)),
-                    appended => Ok((appended?, effect, refused)),
+                    appended => Ok((appended?, effect, rejected)),
                 }
             }
             Err(refusal) => Err(refusal),

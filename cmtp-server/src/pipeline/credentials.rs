@@ -108,11 +108,11 @@ impl Credentials {
         &self,
         iam: &Iam,
         unauthenticated: &Unauthenticated,
-        shown: &[u8],
+        encoded: &[u8],
         proof: &Signature,
         now: u64,
     ) -> Result<Arc<Token>, Reason> {
-        let digest = Digest::of(shown);
+        let digest = Digest::of(encoded);
         if let Some(token) = self.tokens.get(&digest) {
             return Ok(token);
         }
@@ -123,7 +123,7 @@ impl Credentials {
         {
             return Err(Reason::Exhausted);
         }
-        let token = iam.verify(shown, now)?;
+        let token = iam.verify(encoded, now)?;
         let mut payload = [0; 96];
         payload[..32].copy_from_slice(&self.exporter);
         payload[32..64].copy_from_slice(&iam.keys.did().0);

@@ -29,7 +29,7 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) share: &'a mut RequestBudget<'n>,
     pub(super) answer: ResponseBuilder<'a>,
     /// The time at which the request was complete.
-    pub(super) begun: Instant,
+    pub(super) started: Instant,
 }
 
 impl Exchange<'_, '_> {
@@ -59,7 +59,7 @@ impl Exchange<'_, '_> {
                 self.report(admission);
                 return result;
             }
-            IdClaim::Refused(refusal) => {
+            IdClaim::Rejected(refusal) => {
                 admission.reject(refusal);
                 None
             }
@@ -77,7 +77,7 @@ impl Exchange<'_, '_> {
     /// Updates the metrics and the access log. Arguments, fields and bodies may be secret and are
     /// not logged.
     fn report(&self, admission: &Admission) {
-        let (status, took) = (self.answer.status(), self.begun.elapsed());
+        let (status, took) = (self.answer.status(), self.started.elapsed());
         self.pipeline.metrics.record_response(self.answer.opcode(), status, took);
         // Without a token the actor is only a claim, so the address alone identifies the caller.
         let caller = admission.token_accepted.then_some(self.answer.origin.actor);

@@ -153,7 +153,7 @@ async fn commit(
         {
             return Ok(());
         }
-        IdClaim::Refused(refusal) => return reject(exchange, &refusal.into()).await,
+        IdClaim::Rejected(refusal) => return reject(exchange, &refusal.into()).await,
         IdClaim::Recorded(_) | IdClaim::Erased => {
             return reject(exchange, &erased().into()).await;
         }

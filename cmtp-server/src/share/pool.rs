@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     InFlight,
     Waiting,
     Bodies,
-    Answers,
+    Responses,
     /// The pool of one service or route. Their number is not fixed, so each counts its own holders.
     Service,
 }
@@ -147,9 +147,9 @@ impl Pot {
 
     /// Waits until the address may hold one more slot, and acquires it.
     pub(crate) async fn place(&self, account: &Arc<Account>) -> Portion<'static> {
-        let mut place = self.portion(account).sibling();
-        place.reserve(1).await;
-        place
+        let mut slot = self.portion(account).sibling();
+        slot.reserve(1).await;
+        slot
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {

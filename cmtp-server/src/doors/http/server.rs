@@ -232,9 +232,9 @@ mod tests {
         let mut half = TcpStream::connect(address).await.unwrap();
         half.write_all(b"GET / HTTP/1.1\r\nho").await.unwrap();
         closed(half).await;
-        let mut kept = TcpStream::connect(address).await.unwrap();
-        request(&mut kept).await;
-        closed(kept).await;
+        let mut reused = TcpStream::connect(address).await.unwrap();
+        request(&mut reused).await;
+        closed(reused).await;
     }
 
     #[tokio::test]

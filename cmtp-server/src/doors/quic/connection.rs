@@ -68,7 +68,7 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
                 continue;
             }
             // The node owns the sender, so the channel cannot close.
-            _kept = keys.changed() => {
+            _never_closed = keys.changed() => {
                 // [QUI-6] A later KEYS announces a newer list.
                 let list = keys.borrow_and_update().key_list();
                 if !send_control(&mut control, Frame::Keys(list), &mut exchanges).await {

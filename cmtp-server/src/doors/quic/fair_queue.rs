@@ -38,7 +38,7 @@ impl FairQueue {
         }
         if let Some(receiver) = self.go_or_queue(account.address(), bytes.max(QUANTUM)) {
             // The sender is never dropped before it sends.
-            let _came = receiver.await;
+            let _granted = receiver.await;
         }
     }
 

@@ -128,7 +128,7 @@ impl Listener {
             let incoming = tokio::select! {
                 incoming = self.endpoint.accept() => incoming,
                 // The listener owns the node, which owns the sender, so the channel cannot close.
-                _kept = keys.changed() => {
+                _never_closed = keys.changed() => {
                     let keys = Arc::clone(&keys.borrow_and_update());
                     if keys.tls_key() != certified {
                         certified = keys.tls_key();
