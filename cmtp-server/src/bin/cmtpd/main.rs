@@ -10,7 +10,7 @@ mod data;
 mod demo;
 mod erase;
 mod grant;
-mod hangup;
+mod revoke;
 mod init;
 mod issuer;
 mod journal;
@@ -90,7 +90,7 @@ enum Command {
     Journal(journal::Journal),
     Erase(erase::Erase),
     Sessions(sessions::Sessions),
-    Hangup(hangup::Hangup),
+    Hangup(revoke::Hangup),
     Keys(keys::Keys),
     Mine(mine::Mine),
     Witness(witness::Witness),

@@ -1,6 +1,6 @@
 //! `cmtpd status`.
 
-mod reading;
+mod snapshot;
 mod samples;
 mod screen;
 
@@ -15,7 +15,7 @@ use cmtp_spec::binding;
 
 use crate::data::Data;
 use crate::operator::{self, Operator, TURN};
-use crate::status::reading::Reading;
+use crate::status::snapshot::Reading;
 use crate::status::samples::Samples;
 use crate::terminal::{note, say};
 

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::mine::order::{Claim, Schedule};
 use crate::mine::outcome::{Miner, Outcome};
-use crate::mine::place::{Begun, Place};
+use crate::mine::saved_position::{Begun, Place};
 use crate::mine::records::Record;
 use crate::mine::report::Report;
 use crate::mine::source::{Input, Position};

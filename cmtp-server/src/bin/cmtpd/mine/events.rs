@@ -9,7 +9,7 @@ use cmtp_client::{Beginning, Event, Events, EventsError};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::mine::place::Span;
+use crate::mine::saved_position::Span;
 use crate::mine::records::Record;
 use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, Position};
 use crate::operator::{Access, Refused};

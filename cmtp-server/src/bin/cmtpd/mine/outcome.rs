@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::mine::events;
 use crate::mine::parse::Command;
-use crate::mine::place::{Begun, Place, now};
+use crate::mine::saved_position::{Begun, Place, now};
 use crate::mine::records::Record;
 use crate::mine::send::{Response, Sender};
 use crate::operator::Access;

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use uuid::{Builder, Uuid};
 
 use crate::mine::events;
-use crate::mine::place::Span;
+use crate::mine::saved_position::Span;
 use crate::mine::records::{End, Next, Record, Records};
 use crate::mine::tail::{self, is_finished};
 use crate::operator::Access;

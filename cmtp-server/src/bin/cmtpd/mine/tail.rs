@@ -17,7 +17,7 @@ use aws_lc_rs::digest::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::mine::cursor::{self, Fingerprint, Prefix, Samples, TAIL, read_range, tail_hash};
-use crate::mine::place::Span;
+use crate::mine::saved_position::Span;
 use crate::mine::records::{End, Next, Record, Records};
 use crate::mine::rotation::{FileId, History, Rotated, Stamp, changed, has_writer, nanos};
 use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, Position, deliver};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::amounts::{bytes, span, time, wait};
-use crate::status::reading::{Bus, Disk, Keys, Log, Reading, Requests};
+use crate::status::snapshot::{Bus, Disk, Keys, Log, Reading, Requests};
 
 /// Each row has a name, and text that goes on below itself where it is long.
 pub(crate) fn text(reading: &Reading) -> String {
