@@ -1,4 +1,4 @@
-//! `DATA/address`: where the node listens that runs on a data directory, for commands that ask it.
+//! `DATA/address`, the file from which other commands learn the address of the running node.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -7,39 +7,40 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use cmtp_client::{Existing, write_whole};
 
-/// The file; it is removed when this is dropped.
+/// A guard that removes the file when dropped.
 pub(crate) struct AddressFile(PathBuf);
 
-/// Says that the node of `data` listens on `address`.
+/// Records that the node of the data directory `data` listens on `address`.
 pub(crate) fn write(data: &Path, address: SocketAddr) -> AddressFile {
-    let said = AddressFile(data.join(FILE));
+    let file = AddressFile(data.join(FILE));
     let text = format!("{address}\n");
-    let write = || write_whole(&said.0, text.as_bytes(), Existing::Replace);
+    let write = || write_whole(&file.0, text.as_bytes(), Existing::Replace);
     let written = write().or_else(|_full| {
-        // On a full disk the room of an older one is enough.
-        let _none_or_an_older_one = fs::remove_file(&said.0);
+        // On a full disk, removing a stale file frees enough space.
+        let _may_not_exist = fs::remove_file(&file.0);
         write()
     });
-    // A full disk keeps no node from starting; commands that ask it say that it can't be found.
+    // A full disk must not prevent a start. Other commands then report that they can't find the
+    // node.
     if let Err(error) = written {
-        tracing::warn!(%error, path = %said.0.display(), "where the node listens can't be said");
+        tracing::warn!(%error, path = %file.0.display(), "can't write the address file");
     }
-    said
+    file
 }
 
-/// Where the node that runs on `data` is reached from this machine.
+/// Returns the address at which this machine reaches the node that is running on `data`.
 pub(crate) fn read(data: &Path) -> anyhow::Result<SocketAddr> {
     let path = data.join(FILE);
     let text = fs::read_to_string(&path).with_context(|| {
         format!(
-            "{}: the node that uses this directory does not listen yet, stops, or could not say where",
+            "{}: can't find the node's address; the node is not running, is starting or stopping, or could not write this file",
             path.display()
         )
     })?;
     let mut address: SocketAddr = text
         .trim_end()
         .parse()
-        .map_err(|_foreign| anyhow!("{}: no address; start the node again", path.display()))?;
+        .map_err(|_invalid| anyhow!("{}: invalid address; restart the node", path.display()))?;
     match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -50,10 +51,10 @@ pub(crate) fn read(data: &Path) -> anyhow::Result<SocketAddr> {
 
 impl Drop for AddressFile {
     fn drop(&mut self) {
-        // One that is left over is not looked at: nobody holds the journal then.
+        // A stale file is harmless, because the journal's lock shows that no node is running.
         let _gone = fs::remove_file(&self.0);
     }
 }
 
-/// The file's name.
+/// Name of the file in the data directory.
 pub(crate) const FILE: &str = "address";

@@ -1,8 +1,15 @@
-//! Times and sizes for people, in a few characters.
+//! Short, human-readable counts, times and sizes.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-/// In the largest unit of which there are two, such as `47 h`.
+/// Formats a number with the singular or plural words that follow it, such as `1 entry`.
+pub(crate) fn count(number: impl Display, singular: &str, plural: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {}", if number == "1" { singular } else { plural })
+}
+
+/// Formats a duration in the largest unit that gives at least 2, such as `47 h`.
 pub(crate) fn span(seconds: u64) -> String {
     let units = [("days", 86_400), ("h", 3_600), ("min", 60)];
     let unit = units.into_iter().find(|(_, length)| seconds >= 2 * length);
@@ -12,13 +19,13 @@ pub(crate) fn span(seconds: u64) -> String {
     )
 }
 
-/// With the unit that leaves one to three digits before the point.
+/// Formats a size in the SI unit that leaves one to three digits before the point.
 pub(crate) fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).display().si().to_string()
 }
 
-/// As long as a request takes.
-pub(crate) fn wait(time: Duration) -> String {
+/// Formats a request latency in s, ms or µs.
+pub(crate) fn latency(time: Duration) -> String {
     match time.as_secs_f64() {
         seconds if seconds >= 1.0 => format!("{seconds:.1} s"),
         seconds if seconds >= 1e-3 => format!("{:.1} ms", seconds * 1e3),
@@ -26,7 +33,7 @@ pub(crate) fn wait(time: Duration) -> String {
     }
 }
 
-/// A time in seconds since 1970, in UTC.
+/// Formats seconds since 1970 as a date and time in UTC.
 pub(crate) fn time(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|it| jiff::Timestamp::from_second(it).ok());
     time.map_or_else(
@@ -50,8 +57,9 @@ mod tests {
             assert_eq!(bytes(size), text);
         }
         for (micros, text) in [(120, "120 µs"), (1_400, "1.4 ms"), (2_000_000, "2.0 s")] {
-            assert_eq!(wait(Duration::from_micros(micros)), text);
+            assert_eq!(latency(Duration::from_micros(micros)), text);
         }
         assert_eq!(time(1_700_000_000), "2023-11-14 22:13:20 UTC");
+        assert_eq!([0, 1, 2].map(|n| count(n, "key", "keys")), ["0 keys", "1 key", "2 keys"]);
     }
 }

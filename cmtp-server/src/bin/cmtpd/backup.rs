@@ -1,68 +1,78 @@
 //! `cmtpd backup`.
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
 use cmtp_server::{BackedUp, back_up};
+use serde_json::json;
 
 use crate::data::Data;
+use crate::output::Output;
 
-/// Copy the node's data to a folder that a node can start on, whether the node runs or not.
+/// Back up the data directory of a running or stopped node.
 ///
-/// The copy is whole: keys, journal, log, policies, and what else is kept beside them. Whoever has it is the
-/// node, so keep it as you keep the node's own disk. Auditors need no keys: cmtp audit export.
+/// The backup is complete: keys, journal, transparency log, policies and all other data. Anyone who
+/// has it can impersonate the node, so protect it like the node's own disk. To give an auditor a
+/// copy without keys, use `cmtp audit export`.
 ///
-/// To go back to it, put the folder in the place of the node's data directory, or name it with --data.
-/// What the node did since the copy is lost then. A node that starts on the copy of one that ran takes
-/// that into account: it begins a new log, and serves no writes for an hour, so that none is done twice.
-/// To move a node, stop it first: the copy then goes on as if nothing had been.
+/// To restore, replace the data directory with the backup, or pass the backup to --data. Everything
+/// since the backup is lost. If the node was running during the backup, the restored node starts a
+/// new log and rejects writes for an hour, so that no write is executed twice. To move a node, stop
+/// it before the backup. The copy then resumes without either effect.
 ///
 ///   cmtpd backup /mnt/backup/2026-12-18
 ///   cmtpd backup /mnt/backup/node --config /etc/cmtpd.toml
 ///
-/// Exit codes: 0; 1 where there is no copy, and nothing is left of it; 2 for usage.
+/// Exit codes: 0 on success; 1 on failure, which leaves no partial copy; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Backup {
-    /// The folder to make; one that is there has to be empty.
+    /// Directory to create. If it exists, it must be empty.
     #[arg(value_name = "DIR")]
     to: PathBuf,
     #[command(flatten)]
     data: Data,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Backup {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        // Where there is none, none is made.
+        // Fails if there is no node, instead of creating one.
         self.data.journal()?;
-        let folder = self.data.folder()?;
+        let directory = self.data.directory()?;
         let policies = self.data.policies()?;
         let BackedUp { node, entries, logged, bytes, is_running, left_out, .. } =
-            back_up(&folder, &self.to)?;
+            back_up(&directory, &self.to)?;
         let megabytes = bytes.div_ceil(1_000_000);
         let mut lines = vec![
             format!("{}: {node}", self.to.display()),
             format!(
                 "  {entries} entries, {logged} of them under the log's checkpoint; {megabytes} MB"
             ),
-            "  with the node's keys: whoever has this folder is the node".to_owned(),
+            "  includes the node's keys: anyone who has this directory can impersonate the node"
+                .to_owned(),
         ];
         if is_running {
-            lines.push(RAN.to_owned());
+            lines.push(COPIED_WHILE_RUNNING.to_owned());
         }
         lines.extend(left_out.iter().map(|path| format!("  not copied: {}", path.display())));
-        if !policies.starts_with(&folder) && policies.is_dir() {
-            let policies = policies.display();
-            lines.push(format!("  not copied, as they are elsewhere: the policies in {policies}"));
+        let external_policies = (!policies.starts_with(&directory) && policies.is_dir())
+            .then(|| policies.display().to_string());
+        if let Some(policies) = &external_policies {
+            lines.push(format!(
+                "  not copied: the policies in {policies}, outside the data directory"
+            ));
         }
-        match io::stdout().write_all((lines.join("\n") + "\n").as_bytes()) {
-            // `cmtpd backup DIR | head -1` has seen enough.
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            written => Ok(written?),
-        }
+        let not_copied: Vec<_> = left_out.iter().map(|path| path.display().to_string()).collect();
+        let json = json!({
+            "directory": self.to.display().to_string(), "did": node.to_string(),
+            "entries": entries, "logged": logged, "bytes": bytes, "running": is_running,
+            "not_copied": not_copied, "external_policies": external_policies,
+        });
+        self.output.print(&json, lines.join("\n"))
     }
 }
 
-const RAN: &str =
-    "  the node ran: one that starts here begins a new log, and serves no writes for an hour";
+const COPIED_WHILE_RUNNING: &str =
+    "  the node was running: after a restore it starts a new log and rejects writes for an hour";

@@ -20,29 +20,33 @@ use futures::StreamExt;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-use crate::terminal::say;
+use crate::output::Output;
 
-/// Start a node, load it with calls, and print how it did.
+/// Benchmark a temporary node on this machine.
 ///
-/// The node is a process of its own, on a free loopback port, with its key and journal in a temporary directory (TMPDIR says
-/// where: in mode wal the disk below it is measured, too). With a NATS bus, calls go over it to a
-/// service that sends back what it gets, in the process that loads. Node and directory are gone afterwards.
+/// The node runs in a separate process on a free loopback port. Its keys and journal are in a
+/// temporary directory under TMPDIR, so journal mode wal also measures that disk. With --bus, calls
+/// go over NATS to an echo service in the benchmark process. The node and its directory are removed
+/// afterwards.
 ///
 ///   cmtpd bench
 ///   cmtpd bench --journal async --in-flight 256 --seconds 10 --json
 ///   cmtpd bench --bus nats://127.0.0.1:4222
 ///
-/// A node that runs elsewhere is loaded with `cmtp bench`. Exit code 0 says that every request had an answer with a status
-/// below 400.
+/// To benchmark a node that is already running, use `cmtp bench`.
+///
+/// Exit codes: 0 if every request got a response with a status below 400; 1 otherwise; 2 for a
+/// usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
-    /// How exchanges are journalled.
+    /// Journal mode.
     #[arg(long, value_enum, default_value_t = Journal::Wal)]
     journal: Journal,
-    /// Where the service is: local (in the node), or the URL of a NATS server.
+    /// URL of a NATS server for the echo service, or `local` to use the one in the node.
     ///
-    /// Others on this machine see the command line: a URL with a password stands in CMTPD_BUS.
+    /// Other users of this machine can see the command line. Put a URL with a password in
+    /// CMTPD_BUS.
     #[arg(
         long,
         value_name = "BUS",
@@ -51,49 +55,49 @@ pub(crate) struct Bench {
         default_value = "local"
     )]
     bus: String,
-    /// Bytes of each request's body.
+    /// Size of each request body in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = RangedU64ValueParser::<u64>::new().range(0..=limits::BODY_MAX))]
     size: u64,
-    /// Requests under way at a time, on all connections together.
+    /// Number of requests in flight, across all connections.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = RangedU64ValueParser::<u32>::new().range(1..=100_000))]
     in_flight: u32,
-    /// Connections, each from a socket of its own; requests are spread over them.
+    /// Number of connections to spread the requests over, each with its own socket.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u32>::new().range(1..=10_000))]
     connections: u32,
-    /// Sign requests, as writes must be: to make and to check a signature costs both sides more than all else.
+    /// Sign requests, as writes must be. Signing and verifying then dominate the cost on both
+    /// sides.
     #[arg(long)]
     signed: bool,
-    /// Verify one answer in N in full; of the others only the status counts, so that the load leaves more of this machine
-    /// to the node.
+    /// Fully verify one response in N, and check only the status of the others. This leaves more
+    /// CPU time for the node.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     verify: u64,
-    /// Seconds for which new requests are made.
+    /// Number of seconds to send requests for.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = |it: &str| cmtp_client::text::seconds(it, SECONDS_MAX))]
     seconds: u64,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// How exchanges are journalled.
+/// The journal mode of the temporary node.
 #[derive(Clone, Copy, ValueEnum)]
 enum Journal {
-    /// Durable before the answer leaves.
+    /// Make each entry durable before the response is sent.
     Wal,
-    /// Durable a little later, as receipts then say.
+    /// Make each entry durable shortly after the response; receipts state this.
     Async,
 }
 
 impl Bench {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        // Not by clap, which repeats what it can't read.
+        // Parsed here because clap would echo an invalid URL, including its password.
         let bus = self.bus.parse().context("--bus or CMTPD_BUS")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        // Whatever ends this, what it started is dropped, and thereby ended.
+        // On a signal or an error, dropping the future stops the node.
         let report = runtime.block_on(Shutdown::listen()?.or(self.bench(&bus)));
         let report = report.map_err(|signal| anyhow!("stopped by {signal}"))??;
-        say(if self.json { report.to_json().to_string() } else { report.to_string() })?;
-        ensure!(report.is_clean(), "some requests were refused or lost");
+        self.output.print(&report.to_json(), &report)?;
+        ensure!(report.is_clean(), "some requests were rejected or lost");
         Ok(())
     }
 
@@ -101,10 +105,11 @@ impl Bench {
         if let Bus::Nats(url) = bus {
             let (ready, is_ready) = oneshot::channel();
             let url = url.clone();
-            // On a thread of its own, as a service of its own would be; it ends with the process.
+            // The service gets its own thread, like an external one. It runs until the process
+            // exits.
             std::thread::spawn(move || echo_on_nats(&url, ready));
-            let ready = is_ready.await.context("the echo service ended")?;
-            ready.with_context(|| format!("a service on {bus}"))?;
+            let ready = is_ready.await.context("the echo service exited")?;
+            ready.with_context(|| format!("can't start the echo service on {bus}"))?;
         }
         let node = Node::start(&self.config(bus)).await?;
         let identity = Arc::new(Identity::ephemeral()?);
@@ -153,7 +158,7 @@ impl Bench {
     }
 }
 
-/// A node in a process of its own, which ends with this.
+/// A node in a child process, which is killed on drop.
 struct Node {
     child: Child,
     data: TempDir,
@@ -162,23 +167,23 @@ struct Node {
 }
 
 impl Node {
-    /// Starts this program once more, as a node with this configuration.
+    /// Runs `cmtpd serve` with this configuration.
     async fn start(config: &str) -> anyhow::Result<Self> {
         let data = tempfile::Builder::new().prefix("cmtpd-bench-").tempdir()?;
         let file = data.path().join("cmtpd.toml");
         std::fs::write(&file, config).with_context(|| file.display().to_string())?;
         let did = NodeKeys::load_or_create(data.path())?.public();
-        let program = std::env::current_exe().context("where this program is")?;
+        let program = std::env::current_exe().context("can't locate the cmtpd executable")?;
         let mut command = Command::new(program);
         command.args(["serve", "--listen", "127.0.0.1:0", "--config"]).arg(&file);
         command.arg("--data").arg(data.path()).stdin(Stdio::null()).stdout(Stdio::piped());
         if std::env::var_os("RUST_LOG").is_none_or(|filter| filter.is_empty()) {
             command.env("RUST_LOG", "warn");
         }
-        let child = command.spawn().context("the node does not start")?;
+        let child = command.spawn().context("can't start the node")?;
         let mut node = Self { child, data, address: ([127, 0, 0, 1], 0).into(), did };
-        let said = node.child.stdout.take().context("stdout is piped")?;
-        node.address = tokio::task::spawn_blocking(move || address(said)).await??;
+        let stdout = node.child.stdout.take().context("the node's standard output is not piped")?;
+        node.address = tokio::task::spawn_blocking(move || address(stdout)).await??;
         Ok(node)
     }
 
@@ -192,21 +197,21 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended by itself, which is as good. Nothing of its data stays, so it need not end in order.
-        let _ended = self.child.kill();
-        let _ended = self.child.wait();
+        // It may have exited already. Its data is discarded, so it needs no graceful shutdown.
+        let _exited = self.child.kill();
+        let _exited = self.child.wait();
     }
 }
 
-/// Where a node listens, by the line that it prints then.
-fn address(said: ChildStdout) -> anyhow::Result<SocketAddr> {
-    let line = BufReader::new(said).lines().next();
-    let line = line.context("the node ended before it listened; stderr says why")??;
+/// Reads the node's address from its `listens on` line.
+fn address(stdout: ChildStdout) -> anyhow::Result<SocketAddr> {
+    let line = BufReader::new(stdout).lines().next();
+    let line = line.context("the node exited during startup; see its log on standard error")??;
     let word = line.split_whitespace().nth(3);
-    word.and_then(|word| word.parse().ok()).with_context(|| format!("an address in {line:?}"))
+    word.and_then(|word| word.parse().ok()).with_context(|| format!("no address in {line:?}"))
 }
 
-/// A plain service that sends back what it gets, for as long as this process lives; says when it listens.
+/// Runs a plain NATS echo service until the process exits. Signals `ready` once it listens.
 fn echo_on_nats(url: &BusUrl, ready: oneshot::Sender<anyhow::Result<()>>) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -237,12 +242,12 @@ async fn listen(url: &BusUrl) -> anyhow::Result<(async_nats::Client, async_nats:
     Ok((client, requests))
 }
 
-/// Two benches on one server do not meet.
+/// Returns a subject for this process, so that two benchmarks can share a NATS server.
 fn subject() -> String {
     format!("cmtpd-bench.{}", std::process::id())
 }
 
-/// The target of the service that is reached over NATS.
+/// The target that is routed to the NATS service.
 const ON_NATS: &str = "0xS:0x001:bench";
-/// The token outlives the load; the rest is for what is under way then.
+/// Maximum duration. The token must outlive the run by a minute, for the requests in flight.
 const SECONDS_MAX: u64 = limits::TOKEN_LIFETIME_MAX - 60;

@@ -9,26 +9,29 @@ use cmtp_server::{
 };
 use serde_json::json;
 
-use crate::terminal::{note, say, write_out};
+use crate::output::{Output, print_json};
+use crate::terminal::{note, write_out};
 
-/// Check a configuration file, and print what would be in force, defaults included.
+/// Validate a configuration file and print the effective settings.
 ///
-/// Exit code 0 where the file is good, 1 where it is not: the message names file, line, key and cure.
-/// Nothing is started, fetched or written. `cmtpd init` writes every key.
+/// The output includes defaults. Nothing is started, fetched or written. An error names the file
+/// and the problem, and usually a line: that of the key or of its table. Run `cmtpd init -` to see
+/// every key.
 ///
 ///   cmtpd check-config /etc/cmtpd.toml && kill -HUP "$(pidof cmtpd)"
 ///   cmtpd check-config cmtpd.toml --json | jq .effective.limits
+///
+/// Exit codes: 0 if the file is valid; 1 if it is not; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CheckConfig {
-    /// The file.
+    /// Configuration file to validate.
     file: PathBuf,
-    /// Take routes with bus-auth = "none", as `cmtpd serve --insecure-bus` does.
+    /// Accept routes with bus-auth = "none", as `cmtpd serve --insecure-bus` does.
     #[arg(long)]
     insecure_bus: bool,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl CheckConfig {
@@ -42,9 +45,9 @@ impl CheckConfig {
             .and_then(|()| Ok(check_routes(&config)?))
             .and_then(|()| check_issuers(&config))
             .with_context(|| self.file.display().to_string())?;
-        if self.json {
+        if self.output.is_json() {
             let effective: serde_json::Value = toml::from_str(&config.to_toml())?;
-            say(json!({ "good": true, "effective": effective }))?;
+            print_json(&json!({ "good": true, "effective": effective }))?;
         } else {
             write_out(config.to_toml().as_bytes())?;
         }
@@ -52,7 +55,9 @@ impl CheckConfig {
     }
 }
 
-/// Whether each route leads somewhere. The bus may also come from the command line, so that a want of it is only said.
+/// Checks that each route has a destination.
+///
+/// A missing NATS URL is only a warning, because it may be given on the command line.
 fn check_routes(config: &Config) -> Result<(), NodeError> {
     let services = Services::default();
     for route in &config.routes {
@@ -77,7 +82,7 @@ fn check_routes(config: &Config) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Whether the key sets that are files can be read; for those that have a URL there is `cmtpd issuer check`.
+/// Checks that key set files are readable. `cmtpd issuer check` covers key sets at a URL.
 fn check_issuers(config: &Config) -> anyhow::Result<()> {
     for issuer in &config.issuers {
         if let KeySource::File(_) = issuer.jwks {

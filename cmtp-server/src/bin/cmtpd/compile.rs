@@ -1,14 +1,16 @@
-//! The process in which a node has a contract compiled.
+//! The child process that compiles a contract for the node.
 
 use std::io::{self, Read, Write};
 
 use cmtp_spec::limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The whole of its command line.
+/// The only argument of the child process.
 pub(crate) const ARGUMENT: &str = "--compile-contract";
 
-/// From a module on the input to machine code on the output. The system ends it at its limits.
+/// Compiles the module on standard input, and writes machine code to standard output.
+///
+/// The operating system enforces the limits on CPU time and memory.
 pub(crate) fn run() -> anyhow::Result<()> {
     for (resource, limit) in [
         (Resource::Cpu, limits::CONTRACT_COMPILE_TIME),

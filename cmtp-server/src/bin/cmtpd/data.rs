@@ -1,4 +1,4 @@
-//! Where the node's key is, for commands that need it and no node.
+//! The `--data` and `--config` flags, which locate a node's data directory.
 
 use std::path::PathBuf;
 
@@ -9,74 +9,73 @@ use cmtp_server::{Config, NodeKeys};
 use crate::owner;
 use crate::terminal::note;
 
-/// Names the data directory, by itself or by the configuration file that does.
+/// The data directory, given directly or by a configuration file.
 #[derive(Args)]
 pub(crate) struct Data {
-    /// The node's data directory [default: ~/.local/share/cmtpd]
+    /// Data directory of the node [default: ~/.local/share/cmtpd]
     #[arg(long, value_name = "DIR", env = "CMTPD_DATA")]
     data: Option<PathBuf>,
-    /// The node's configuration file, for its data directory; --data and CMTPD_DATA win over it, as for `serve`.
+    /// Configuration file to read the data directory from; --data and CMTPD_DATA take precedence.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
 impl Data {
-    /// The node's keys; made where there is none, as `serve` does, and said so.
+    /// Loads the node's keys. If there are none, creates them as `serve` does and prints a note.
     pub(crate) fn keys(&self) -> anyhow::Result<NodeKeys> {
-        let folder = self.folder()?;
-        let is_there = NodeKeys::is_in(&folder);
-        let keys = NodeKeys::load_or_create(&folder)?;
-        if !is_there {
+        let directory = self.directory()?;
+        let exists = NodeKeys::is_in(&directory);
+        let keys = NodeKeys::load_or_create(&directory)?;
+        if !exists {
             note(format_args!(
-                "there was no node in {}, and its keys were made now; if yours is elsewhere, say where: --data or \
-                 --config",
-                folder.display()
+                "found no node in {}, so new keys were created; to use an existing node, pass --data or --config",
+                directory.display()
             ));
         }
         Ok(keys)
     }
 
-    /// The keys of a node that is there; no node is made.
-    pub(crate) fn keys_of_node(&self) -> anyhow::Result<NodeKeys> {
-        let folder = self.folder()?;
+    /// Loads the node's keys, and fails if there are none.
+    pub(crate) fn existing_keys(&self) -> anyhow::Result<NodeKeys> {
+        let directory = self.directory()?;
         ensure!(
-            NodeKeys::is_in(&folder),
-            "there is no node in {}; say where the node's data is: --data or --config",
-            folder.display()
+            NodeKeys::is_in(&directory),
+            "there is no node in {}; pass the node's data directory with --data or --config",
+            directory.display()
         );
-        Ok(NodeKeys::load_or_create(&folder)?)
+        Ok(NodeKeys::load_or_create(&directory)?)
     }
 
-    /// The folder of the node's journal, and the node's keys; nothing is made.
+    /// Returns the journal's directory and the node's keys, and fails if either is missing.
     pub(crate) fn journal(&self) -> anyhow::Result<(PathBuf, NodeKeys)> {
-        let folder = self.folder()?;
-        let journal = folder.join(cmtp_server::JOURNAL);
+        let directory = self.directory()?;
+        let journal = directory.join(cmtp_server::JOURNAL);
         ensure!(
-            journal.is_dir() && NodeKeys::is_in(&folder),
-            "there is no journal in {}; say where the node's data is: --data or --config",
-            folder.display()
+            journal.is_dir() && NodeKeys::is_in(&directory),
+            "there is no journal in {}; pass the node's data directory with --data or --config",
+            directory.display()
         );
-        Ok((journal, NodeKeys::load_or_create(&folder)?))
+        Ok((journal, NodeKeys::load_or_create(&directory)?))
     }
 
-    /// The folder of the node's policies.
+    /// Returns the directory of the node's policies.
     pub(crate) fn policies(&self) -> anyhow::Result<PathBuf> {
         let mut config = match &self.config {
             Some(config) => Config::from_file(config)?,
             None => Config::default(),
         };
-        config.data = self.folder()?;
+        config.data = self.directory()?;
         Ok(config.policy_folder())
     }
 
-    /// The directory.
-    pub(crate) fn folder(&self) -> anyhow::Result<PathBuf> {
-        let folder = match (&self.data, &self.config) {
+    /// Returns the data directory.
+    pub(crate) fn directory(&self) -> anyhow::Result<PathBuf> {
+        let directory = match (&self.data, &self.config) {
             (Some(data), _) => cmtp_client::text::path(data)?,
             (None, Some(config)) => Config::from_file(config)?.data,
             (None, None) => Config::default().data,
         };
-        owner::used(&folder);
-        Ok(folder)
+        owner::track(&directory);
+        Ok(directory)
     }
 }

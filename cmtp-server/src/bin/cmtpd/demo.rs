@@ -1,4 +1,4 @@
-//! `cmtpd demo`: the main job, from nothing to a refused forgery.
+//! `cmtpd demo`: a guided tour, from starting a node to detecting a forgery.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,19 +18,19 @@ use cmtp_spec::Status;
 use futures::StreamExt;
 use tokio::task::JoinHandle;
 
-use crate::terminal::say;
+use crate::terminal::print_line;
 
-/// Show the main job: a node, an identity, calls, verification, and what happens to forgeries.
+/// Run a demo that starts a node, calls it, verifies responses and detects forgeries.
 ///
-/// Everything lives in a temporary directory and on a free loopback port; nothing of it is left behind.
-/// The node, its QUIC connections and its keys are real.
+/// The demo uses a real node, real QUIC connections and real keys. It runs in a temporary directory
+/// on a free loopback port, and leaves nothing behind.
 ///
 ///   cmtpd demo
-///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a nats-server
+///   cmtpd demo --nats nats://127.0.0.1:4222      # with a service on a NATS server
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Demo {
-    /// Put a backing service on this NATS server, such as nats://127.0.0.1:4222, and reach it over the bus.
+    /// Run the demo's service on this NATS server, such as nats://127.0.0.1:4222.
     #[arg(long, value_name = "URL")]
     nats: Option<String>,
 }
@@ -46,23 +46,25 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let config = config(data.path(), nats.as_ref())?;
     if let Some(url) = &nats {
         serve_on_nats(url).await.with_context(|| {
-            format!("no service can be put on {url}; is a nats-server running there?")
+            format!("can't start a service on {url}; check that a nats-server is running there")
         })?;
-        say(format_args!(
-            "A service answers on {url}, subject {SUBJECT}: it takes JSON and says hello.\n"
+        print_line(format_args!(
+            "A service listens on {url}, subject {SUBJECT}. It reads JSON and returns a greeting.\n"
         ))?;
     }
 
     let mut settings = config;
-    let running = Running::start(&settings).await?;
+    let running = RunningNode::start(&settings).await?;
     let (did, address) = (running.node.did(), running.listener.address()?);
-    say(format_args!("1  A node listens on {address}. Its key was made just now:\n   {did}\n"))?;
+    print_line(format_args!(
+        "1  A node listens on {address}. Its new key gives it this DID:\n   {did}\n"
+    ))?;
 
     let identity = Arc::new(Identity::ephemeral()?);
     let token = grant(data.path(), identity.did())?;
-    say("2  An identity was made, and the node grants it values, names, events, contracts:")?;
-    say(format_args!(
-        "   {}\n   token of {} bytes, useless without the identity's key\n",
+    print_line("2  A new identity gets a token for values, names, events and contracts:")?;
+    print_line(format_args!(
+        "   {}\n   The token has {} bytes and works only with this identity's key.\n",
         identity.did(),
         token.len()
     ))?;
@@ -72,113 +74,122 @@ async fn demo(nats: Option<BusUrl>) -> anyhow::Result<()> {
     let connection = client.connect(address, "localhost", Trust::Pinned(did)).await?;
 
     let request = Request::new(Fqmn::parse("0xS:echo")?).body("hello, CMTP");
-    let answer = connection.call(request).await?;
-    say(format_args!(
+    let response = connection.call(request).await?;
+    print_line(format_args!(
         "3  cmtp call cmtp://{address}/0xS:echo --data 'hello, CMTP'\n   {}\n",
-        text(&answer)?
+        text(&response)?
     ))?;
 
     let register = Fqmn::parse("0xRW:register:helloworld.mcom:0xS:0x001:hello_world")?;
     let registered = connection.call(Request::new(register)).await?;
     ensure!(registered.is_success(), "{}", registered.detail().unwrap_or_default());
-    say(format_args!(
+    print_line(format_args!(
         "4  cmtp name register cmtp://{address}/helloworld.mcom 0xS:0x001:hello_world"
     ))?;
     let named = call_named(&connection, &format!("cmtp://{address}/helloworld.mcom")).await?;
-    say(format_args!(
+    print_line(format_args!(
         "   cmtp call cmtp://{address}/helloworld.mcom Dexter\n   {}\n",
         text(&named)?
     ))?;
 
-    let nobody = Client::new(ClientConfig::new(Arc::new(Identity::ephemeral()?)))?;
-    let stranger = nobody.connect(address, "localhost", Trust::Pinned(did)).await?;
-    let refused = stranger.call(Request::new(Fqmn::parse("0xS:echo")?)).await?;
-    ensure!(refused.status() == Status::IDENTITY_REQUIRED, "{}", refused.status());
-    say(format_args!(
-        "5  The same without a token is refused: {} {}",
-        refused.status().0,
-        refused.status()
+    let anonymous = Client::new(ClientConfig::new(Arc::new(Identity::ephemeral()?)))?;
+    let stranger = anonymous.connect(address, "localhost", Trust::Pinned(did)).await?;
+    let rejected = stranger.call(Request::new(Fqmn::parse("0xS:echo")?)).await?;
+    ensure!(rejected.status() == Status::IDENTITY_REQUIRED, "{}", rejected.status());
+    print_line(format_args!(
+        "5  A call without a token is rejected: {} {}",
+        rejected.status().0,
+        rejected.status()
     ))?;
-    say(format_args!("   what to do: {}\n", refused.remedy().unwrap_or_default()))?;
+    print_line(format_args!("   fix: {}\n", rejected.remedy().unwrap_or_default()))?;
 
-    say("6  The layers of answer 4, who stands for each, and what they prove:\n")?;
-    say(indent(&tree(named.replay(), Style::Plain)))?;
+    print_line(
+        "6  The response from step 4 has one layer per processing step, each signed or attested:\n",
+    )?;
+    print_line(indent(&tree(named.replay(), Style::Plain)))?;
 
     let file = named.to_saved().to_stored();
     let verdict = verify(&file, did)?;
-    ensure!(verdict == Verdict::Authentic, "the saved answer is only {verdict:?}");
-    say(format_args!(
-        "7  Saved ({} bytes) and verified offline against the node's DID: authentic.\n",
+    ensure!(verdict == Verdict::Authentic, "the saved response is {verdict:?}, not authentic");
+    print_line(format_args!(
+        "7  The response is saved ({} bytes) and verified offline against the node's DID: authentic.\n",
         file.len()
     ))?;
 
     let mut flipped = file.to_vec();
-    let place = find(&flipped, b"Dexter").context("the argument is in the file")?;
-    flipped[place] ^= 1;
+    let offset = find(&flipped, b"Dexter").context("the saved response lacks the argument")?;
+    flipped[offset] ^= 1;
     let error = expect_invalid(&flipped, did)?;
-    say(format_args!(
-        "8  One bit of byte {place} flipped (\"Dexter\" became \"Eexter\"):\n   {error}\n"
+    print_line(format_args!(
+        "8  Flipping one bit of byte {offset} (\"Dexter\" becomes \"Eexter\") is detected:\n   {error}\n"
     ))?;
 
     let forged = forge(named.to_saved())?;
-    ensure!(Unverified::from_stored(forged.clone())?.verify(None).is_ok(), "the forgery is clumsy");
+    ensure!(
+        Unverified::from_stored(forged.clone())?.verify(None).is_ok(),
+        "the forgery is inconsistent"
+    );
     let error = expect_invalid(&forged, did)?;
-    say("9  Another answer put in its place, every hash made anew, sealed by the forger:")?;
-    say(format_args!("   all hashes agree, and yet {error}\n"))?;
+    print_line(
+        "9  A forger replaces the body, recomputes every hash and seals it with their own key.",
+    )?;
+    print_line(format_args!("   The hashes match, but verification fails: {error}\n"))?;
 
     let color = Fqmn::parse("0xSW:0x001:color")?;
     let write = connection.prepare(Request::new(color).body("blue"))?;
     let written = connection.send(&write).await?;
     ensure!(written.status() == Status::CREATED, "{}", written.status());
-    say(format_args!("10 cmtp put cmtp://{address}/0x001:color blue"))?;
-    say(format_args!(
-        "   201 created, entry {} of the journal, on the disk before the answer left.",
+    print_line(format_args!("10 cmtp put cmtp://{address}/0x001:color blue"))?;
+    print_line(format_args!(
+        "   201 created. Journal entry {} was on disk before the response was sent.",
         entry(&written)?
     ))?;
     let change = first_event(&connection, "0xE:0xS:0x001").await?;
-    say(format_args!("   Who follows the address (cmtp sub) is told: {change}\n"))?;
+    print_line(format_args!("   Subscribers to the address (cmtp sub) receive: {change}\n"))?;
 
     running.stop().await;
     settings.listen = address;
-    let running = Running::start(&settings).await?;
+    let running = RunningNode::start(&settings).await?;
     let connection = client.connect(address, "localhost", Trust::Pinned(did)).await?;
-    let again = connection.send(&write).await?;
-    ensure!(again.replay().message.seal.recorded, "the write was executed twice");
-    ensure!(entry(&again)? == entry(&written)?, "the record names another entry");
+    let replayed = connection.send(&write).await?;
+    ensure!(replayed.replay().message.seal.recorded, "the write was executed twice");
+    ensure!(entry(&replayed)? == entry(&written)?, "the recorded response names another entry");
     let read = connection.call(Request::new(Fqmn::parse("0xS:0x001:color")?)).await?;
-    say("11 The node was stopped and started again. The same bytes sent again are answered from")?;
-    say(format_args!(
-        "   the record, not executed again; and 0xS:0x001:color reads: {}\n",
+    print_line(
+        "11 The node restarts, and the same write is sent again. It gets the recorded response",
+    )?;
+    print_line(format_args!(
+        "   and is not executed twice. 0xS:0x001:color reads: {}\n",
         text(&read)?
     ))?;
 
-    say(format_args!("12 cmtp contract deploy cmtp://{address}/greeter greeter.wasm"))?;
-    say(format_args!("   cmtp contract call cmtp://{address}/greeter greet Ada"))?;
-    say(format_args!("   {}\n", greet(&connection).await?))?;
+    print_line(format_args!("12 cmtp contract deploy cmtp://{address}/greeter greeter.wasm"))?;
+    print_line(format_args!("   cmtp contract call cmtp://{address}/greeter greet Ada"))?;
+    print_line(format_args!("   {}\n", greet(&connection).await?))?;
 
     drop(connection);
     client.close().await;
-    nobody.close().await;
+    anonymous.close().await;
     running.stop().await;
     let check = check_journal(&settings.data.join(JOURNAL), &did, |_entry| {})?;
     ensure!(check.faults.is_empty() && check.open == 0, "{check:?}");
-    say(format_args!(
-        "13 The journal, replayed: {} entries, {} messages read back;",
+    print_line(format_args!(
+        "13 The journal is checked (cmtpd journal check): {} entries, {} messages.",
         check.report.entries, check.messages
     ))?;
-    say("   every layer, seal and receipt agrees (cmtpd journal check)\n")?;
-    say(NEXT)?;
+    print_line("   Every layer, seal and receipt is valid.\n")?;
+    print_line(NEXT)?;
     Ok(())
 }
 
-/// A node that answers.
-struct Running {
+/// A node that serves requests in this process.
+struct RunningNode {
     node: Arc<Node>,
     listener: Arc<Listener>,
     task: JoinHandle<()>,
 }
 
-impl Running {
+impl RunningNode {
     async fn start(config: &Config) -> anyhow::Result<Self> {
         let node = Arc::new(Node::open(config).await?);
         let listener = Arc::new(Listener::bind(Arc::clone(&node), config.listen)?);
@@ -193,15 +204,15 @@ impl Running {
         self.listener.drain(Duration::from_secs(1)).await;
         self.listener.close().await;
         self.node.close();
-        // It ends with the socket, which the next start needs.
-        let _ended = self.task.await;
+        // The task owns the socket, which the restarted node must bind.
+        let _finished = self.task.await;
     }
 }
 
-/// The entry that an answer's receipt names.
-fn entry(answer: &Answer) -> anyhow::Result<u64> {
-    let receipt = answer.replay().message.seal.receipt.as_ref();
-    receipt.and_then(Receipt::index).context("the receipt names an entry")
+/// Returns the index of the journal entry in a response's receipt.
+fn entry(response: &Answer) -> anyhow::Result<u64> {
+    let receipt = response.replay().message.seal.receipt.as_ref();
+    receipt.and_then(Receipt::index).context("the response has no receipt with an entry index")
 }
 
 fn config(data: &std::path::Path, nats: Option<&BusUrl>) -> anyhow::Result<Config> {
@@ -235,12 +246,12 @@ fn grant(data: &std::path::Path, to: PublicKey) -> anyhow::Result<String> {
 async fn call_named(connection: &Connection, url: &str) -> anyhow::Result<Answer> {
     let url: NodeUrl = url.parse()?;
     let target = Fqmn::from_sugar(&url.path)?.with_words(["Dexter"])?;
-    let answer = connection.call(Request::new(target)).await?;
-    ensure!(text(&answer)? == "Hello, Dexter!", "unexpected answer {:?}", text(&answer)?);
-    Ok(answer)
+    let response = connection.call(Request::new(target)).await?;
+    ensure!(text(&response)? == "Hello, Dexter!", "unexpected response {:?}", text(&response)?);
+    Ok(response)
 }
 
-/// What the greeter of `cmtp contract new` says, once it is deployed.
+/// Deploys the greeter contract of `cmtp contract new`, calls it, and returns its greeting.
 async fn greet(connection: &Connection) -> anyhow::Result<String> {
     let to = |target| Fqmn::parse(target).map(Request::new);
     let module: &[u8] = include_bytes!("../../../demo/greeter.wasm");
@@ -249,7 +260,7 @@ async fn greet(connection: &Connection) -> anyhow::Result<String> {
     text(&connection.call(to(r#"0xAW:greeter:greet:["Ada"]"#)?).await?)
 }
 
-/// What the first event of a channel says.
+/// Returns the first event of a channel as text.
 async fn first_event(connection: &Connection, channel: &str) -> anyhow::Result<String> {
     let from = Field::new("from", "0")?;
     let mut events = connection.open(Request::new(Fqmn::parse(channel)?).field(from)).await?;
@@ -258,10 +269,10 @@ async fn first_event(connection: &Connection, channel: &str) -> anyhow::Result<S
             return Ok(std::str::from_utf8(&chunk.data)?.trim_end().to_owned());
         }
     }
-    bail!("{channel} ended")
+    bail!("{channel} closed before its first event")
 }
 
-/// A backing service as any NATS user would write it: it knows nothing of CMTP.
+/// Starts an ordinary NATS service that knows nothing about CMTP.
 async fn serve_on_nats(url: &BusUrl) -> anyhow::Result<()> {
     let client = bus::connect(url.reveal(), "cmtpd demo").await?;
     let mut requests = client.subscribe(SUBJECT).await?;
@@ -289,14 +300,14 @@ fn verify(file: &[u8], did: PublicKey) -> anyhow::Result<Verdict> {
 fn expect_invalid(file: &[u8], did: PublicKey) -> anyhow::Result<Invalid> {
     match Unverified::from_stored(file.to_vec())?.verify(Some(&did)) {
         Err(invalid) => Ok(invalid),
-        Ok(replay) => bail!("a changed message passed as {:?}", replay.verdict),
+        Ok(replay) => bail!("a modified message was verified as {:?}", replay.verdict),
     }
 }
 
-/// Does what somebody can do who holds a message and any key but the node's.
+/// Forges a response, as an attacker with a message but without the node's key could.
 fn forge(mut message: Message) -> anyhow::Result<Vec<u8>> {
     let forger = SigningKey::from_seed(&[66; 32])?;
-    let salt = message.origin().context("the origin is there")?.public_salt;
+    let salt = message.origin().context("the message has no origin layer")?.public_salt;
     if let Some(Link::Layer(last)) = message.links.last_mut() {
         *last = last.clone().with_body(salt, "Hello, Mallory!");
     }
@@ -306,16 +317,21 @@ fn forge(mut message: Message) -> anyhow::Result<Vec<u8>> {
     message.seal.hash = chain.seal(&forger.public());
     message.seal.heads = Some(heads);
     let status = message.status();
-    let receipt = message.seal.receipt.as_mut().context("the answer has R0")?;
+    let receipt = message.seal.receipt.as_mut().context("the response has no receipt")?;
     let entry: Entry = receipt.entry(status, chain.length(), message.seal.hash);
     receipt.statement.root = entry.leaf();
     receipt.signature = receipt.statement.sign(&forger);
     Ok(message.to_stored().to_vec())
 }
 
-fn text(answer: &Answer) -> anyhow::Result<String> {
-    ensure!(answer.is_success(), "{}: {}", answer.status(), answer.detail().unwrap_or_default());
-    Ok(String::from_utf8(answer.body().unwrap_or_default().to_vec())?)
+fn text(response: &Answer) -> anyhow::Result<String> {
+    ensure!(
+        response.is_success(),
+        "{}: {}",
+        response.status(),
+        response.detail().unwrap_or_default()
+    );
+    Ok(String::from_utf8(response.body().unwrap_or_default().to_vec())?)
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
@@ -328,9 +344,9 @@ fn indent(text: &str) -> String {
 
 const SUBJECT: &str = "demo.hello";
 
-const NEXT: &str = "Next, with a node that stays:
-   cmtp id new                                        make an identity; prints its DID
+const NEXT: &str = "Next, run your own node:
+   cmtp id new                                        create an identity and print its DID
    cmtpd serve &                                      start the node
-   cmtp login cmtp://127.0.0.1:4433                   open a session; the operator need not be asked
+   cmtp login cmtp://127.0.0.1:4433                   open a session; no token is needed
    cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save hi.cmtp -v
    cmtp verify hi.cmtp";

@@ -18,56 +18,65 @@ use cmtp_server::{Degree, Erased, erase_closed};
 use cmtp_spec::limits;
 use serde::Deserialize;
 
+use crate::amounts::count;
 use crate::data::Data;
 use crate::erase::plan::Plan;
 use crate::erase::subject::Subject;
 use crate::operator::{self, Operator};
+use crate::output::Output;
 use crate::root::Root;
-use crate::terminal::{Stream, note, say};
+use crate::terminal::{Stream, note, print_line};
 
-/// Erase a message from the node's journal, for good: its keys are destroyed, and nobody can read it any more.
+/// Permanently erase messages from the node's journal.
 ///
-/// Nothing else changes: every entry, receipt and checkpoint holds as before, and a new entry says what was
-/// erased. There are two degrees:
+/// Erasing a message destroys its encryption keys, so it can never be read again. All entries,
+/// receipts and checkpoints stay valid, and a new entry records the erasure. There are two degrees:
 ///
-///   --redact   fields, bodies and recorded answer go; who wrote it when, and
-///              that it was not changed, can still be proved from its cores
-///   --forget   the cores go, too; its entry is all that is left: type,
-///              status, time, message id, seal
+///   --redact   destroys fields, bodies and the recorded response. The layer
+///              cores remain, and still prove author, time and integrity.
+///   --forget   also destroys the cores. Only the entry remains: type, status,
+///              time, message ID and seal.
 ///
-/// The message is named by its seal, by one of its entries, or by its id, as `cmtpd journal list` and
-/// `cmtp inspect` show them. An id that several messages have is refused, and the messages are named.
+/// Identify a message by its seal, by the index of one of its entries, or by its ID, as shown by
+/// `cmtpd journal list` and `cmtp inspect`. If several messages share the ID, the command fails and
+/// lists them.
 ///
 ///   cmtpd erase --redact 17
 ///   cmtpd erase --forget 0199c1d2-7a52-7b31-9d0e-5a4f6f7c2b11 --yes
-///   cmtpd erase --redact "$(cmtp inspect answer.cmtp --json | jq -r .seal.hash)" --yes --json
+///   cmtpd erase --redact "$(cmtp inspect response.cmtp --json | jq -r .seal.hash)" --yes --json
 ///
-/// --of erases the messages of a person, or of a target and everything below it: writes, reads and refusals, by any
-/// caller. It first shows what it will destroy. A batch (cmtp batch) is one message, so erasing one key erases all values
-/// of that batch. Messages that only contain the same text are listed and kept, unless you add --mentions. Contracts are
-/// asked to remove a person's rows, and may refuse.
+/// --of erases the messages of a person, or of a target and everything below it: writes, reads and
+/// rejected requests, by any caller. It first shows what it will destroy. A batch (cmtp batch) is
+/// one message, so erasing one key erases the whole batch. Messages that only contain the same text
+/// are listed but not erased, unless you add --mentions. Contracts are asked to remove a person's
+/// rows, and may decline.
 ///
 ///   cmtpd erase --forget --of 0xS:0x001:color --dry-run
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes
 ///   cmtpd erase --forget --of did:key:z6Mk… --mentions
 ///
-/// The node may run: then it is asked to, and goes on. The request sent again gets 410, and is not executed again. What a
-/// write to State made is gone, too, unless it was written over since. Copies that callers kept are to be erased
-/// where they are. On a file system that keeps old versions (snapshots, copy on write) and in backups the keys live on.
+/// A retry of an erased request gets status 410 and is not executed again. Erasing a write to State
+/// also removes its value, unless the key has been overwritten since. Copies that callers saved
+/// must be erased separately. The keys also survive in backups, and on file systems that retain old
+/// versions (snapshots, copy-on-write).
 ///
-/// A node that runs erases for its root key only; where that was exported, say where it is with --root.
+/// A running node performs the erasure itself and keeps serving. That needs the root key, so pass
+/// --root if it was exported.
 ///
-/// Exit codes: 0; 1 if a message was not erased, with the reason; 2 for usage.
+/// --json prints one object per erased message, or one for the plan of --dry-run.
+///
+/// Exit codes: 0 on success; 1 if a message was not erased; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Erase {
     /// Destroy the content: fields, bodies, salts.
     #[arg(long, required_unless_present = "forget", conflicts_with = "forget")]
     redact: bool,
-    /// Destroy content and cores.
+    /// Destroy the content and the layer cores.
     #[arg(long)]
     forget: bool,
-    /// The message: a seal (64 hexadecimal digits), the index of an entry, or a message id (32 digits, or with hyphens).
+    /// Message to erase: a seal (64 hex digits), an entry index, or a message ID (32 hex digits,
+    /// hyphens optional).
     #[arg(value_name = "SEAL|INDEX|ID", required_unless_present = "of")]
     message: Option<String>,
     /// Erase all messages of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
@@ -83,27 +92,27 @@ pub(crate) struct Erase {
     data: Data,
     #[command(flatten)]
     root: Root,
-    /// Do not ask.
+    /// Skip the confirmation prompt.
     #[arg(long)]
     yes: bool,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Erase {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let (degree, word) =
             if self.forget { (Degree::Forget, "forget") } else { (Degree::Redact, "redact") };
-        // A data directory without a journal has nothing to erase, and none is made.
+        // Fails if there is no journal, instead of creating one.
         let (journal, keys) = self.data.journal()?;
         let plan = |of| Plan::read(of, &journal, &keys.public(), degree, self.mentions);
         let mut to_forget = None;
-        let (named, mut messages) = match (&self.of, &self.message) {
+        let (description, mut messages) = match (&self.of, &self.message) {
             (Some(subject), _) => {
                 let plan = plan(subject)?;
                 if self.dry_run {
-                    return say(if self.json { plan.json() } else { plan.text(usize::MAX) });
+                    let is_json = self.output.is_json();
+                    return print_line(if is_json { plan.json() } else { plan.text(usize::MAX) });
                 }
                 note(plan.text(TARGETS_SHOWN));
                 to_forget =
@@ -111,64 +120,66 @@ impl Erase {
                 let messages = plan.seals(|_| true);
                 ensure!(
                     !messages.is_empty() || to_forget.is_some(),
-                    "no message tells of {}",
+                    "no message matches {}",
                     subject.text
                 );
-                (format!("these {} messages", messages.len()), messages)
+                (count(messages.len(), "message", "messages"), messages)
             }
             (None, message) => {
                 (message.clone().unwrap_or_default(), Vec::from_iter(message.clone()))
             }
         };
-        if !self.yes && !confirm(word, &named)? {
+        if !self.yes && !confirm(word, &description)? {
             bail!("nothing was erased");
         }
-        let folder = self.data.folder()?;
+        let directory = self.data.directory()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut refused = Vec::new();
+        let mut failures = Vec::new();
         if let Some((subject, persona)) = to_forget {
-            let asked = runtime.block_on(contracts::forget(&folder, &self.root, persona));
-            refused.extend(asked.err().map(|error| format!("the rows of contracts: {error:#}")));
-            // Those requests name the person too. Nothing else is added: the operator has not seen it.
+            let result = runtime.block_on(contracts::forget(&directory, &self.root, persona));
+            failures.extend(result.err().map(|error| format!("contract rows: {error:#}")));
+            // Those requests name the person too. Add nothing else: the operator has not confirmed
+            // it.
             let confirmed: HashSet<String> = messages.iter().cloned().collect();
             let added = plan(subject)?.seals(|target| target.starts_with("0xA:code:forget:"));
             messages.extend(added.into_iter().filter(|seal| !confirmed.contains(seal)));
         }
         let results = runtime.block_on(async {
-            match erase_closed(&folder, word, &messages).await {
-                Err(error) if error.is_in_use() => ask(&folder, &self.root, word, &messages).await,
+            match erase_closed(&directory, word, &messages).await {
+                Err(error) if error.is_in_use() => {
+                    erase_on_node(&directory, &self.root, word, &messages).await
+                }
                 erased => Ok(erased?.into_iter().map(|it| it.map_err(Into::into)).collect()),
             }
         })?;
         for (message, result) in messages.iter().zip(results) {
             match result {
-                Ok(erased) if self.json => say(serde_json::to_string(&erased)?)?,
-                Ok(erased) => say(shown(&erased))?,
+                Ok(erased) => self.output.print(&erased, describe(&erased))?,
                 Err(error) if self.of.is_none() => return Err(error),
-                Err(error) => refused.push(format!("{message}: {error:#}")),
+                Err(error) => failures.push(format!("{message}: {error:#}")),
             }
         }
-        ensure!(refused.is_empty(), "{} stay:\n{}", refused.len(), refused.join("\n"));
+        ensure!(failures.is_empty(), "{} not erased:\n{}", failures.len(), failures.join("\n"));
         Ok(())
     }
 }
 
-fn shown(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String {
+fn describe(Erased { seal, erased, entries, noted, again, .. }: &Erased) -> String {
     let entries: Vec<_> = entries.iter().map(u64::to_string).collect();
     let before = if *again { " before" } else { "" };
-    format!("{erased}{before}: {seal}, entries {}; entry {noted} says so", entries.join(", "))
+    format!("{erased}{before}: {seal}, entries {}; recorded in entry {noted}", entries.join(", "))
 }
 
 /// The node's result for one message of a list.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Listed {
+enum ListResult {
     Erased(Erased),
-    Kept { error: String },
+    Failed { error: String },
 }
 
 /// Sends the erasure to the running node.
-async fn ask(
+async fn erase_on_node(
     data: &Path,
     root: &Root,
     degree: &str,
@@ -176,7 +187,8 @@ async fn ask(
 ) -> anyhow::Result<Vec<anyhow::Result<Erased>>> {
     let erase = Fqmn::parse("0xIW:erase")?;
     if let [message] = messages {
-        let body = operator::ask(data, root, erase.with_words([degree, message])?, PATIENCE).await;
+        let body =
+            operator::call_as_root(data, root, erase.with_words([degree, message])?, TIMEOUT).await;
         return Ok(vec![body.and_then(|body| Ok(serde_json::from_slice(&body)?))]);
     }
     let (erase, operator) =
@@ -185,16 +197,16 @@ async fn ask(
     let mut results = Vec::with_capacity(messages.len());
     for list in messages.chunks(usize::try_from(per_request)?) {
         let request = Request::new(erase.clone()).body(serde_json::to_vec(list)?);
-        let sent = operator.send(request.valid_for(PATIENCE)).await;
+        let sent = operator.send(request.valid_for(TIMEOUT)).await;
         // The results of earlier requests must still be reported.
-        let listed = sent.and_then(|body| Ok(serde_json::from_slice::<Vec<Listed>>(&body)?));
+        let listed = sent.and_then(|body| Ok(serde_json::from_slice::<Vec<ListResult>>(&body)?));
         let listed = listed.unwrap_or_else(|error| {
             let error = format!("{error:#}; run the command again to finish or confirm it");
-            list.iter().map(|_| Listed::Kept { error: error.clone() }).collect()
+            list.iter().map(|_| ListResult::Failed { error: error.clone() }).collect()
         });
         results.extend(listed.into_iter().map(|result| match result {
-            Listed::Erased(erased) => Ok(erased),
-            Listed::Kept { error } => Err(anyhow!(error)),
+            ListResult::Erased(erased) => Ok(erased),
+            ListResult::Failed { error } => Err(anyhow!(error)),
         }));
     }
     operator.close().await;
@@ -204,17 +216,18 @@ async fn ask(
 fn confirm(degree: &str, message: &str) -> anyhow::Result<bool> {
     ensure!(
         io::stdin().is_terminal() && io::stderr().is_terminal(),
-        "nobody can be asked here whether to {degree} {message} for good; if so, say it with --yes"
+        "can't prompt without a terminal; pass --yes to permanently {degree} {message}"
     );
-    Stream::Error.write_all(format!("cmtpd: {degree} {message} for good? [y/N] ").as_bytes())?;
+    Stream::Error.write_all(format!("cmtpd: permanently {degree} {message}? [y/N] ").as_bytes())?;
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
-/// To read 70 bytes of each entry: some hundred million.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Room for a message in a request and in its response. With the default body limit, a request has 65,536 messages.
+/// Timeout of an erase request: enough to read 70 bytes of each of a few hundred million entries.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// Bytes reserved per message in a request and in its response. With the default body limit, a
+/// request has 65,536 messages.
 const BYTES_PER_MESSAGE: u64 = 256;
-/// Lines in each list above the prompt. `--dry-run` shows all.
+/// Maximum lines in each list above the prompt. `--dry-run` shows all.
 const TARGETS_SHOWN: usize = 10;

@@ -7,40 +7,48 @@ use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{Pattern, PublicKey, Scope};
 use cmtp_spec::limits;
+use serde_json::json;
 
 use crate::data::Data;
 use crate::operator;
-use crate::terminal::{note, say};
+use crate::output::Output;
+use crate::terminal::note;
 
-/// Print a token that lets an identity call targets of this node.
+/// Issue a token that lets an identity call this node.
 ///
-/// The token is useless without the identity's key. It is signed with the node's key, so this runs where
-/// the node's data directory is; the node may run meanwhile. Patterns are targets in which a whole element
-/// may be * (one element) or, at the end, ** (the rest). A name is covered by an 0xR pattern, what it
-/// stands for by its own.
+/// The token works only with the identity's private key. It is signed with the node's key, so this
+/// command needs the node's data directory. The node may be running.
+///
+/// Pass at least one --scope or --write pattern. A pattern is a target in which * matches one whole
+/// element and a final ** matches the rest. Calling a name needs an 0xR pattern for the name and
+/// another pattern for the target that it resolves to.
 ///
 ///   cmtpd grant --to did:key:z6Mk… --scope 0xS:echo --scope '0xR:**'
 ///   cmtpd grant --to did:key:z6Mk… --scope '0xS:**' --write '0xS:0x001:*' --ttl 5m
 ///   export CMTP_TOKEN=$(cmtpd grant --to "$(cmtp id show)" --scope '0xS:**')
 ///
-/// At least one of --scope and --write is needed. Exit codes: 0, 1, or 2 for usage.
+/// --json prints `token`, `to` and `expires` (seconds since 1970).
+///
+/// Exit codes: 0 on success; 1 on failure; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Grant {
-    /// DID of the identity: what `cmtp id show` prints.
+    /// DID of the identity, as printed by `cmtp id show`.
     #[arg(long, value_name = "DID", value_parser = text::did)]
     to: PublicKey,
-    /// Pattern of targets that may be read; may be repeated.
+    /// Allow reads of targets that match this pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", required_unless_present = "write")]
     scope: Vec<String>,
-    /// Pattern of targets that may be written; may be repeated.
+    /// Allow writes to targets that match this pattern; may be repeated.
     #[arg(long, value_name = "PATTERN")]
     write: Vec<String>,
-    /// Lifetime of the token, from 1s to 15m. For longer access, use a session: cmtp login.
+    /// Lifetime of the token, from 1s to 15m. For longer access, open a session with `cmtp login`.
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = lifetime)]
     ttl: Duration,
     #[command(flatten)]
     data: Data,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Grant {
@@ -55,12 +63,15 @@ impl Grant {
         };
         let now =
             SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-        // Last, so that a mistake makes no key.
+        // Validate the arguments first, so that a mistake does not create keys.
         let keys = self.data.keys()?;
-        say(grant.mint(&keys, now.as_secs())?)?;
+        let token = grant.mint(&keys, now.as_secs())?;
+        let expires = now.as_secs() + self.ttl.as_secs();
+        let json = json!({ "token": token, "to": self.to.to_string(), "expires": expires });
+        self.output.print(&json, &token)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let folder = self.data.folder()?;
-        if let Err(error) = runtime.block_on(operator::check_keys(&folder, &keys)) {
+        let directory = self.data.directory()?;
+        if let Err(error) = runtime.block_on(operator::check_keys(&directory, &keys)) {
             note(error);
         }
         Ok(())
@@ -69,15 +80,16 @@ impl Grant {
 
 pub(crate) fn patterns(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Pattern>> {
     let parse = |text: &String| {
-        // `--write 0xSW:x` says the same as `--write 0xS:x`; tokens hold the read spelling.
+        // `--write 0xSW:x` equals `--write 0xS:x`. Tokens use the read opcode.
         let spelled = match text.split_once(':') {
             Some((opcode, rest)) if flag == "--write" => {
                 format!("{}:{rest}", opcode.strip_suffix('W').unwrap_or(opcode))
             }
             _ => text.clone(),
         };
-        Pattern::parse(&spelled)
-            .with_context(|| format!("{flag} {text} is no pattern, such as 0xS:echo or '0xS:**'"))
+        Pattern::parse(&spelled).with_context(|| {
+            format!("invalid pattern in {flag} {text} (examples: 0xS:echo, '0xS:**')")
+        })
     };
     texts.iter().map(parse).collect()
 }

@@ -6,47 +6,57 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use serde_json::json;
 
+use crate::output::{Output, print_json};
 use crate::terminal::{note, write_out};
 
-/// Write a configuration file that has every key, its default and what it is for.
+/// Create a configuration file that documents every key and its default.
 ///
-/// The file sets only state.prefixes, so that a write to a target without a route fails. Remove the # before any other key
-/// that you want to set. An existing file is never overwritten.
+/// The file sets only state.prefixes, so that a write to a target without a route fails. To set any
+/// other key, remove the # before it. An existing file is never overwritten.
 ///
-///   cmtpd init                     writes cmtpd.toml
+///   cmtpd init                     # writes cmtpd.toml
 ///   cmtpd init /etc/cmtpd/cmtpd.toml
 ///   cmtpd init - | less
+///
+/// --json prints the path as `file`. With -, `file` is null and `text` has the configuration.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Init {
-    /// The file; - is standard output.
+    /// File to create; - writes to standard output.
     #[arg(default_value = "cmtpd.toml")]
     file: PathBuf,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Init {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let name = self.file.display();
         if self.file.as_os_str() == "-" {
+            if self.output.is_json() {
+                return print_json(&json!({ "file": null, "text": CONFIGURATION }));
+            }
             return write_out(CONFIGURATION.as_bytes());
         }
         let written = File::create_new(&self.file)
             .and_then(|mut file| file.write_all(CONFIGURATION.as_bytes()));
         match written {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                bail!("{name} is there already, and stays as it is; choose another name")
+                bail!("{name} already exists and was not changed; choose another name")
             }
             written => written.with_context(|| name.to_string())?,
         }
-        note(format_args!(
-            "{name} has every key; start the node with: cmtpd serve --config {name}"
-        ));
+        if self.output.is_json() {
+            return print_json(&json!({ "file": name.to_string() }));
+        }
+        note(format_args!("wrote {name}; start the node with: cmtpd serve --config {name}"));
         Ok(())
     }
 }
 
-/// Lines that begin with # and no blank are keys.
+/// The sample configuration. A `#` that is not followed by a space comments out a key.
 const CONFIGURATION: &str = include_str!("cmtpd.toml");
 
 #[cfg(test)]
@@ -57,8 +67,8 @@ mod tests {
 
     use super::*;
 
-    /// The file where each key is set.
-    fn all_set() -> String {
+    /// Returns the sample configuration with every key uncommented.
+    fn uncommented() -> String {
         let key = |line: &str| {
             let set = line.strip_prefix('#').filter(|it| !it.is_empty() && !it.starts_with(' '));
             set.unwrap_or(line).to_owned() + "\n"
@@ -71,12 +81,12 @@ mod tests {
         let mut expected = Config::default();
         expected.state.prefixes = Some(Vec::new());
         assert_eq!(Config::from_toml(CONFIGURATION).unwrap().to_toml(), expected.to_toml());
-        Config::from_toml(&all_set()).unwrap().check().unwrap();
+        Config::from_toml(&uncommented()).unwrap().check().unwrap();
     }
 
     #[test]
     fn the_file_has_every_key_and_its_default() {
-        let (all, default) = (all_set(), Config::default().to_toml());
+        let (all, default) = (uncommented(), Config::default().to_toml());
         let (all, default): (Table, Table) =
             (toml::from_str(&all).unwrap(), toml::from_str(&default).unwrap());
         for (name, value) in &default {

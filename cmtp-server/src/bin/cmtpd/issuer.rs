@@ -14,9 +14,10 @@ use cmtp_server::{Binding, Config, IssuerCheck, IssuerRefusal, IssuerSettings, L
 use cmtp_spec::limits;
 use serde_json::{Value, json};
 
-use crate::terminal::say;
+use crate::output::{Output, print_json};
+use crate::terminal::print_line;
 
-/// Look into the outside issuers (OpenID Connect) whose word the node takes for groups and attributes.
+/// Inspect the OpenID Connect identity providers that supply groups and attributes.
 ///
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml
 #[derive(Args)]
@@ -31,34 +32,38 @@ enum Command {
     Check(Check),
 }
 
-/// Get an issuer's keys as a node does, list them, and judge a token with full reasons.
+/// Fetch and list an identity provider's keys, and optionally verify a token.
 ///
-/// The node need not run, and is not asked. A key that is passed over is listed with the reason. A token is
-/// judged as of now; without --persona its nonce is not looked at. With --persona, the nonce that the persona
-/// has to ask the issuer for is printed. Don't give a token as an argument: others on this machine see those.
+/// The keys are fetched as the node would fetch them, but the node is not contacted and need not be
+/// running. A key that is skipped is listed with the reason.
+///
+/// A token is verified at the current time, and a rejection gives the full reason. Its nonce is
+/// checked only with --persona, which also prints the nonce that the persona must request from the
+/// provider. The token is read from a file or standard input, because other users of this machine
+/// can see the command line.
 ///
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml
 ///   cmtpd issuer check corp --config /etc/cmtpd.toml --token token.jwt --persona did:key:z6Mk…
 ///   get-token | cmtpd issuer check corp --config /etc/cmtpd.toml --token - --json | jq .subject.groups
 ///
-/// Exit codes: 0; 1 where the keys can't be had, none can be used, or the token is refused; 2 for usage.
+/// Exit codes: 0 on success; 1 if the keys can't be fetched, no key is usable, or the token is
+/// rejected; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Check {
-    /// The issuer's name in the configuration file.
+    /// Name of the [[issuer]] table in the configuration file.
     name: String,
-    /// The node's configuration file.
+    /// Configuration file of the node.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Judge the token in this file; - reads it from standard input.
+    /// Verify the token in this file; - reads standard input.
     #[arg(long, value_name = "FILE")]
     token: Option<PathBuf>,
-    /// The persona that shows the token: what `cmtp id show` prints.
+    /// DID of the persona that presents the token, as printed by `cmtp id show`.
     #[arg(long, value_name = "DID")]
     persona: Option<PublicKey>,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Issuer {
@@ -77,20 +82,19 @@ impl Check {
         let name = &settings.name;
         let issuer = IssuerCheck::new(settings)
             .with_context(|| format!("issuer {name:?}, {}", settings.jwks))?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock")?;
-        let now = u64::try_from(now.as_micros()).context("the clock")?;
-        let judged = token.map(|token| issuer.judge(&token, self.persona.as_ref(), now));
-        if self.json {
-            say(self.to_json(settings, issuer.keys(), judged.as_ref()))?;
+        let now =
+            SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+        let now = u64::try_from(now.as_micros()).context("the clock is out of range")?;
+        let verified = token.map(|token| issuer.judge(&token, self.persona.as_ref(), now));
+        if self.output.is_json() {
+            print_json(&self.to_json(settings, issuer.keys(), verified.as_ref()))?;
         } else {
-            self.print(settings, issuer.keys(), judged.as_ref())?;
+            self.print(settings, issuer.keys(), verified.as_ref())?;
         }
-        match judged {
-            Some(Err(refusal)) => Err(anyhow!("the token is refused: {refusal}")),
+        match verified {
+            Some(Err(rejection)) => Err(anyhow!("the token is rejected: {rejection}")),
             None if issuer.keys().iter().all(|key| key.trouble.is_some()) => {
-                bail!(
-                    "issuer {name:?} has no key that can be used, so that all its tokens are refused"
-                )
+                bail!("issuer {name:?} has no usable key, so all of its tokens are rejected")
             }
             _ => Ok(()),
         }
@@ -107,7 +111,7 @@ impl Check {
         })
     }
 
-    /// What the persona asks the issuer for, where that matters.
+    /// Returns the nonce that the persona must request, if the provider's tokens are bound by one.
     fn nonce(&self, settings: &IssuerSettings) -> Option<String> {
         let persona = self.persona.filter(|_| settings.bind == Binding::Nonce)?;
         Some(outside_nonce(&persona))
@@ -117,10 +121,10 @@ impl Check {
         &self,
         settings: &IssuerSettings,
         keys: &[ListedJwk],
-        judged: Option<&Result<Subject, IssuerRefusal>>,
+        verified: Option<&Result<Subject, IssuerRefusal>>,
     ) -> anyhow::Result<()> {
         let noun = if keys.len() == 1 { "key" } else { "keys" };
-        say(format_args!(
+        print_line(format_args!(
             "issuer {}: {} {noun} from {}",
             settings.name,
             keys.len(),
@@ -130,28 +134,28 @@ impl Check {
             let kid = key.kid.as_deref().map_or("without kid".to_owned(), |kid| format!("{kid:?}"));
             let algorithm = key.algorithm.as_deref().map(|it| format!(" {it}")).unwrap_or_default();
             match key.trouble {
-                None => say(format_args!("  key {kid} {}{algorithm}", key.kind))?,
+                None => print_line(format_args!("  key {kid} {}{algorithm}", key.kind))?,
                 Some(trouble) => {
-                    say(format_args!("  key {kid} {} is passed over: {trouble}", key.kind))?
+                    print_line(format_args!("  key {kid} {} is skipped: {trouble}", key.kind))?
                 }
             }
         }
         if let Some(nonce) = self.nonce(settings) {
-            say(format_args!("nonce to ask for: {nonce}"))?;
+            print_line(format_args!("nonce to request: {nonce}"))?;
         }
-        let Some(Ok(subject)) = judged else { return Ok(()) };
-        say("the token is good")?;
+        let Some(Ok(subject)) = verified else { return Ok(()) };
+        print_line("the token is valid")?;
         if settings.bind == Binding::Nonce && self.persona.is_none() {
-            say("  its nonce was not looked at: --persona DID says whose it has to be")?;
+            print_line("  its nonce was not checked; pass --persona DID to check it")?;
         }
         if let Some(claim) = settings.groups.as_ref().filter(|_| subject.groups.is_empty()) {
-            say(format_args!("  no group: its claim {claim} is missing or empty"))?;
+            print_line(format_args!("  no group: the claim {claim} is missing or empty"))?;
         }
         for group in &subject.groups {
-            say(format_args!("  group {group}"))?;
+            print_line(format_args!("  group {group}"))?;
         }
         for (attribute, value) in &subject.attributes {
-            say(format_args!("  {attribute} = {value:?}"))?;
+            print_line(format_args!("  {attribute} = {value:?}"))?;
         }
         Ok(())
     }
@@ -160,21 +164,21 @@ impl Check {
         &self,
         settings: &IssuerSettings,
         keys: &[ListedJwk],
-        judged: Option<&Result<Subject, IssuerRefusal>>,
+        verified: Option<&Result<Subject, IssuerRefusal>>,
     ) -> Value {
         let key = |key: &ListedJwk| {
             let trouble = key.trouble.map(|trouble| trouble.to_string());
             json!({ "kid": key.kid, "kind": key.kind, "alg": key.algorithm, "trouble": trouble })
         };
-        let refusal = judged.and_then(|judged| judged.as_ref().err());
+        let rejection = verified.and_then(|verified| verified.as_ref().err());
         json!({
             "issuer": settings.name,
             "jwks": settings.jwks.to_string(),
             "keys": keys.iter().map(key).collect::<Vec<_>>(),
             "nonce": self.nonce(settings),
-            "good": judged.map(Result::is_ok),
-            "subject": judged.and_then(|judged| judged.as_ref().ok()),
-            "refusal": refusal.map(|it| json!({
+            "good": verified.map(Result::is_ok),
+            "subject": verified.and_then(|verified| verified.as_ref().ok()),
+            "refusal": rejection.map(|it| json!({
                 "word": it.error.word(),
                 "reason": it.error.to_string(),
                 "detail": it.detail,
@@ -183,7 +187,7 @@ impl Check {
     }
 }
 
-/// A token and the white space around it; one that is too long is read as far as that is seen.
+/// Reads a token and trims white space. Reads only enough of an oversized token to reject it.
 fn read_token(path: &Path) -> anyhow::Result<String> {
     let mut text = String::new();
     let max = limits::OUTSIDE_TOKEN_MAX * 2;

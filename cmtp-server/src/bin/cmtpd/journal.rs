@@ -7,20 +7,24 @@ use clap::{Args, Subcommand};
 use cmtp_server::{
     Degree, IndexCheck, JournalEntry, LOG, check_index, check_journal, marked_proof,
 };
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
+use crate::amounts::count;
 use crate::data::Data;
-use crate::terminal::{Stream, say, unless_gone, write_out};
+use crate::output::{Output, print_json};
+use crate::terminal::{Stream, ignore_broken_pipe, print_line, write_out};
 
-/// Look into a node's journal; nothing in it is changed, and the node may run meanwhile.
+/// Check, list and export the entries of a node's journal.
 ///
-///   cmtpd journal check            every commit, receipt and record, and the index
-///   cmtpd journal list             a line for each entry
-///   cmtpd journal list --json      the same for scripts, an object a line
+/// These commands change nothing, and the node may be running.
+///
+///   cmtpd journal check
+///   cmtpd journal list
+///   cmtpd journal list --json
 ///   cmtpd journal export 17 > message.cmtp
 ///
-/// Exit codes: 0; 1 where something does not hold, or there is no journal; 2 for usage.
+/// Exit codes: 0 on success; 1 if a check fails or there is no journal; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Journal {
@@ -30,13 +34,14 @@ pub(crate) struct Journal {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check every commit, receipt and record, and the index.
+    /// Verify every commit, receipt and record, and the index.
     ///
-    /// Exit code 1 where something does not hold; each such entry is named. `open` counts writes and
-    /// streams that have not ended yet, or that a crash cut and the next start will close. `erased` counts
-    /// messages of which `cmtpd erase` destroyed the keys; a destroyed key that no entry tells of does not hold.
+    /// Exits 1 and lists the invalid entries if there are any. `open` counts writes and streams
+    /// that are in flight, or that a crash interrupted and the next start will close. `erased`
+    /// counts messages whose keys `cmtpd erase` destroyed. A destroyed key is a fault unless an
+    /// entry records its erasure.
     ///
-    /// A damaged index exits 1 too. It loses no data: the next start rebuilds it from the journal.
+    /// A damaged index also exits 1. No data is lost: the next start rebuilds it from the journal.
     ///
     ///   cmtpd journal check
     ///   cmtpd journal check --index-only
@@ -48,11 +53,13 @@ enum Command {
         /// Check only the index, which takes seconds.
         #[arg(long)]
         index_only: bool,
-        /// Print the result as JSON.
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        output: Output,
     },
-    /// Print a line for each entry: index, time, type, status, opcode, message id, seal, what was erased.
+    /// List the entries of the journal.
+    ///
+    /// Each line has the index, time, type, status, opcode, message ID and seal of an entry, and
+    /// the degree of any erasure. --json prints one object per line.
     ///
     ///   cmtpd journal list | tail
     ///   cmtpd journal list --json | jq 'select(.status >= 400)'
@@ -60,84 +67,89 @@ enum Command {
     List {
         #[command(flatten)]
         data: Data,
-        /// Print an object a line.
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        output: Output,
     },
-    /// Write the message that an entry ends to standard output, as `cmtp inspect` and `cmtp verify` read it.
+    /// Write the message of a journal entry to standard output.
+    ///
+    /// The entry must be the one that completes the message. `cmtp inspect` and `cmtp verify` read
+    /// the output. --json prints `index`, `seal`, and the same bytes as `message_base64`.
     ///
     ///   cmtpd journal export 17 > message.cmtp
     ///   cmtpd journal export 17 | cmtp inspect
     #[command(verbatim_doc_comment)]
     Export {
-        /// The entry's index, as R0 and `list` name it.
+        /// Index of the entry, as in its receipt (R0) and in `cmtpd journal list`.
         index: u64,
         #[command(flatten)]
         data: Data,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
 impl Journal {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::Check { data, index_only: false, json } => check(&data, json),
-            Command::Check { data, index_only: true, json } => check_index_only(&data, json),
-            Command::List { data, json } => list(&data, json),
-            Command::Export { index, data } => export(&data, index),
+            Command::Check { data, index_only: false, output } => check(&data, output),
+            Command::Check { data, index_only: true, output } => check_index_only(&data, output),
+            Command::List { data, output } => list(&data, output),
+            Command::Export { index, data, output } => export(&data, index, output),
         }
     }
 }
 
-fn check(data: &Data, json: bool) -> anyhow::Result<()> {
-    let (folder, keys) = data.journal()?;
+fn check(data: &Data, output: Output) -> anyhow::Result<()> {
+    let (directory, keys) = data.journal()?;
     let mut writes = 0;
-    let check = check_journal(&folder, &keys.public(), |entry| {
+    let check = check_journal(&directory, &keys.public(), |entry| {
         writes += u64::from(entry.is_executed_write())
     })?;
     let (report, index) = (&check.report, IndexReport::new(data)?);
-    if json {
+    if output.is_json() {
         let faults: Vec<_> = check.faults.iter().map(ToString::to_string).collect();
-        say(format_args!(
-            "{}",
-            json!({
-                "entries": report.entries, "commits": report.commits, "messages": check.messages,
-                "writes": writes, "open": check.open, "erased": check.erased,
-                "pending": check.pending, "torn": report.torn, "faults": faults,
-                "index": index.json,
-            })
-        ))?;
+        print_json(&json!({
+            "entries": report.entries, "commits": report.commits, "messages": check.messages,
+            "writes": writes, "open": check.open, "erased": check.erased,
+            "pending": check.pending, "torn": report.torn, "faults": faults,
+            "index": index.json,
+        }))?;
     } else {
-        say(format_args!(
+        print_line(format_args!(
             "{} entries in {} commits; {} messages read back; {writes} executed writes; {} open",
             report.entries, report.commits, check.messages, check.open
         ))?;
-        say(&index.line)?;
+        print_line(&index.line)?;
         if check.erased > 0 {
-            say(format_args!("{} messages were erased, as the journal says", check.erased))?;
+            print_line(format_args!(
+                "{} erased, as recorded in the journal",
+                count(check.erased, "message was", "messages were")
+            ))?;
         }
         if check.pending > 0 {
-            say(format_args!(
-                "{} messages are noted as erased and their keys stand; the node destroys them when it starts",
-                check.pending
+            print_line(format_args!(
+                "{} recorded as erased but still readable; the node destroys the keys at its next start",
+                count(check.pending, "message is", "messages are")
             ))?;
         }
         if report.torn {
-            say("the end of the log is torn; nothing in it was acknowledged")?;
+            print_line("the end of the log is torn; no write in the torn part was acknowledged")?;
         }
-        check.faults.iter().try_for_each(say)?;
+        check.faults.iter().try_for_each(print_line)?;
     }
-    ensure!(check.faults.is_empty(), "{} entries do not hold", check.faults.len());
+    ensure!(
+        check.faults.is_empty(),
+        "{} invalid",
+        count(check.faults.len(), "entry is", "entries are")
+    );
     index.result()
 }
 
-fn check_index_only(data: &Data, json: bool) -> anyhow::Result<()> {
-    // A wrong folder must not pass for a node without an index.
+fn check_index_only(data: &Data, output: Output) -> anyhow::Result<()> {
+    // Otherwise a wrong directory would be reported as a missing index.
     data.journal()?;
     let index = IndexReport::new(data)?;
-    match json {
-        true => say(json!({ "index": index.json }))?,
-        false => say(&index.line)?,
-    }
+    output.print(&json!({ "index": index.json }), &index.line)?;
     index.result()
 }
 
@@ -150,9 +162,9 @@ struct IndexReport {
 
 impl IndexReport {
     fn new(data: &Data) -> anyhow::Result<Self> {
-        let folder = data.folder()?;
-        let check = check_index(&folder)
-            .with_context(|| format!("can't read the index in {}", folder.display()))?;
+        let directory = data.directory()?;
+        let check = check_index(&directory)
+            .with_context(|| format!("can't read the index in {}", directory.display()))?;
         let (text, json) = match &check {
             IndexCheck::Sound { bytes, took } => {
                 let (megabytes, seconds) = (*bytes as f64 / 1e6, took.as_secs_f64());
@@ -183,31 +195,31 @@ impl IndexReport {
     }
 }
 
-fn list(data: &Data, json: bool) -> anyhow::Result<()> {
+fn list(data: &Data, output: Output) -> anyhow::Result<()> {
     let mut out = BufWriter::new(Stream::Out);
     let mut written = Ok(());
-    let (folder, keys) = data.journal()?;
-    check_journal(&folder, &keys.public(), |entry| {
+    let (directory, keys) = data.journal()?;
+    check_journal(&directory, &keys.public(), |entry| {
         if written.is_ok() {
-            written = write_entry(&mut out, entry, json);
+            written = write_entry(&mut out, entry, output);
         }
     })?;
-    // `cmtpd journal list | head` has seen enough.
-    unless_gone(written.and_then(|()| out.flush())).context("standard output")
+    // The reader may exit early, as in `cmtpd journal list | head`.
+    ignore_broken_pipe(written.and_then(|()| out.flush())).context("standard output")
 }
 
-fn write_entry(out: &mut impl Write, shown: &JournalEntry, json: bool) -> io::Result<()> {
-    let JournalEntry { index, entry, begin, erased, .. } = shown;
+fn write_entry(out: &mut impl Write, item: &JournalEntry, output: Output) -> io::Result<()> {
+    let JournalEntry { index, entry, begin, erased, .. } = item;
     let erased = erased.map(|it: Degree| it.entry_type().name().unwrap_or_default());
     let (id, seal) = (HEXLOWER.encode(&entry.message_id), HEXLOWER.encode(&entry.seal.0));
     let entry_type = entry.entry_type.name().unwrap_or("unknown");
     let opcode = entry.opcode.name().unwrap_or("-");
-    if json {
+    if output.is_json() {
         let line = json!({
             "index": index, "begin": begin, "type": entry_type, "flags": entry.flags.0,
             "status": entry.status.0, "opcode": opcode, "layers": entry.layers,
             "message_id": id, "time": entry.time, "seal": seal,
-            "executed_write": shown.is_executed_write(), "erased": erased,
+            "executed_write": item.is_executed_write(), "erased": erased,
         });
         return writeln!(out, "{line}");
     }
@@ -222,26 +234,34 @@ fn write_entry(out: &mut impl Write, shown: &JournalEntry, json: bool) -> io::Re
     )
 }
 
-fn export(data: &Data, index: u64) -> anyhow::Result<()> {
+fn export(data: &Data, index: u64, output: Output) -> anyhow::Result<()> {
     let mut found = None;
-    let (folder, keys) = data.journal()?;
-    check_journal(&folder, &keys.public(), |entry| {
+    let (directory, keys) = data.journal()?;
+    check_journal(&directory, &keys.public(), |entry| {
         if entry.index == index {
             found.clone_from(&entry.message);
         }
     })?;
     let Some(mut message) = found else {
         anyhow::bail!(
-            "entry {index} ends no message that can be read back; see: cmtpd journal list"
+            "entry {index} does not complete a readable message; find one with: cmtpd journal list"
         );
     };
-    // [STO-5] Who stores an answer SHOULD add the node's key list.
+    // [STO-5] A stored response SHOULD include the node's key list.
     message.seal.keys = Some(keys.key_list());
-    // [RCP-16] A key that may have been in other hands proves nothing by itself.
+    // [RCP-16] A key that may be compromised proves nothing without a proof from the log.
     if keys.list().is_marked(&message.seal.key) {
-        let logs = data.folder()?.join(LOG);
+        let logs = data.directory()?.join(LOG);
         let proof = marked_proof(&logs, &keys, index)?;
         message.seal.proof = proof.map(|proof| proof.to_string().into());
     }
-    write_out(&message.to_stored())
+    let stored = message.to_stored();
+    if output.is_json() {
+        let seal = message.seal.hash.to_string();
+        print_json(
+            &json!({ "index": index, "seal": seal, "message_base64": BASE64.encode(&stored) }),
+        )
+    } else {
+        write_out(&stored)
+    }
 }

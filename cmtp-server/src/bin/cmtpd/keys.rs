@@ -1,6 +1,6 @@
 //! `cmtpd keys`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, ensure};
@@ -12,31 +12,35 @@ use data_encoding::HEXLOWER;
 use serde_json::json;
 
 use crate::data::Data;
+use crate::output::{Output, print_json};
 use crate::root::{Root, new_passphrase};
-use crate::terminal::{note, say};
+use crate::terminal::{note, print_line};
 
-/// Look at a node's keys, replace them, take its root key offline.
+/// List and rotate a node's keys, or take its root key offline.
 ///
-/// A node is its root key, which clients pin. What it signs while it runs it signs with online keys, one for
-/// each use, in a numbered list that the root key signed.
+/// The root key is the node's identity, which clients pin. A running node signs with online keys,
+/// one for each use. The root key signs a numbered list of these keys.
 ///
 ///   cmtpd keys list
-///   cmtpd keys rotate                              new keys for TLS, tokens and layers
-///   cmtpd keys rotate --use token --now            a stolen token key: its tokens count no longer
-///   cmtpd keys export-root /media/stick/root.key   from then on the root key is there only
+///   cmtpd keys rotate                              replace the TLS, token and layer keys
+///   cmtpd keys rotate --use token --now            replace a stolen key and reject its tokens
+///   cmtpd keys export-root /media/stick/root.key   move the root key off the node
 ///   cmtpd keys rotate --root /media/stick/root.key
 ///
-/// Exit codes: 0; 1 where it failed, the message says why; 2 for usage.
+/// Exit codes: 0 on success; 1 on failure; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct Keys {
+pub(crate) struct KeysCommand {
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Print the node's key list: each key with its use, and from when to when it is valid.
+    /// List the node's keys, with the use and validity period of each.
+    ///
+    /// With --json, times are in microseconds since 1970, and `not_after` is null for a key that
+    /// does not expire.
     ///
     ///   cmtpd keys list
     ///   cmtpd keys list --json | jq .number
@@ -44,25 +48,31 @@ enum Command {
     List {
         #[command(flatten)]
         data: Data,
-        /// Print the list as JSON; times in microseconds since 1970, null for no end.
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        output: Output,
     },
-    /// Print the key by which services that speak HTTP know that the node says who calls.
+    /// Print the public key with which HTTP services verify the node's requests.
     ///
-    /// A JWK Set, for routes with `sign = true`. A node with --http gives it at /.well-known/jwks.json, too.
+    /// On routes with `sign = true`, the node signs the caller's identity with this key. The output
+    /// is a JWK Set, with or without --json. A node started with --http also serves it at
+    /// /.well-known/jwks.json.
     ///
     ///   cmtpd keys jwks >node.jwks
     #[command(verbatim_doc_comment)]
     Jwks {
         #[command(flatten)]
         data: Data,
+        #[command(flatten)]
+        output: Output,
     },
-    /// Replace online keys: make new ones, and have the root key sign the next list.
+    /// Replace online keys and sign a new key list with the root key.
     ///
-    /// The node may run: it takes the new keys over within a second, without losing a connection or a request.
-    /// What the old layer key sealed is verified as before. Tokens of the old token key live out their time, 15
-    /// minutes at most, unless --now is said. Then saved answers need a proof from the node, too (cmtp prove).
+    /// A running node loads the new keys within a second, without dropping a connection or a
+    /// request. Responses sealed with the old layer key still verify. Tokens signed with the old
+    /// token key stay valid until they expire, in at most 15 minutes.
+    ///
+    /// With --now, those tokens are rejected, and saved responses sealed with the old layer key
+    /// also need a proof from the node (`cmtp prove`).
     ///
     ///   cmtpd keys rotate
     ///   cmtpd keys rotate --use token --now
@@ -73,43 +83,51 @@ enum Command {
         data: Data,
         #[command(flatten)]
         root: Root,
-        /// The use of a key to replace; may be said more than once [default: tls, token and layer]
+        /// Key to replace; may be repeated [default: tls, token and layer]
         #[arg(long = "use", value_name = "USE")]
         uses: Vec<Use>,
-        /// The old keys may be in other hands: they count no longer than the node needs to take over the new ones.
+        /// Treat the old keys as compromised: they expire as soon as the node can load the new
+        /// ones.
         #[arg(long)]
         now: bool,
+        #[command(flatten)]
+        output: Output,
     },
-    /// Take the root key out of the data directory: write it to a file, read it back, and remove it.
+    /// Move the root key from the data directory to a file.
     ///
-    /// The node runs without it. What needs it, `cmtpd keys rotate` and `cmtpd erase` with a node that runs, is told
-    /// where it is with --root. Keep the file, and a copy: without it the node can't replace its keys any more.
-    /// It is encrypted (age) with a passphrase, which is asked for, or taken from CMTP_PASSPHRASE.
+    /// The key is written to the file, read back, and then removed from the data directory. The
+    /// node runs without it. Pass the file with --root to the commands that need it:
+    /// `cmtpd keys rotate`, `cmtpd revoke`, and `cmtpd erase` on a running node. Back up the file,
+    /// because the node's keys can't be rotated without it.
+    ///
+    /// The file is encrypted (age) with a passphrase from CMTP_PASSPHRASE or a prompt.
     ///
     ///   cmtpd keys export-root /media/stick/root.key
     #[command(verbatim_doc_comment)]
     ExportRoot {
-        /// The file to write; it must not be there yet.
+        /// File to create. It must not exist.
         #[arg(value_name = "FILE")]
         file: PathBuf,
         #[command(flatten)]
         data: Data,
-        /// Write the key as it is, readable for whoever has the file.
+        /// Write the key unencrypted, so that anyone who has the file can use it.
         #[arg(long)]
         no_passphrase: bool,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
-/// What a key is for.
+/// The purpose of an online key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Use {
-    /// The TLS certificate's key.
+    /// Authenticates the node in TLS.
     Tls,
     /// Signs tokens.
     Token,
-    /// Signs receipts, seals answers.
+    /// Signs receipts and seals responses.
     Layer,
-    /// Signs the checkpoints of the transparency log; it can't be replaced.
+    /// Signs the checkpoints of the transparency log; can't be rotated.
     Log,
 }
 
@@ -124,51 +142,52 @@ impl From<Use> for KeyUse {
     }
 }
 
-impl Keys {
+impl KeysCommand {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self.command {
-            Command::List { data, json } => list(&data.keys_of_node()?, json),
-            Command::Jwks { data } => {
-                let key = data.keys_of_node()?.http_key().context("the node's key")?;
-                say(format_args!("{}", key.jwk_set()))?;
-                Ok(())
+            Command::List { data, output } => list(&data.existing_keys()?, output),
+            Command::Jwks { data, output } => {
+                let key = data.existing_keys()?.http_key().context("can't load the signing key")?;
+                let set = key.jwk_set();
+                output.print(&set, &set)
             }
-            Command::Rotate { data, root, uses, now } => replace(&data, &root, &uses, now),
-            Command::ExportRoot { file, data, no_passphrase } => {
-                export(&data, &file, no_passphrase)
+            Command::Rotate { data, root, uses, now, output } => {
+                rotate_keys(&data, &root, &uses, now, output)
+            }
+            Command::ExportRoot { file, data, no_passphrase, output } => {
+                export(&data, &file, no_passphrase, output)
             }
         }
     }
 }
 
-fn list(keys: &NodeKeys, json: bool) -> anyhow::Result<()> {
+fn list(keys: &NodeKeys, output: Output) -> anyhow::Result<()> {
     let list = keys.list();
     let state = |listed: &ListedKey| if keys.is_current(listed) { "current" } else { "retired" };
     let name = |listed: &ListedKey| listed.key_use.name().unwrap_or("unknown");
     let (marks, online): (Vec<&ListedKey>, Vec<&ListedKey>) =
         list.keys.iter().partition(|listed| listed.key_use == KeyUse::MARK);
-    if json {
+    if output.is_json() {
         let marks = marks.iter().map(|mark| {
             json!({"size": mark.not_before, "root": HEXLOWER.encode(&mark.key.0), "time": mark.not_after})
         });
         let marks: Vec<_> = marks.collect();
-        let shown = online.iter().map(|listed| {
+        let entries = online.iter().map(|listed| {
             let not_after = (listed.not_after != KeyList::NO_END).then_some(listed.not_after);
             json!({
                 "use": name(listed), "key": listed.key.multibase(), "not_before": listed.not_before,
                 "not_after": not_after, "state": state(listed),
             })
         });
-        let shown: Vec<_> = shown.collect();
-        say(format_args!(
-            "{}",
-            json!({"number": list.number, "did": list.root.to_string(), "keys": shown, "marks": marks})
-        ))?;
-        return Ok(());
+        let entries: Vec<_> = entries.collect();
+        let did = list.root.to_string();
+        return print_json(
+            &json!({"number": list.number, "did": did, "keys": entries, "marks": marks}),
+        );
     }
-    say(format_args!("list {} of {}", list.number, list.root))?;
+    print_line(format_args!("list {} of {}", list.number, list.root))?;
     for listed in online {
-        say(format_args!(
+        print_line(format_args!(
             "{:<7} {:<7} {}  {} to {}",
             name(listed),
             state(listed),
@@ -178,7 +197,7 @@ fn list(keys: &NodeKeys, json: bool) -> anyhow::Result<()> {
         ))?;
     }
     for mark in marks {
-        say(format_args!(
+        print_line(format_args!(
             "mark    {} entries of the log: what a layer key sealed that ended by {} needs a proof under them",
             mark.not_before,
             time(mark.not_after)
@@ -195,40 +214,48 @@ fn time(micros: u64) -> String {
     time.map(|time| format!("{time:.0}")).unwrap_or_default()
 }
 
-fn replace(data: &Data, root: &Root, uses: &[Use], at_once: bool) -> anyhow::Result<()> {
-    // An older data directory gets its online keys by this.
-    data.keys_of_node()?;
-    let folder = data.folder()?;
+fn rotate_keys(
+    data: &Data,
+    root: &Root,
+    uses: &[Use],
+    at_once: bool,
+    output: Output,
+) -> anyhow::Result<()> {
+    // Loading the keys also adds online keys to an older data directory.
+    data.existing_keys()?;
+    let directory = data.directory()?;
     let uses = if uses.is_empty() { &[Use::Tls, Use::Token, Use::Layer][..] } else { uses };
     let mut uses: Vec<KeyUse> = uses.iter().copied().map(KeyUse::from).collect();
     uses.sort_unstable();
     uses.dedup();
-    let root = root.key(&folder)?;
+    let root = root.key(&directory)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let now = u64::try_from(now.as_micros()).context("the clock is after the year 580,000")?;
-    let list = rotate(&folder, &root, &Rotation { uses, at_once }, now)?;
-    say(format_args!(
-        "key list {} of {}: a node that runs takes it over within a second",
-        list.number, list.root
-    ))?;
-    if at_once && RootKey::in_data(&folder).is_ok() {
+    let rotated: Vec<_> = uses.iter().filter_map(|key_use| key_use.name()).collect();
+    let list = rotate(&directory, &root, &Rotation { uses, at_once }, now)?;
+    let (number, did) = (list.number, list.root.to_string());
+    output.print(
+        &json!({ "number": number, "did": did, "rotated": rotated }),
+        format_args!("key list {number} of {did}: a running node loads it within a second"),
+    )?;
+    if at_once && RootKey::in_data(&directory).is_ok() {
         note(format_args!(
-            "the root key is in {}, too: who had a copy of that folder is this node, whatever is replaced; begin a new one, \
-             and keep its root key elsewhere (cmtpd keys export-root)",
-            folder.display()
+            "the root key is also in {}: anyone who copied that directory can impersonate this node even after a rotation; \
+             if so, create a new node and move its root key offline with `cmtpd keys export-root`",
+            directory.display()
         ));
     }
     Ok(())
 }
 
-fn export(data: &Data, file: &std::path::Path, no_passphrase: bool) -> anyhow::Result<()> {
-    data.keys_of_node()?;
-    let folder = data.folder()?;
-    // Nobody is to think of a passphrase for nothing.
-    RootKey::in_data(&folder)?;
+fn export(data: &Data, file: &Path, no_passphrase: bool, output: Output) -> anyhow::Result<()> {
+    data.existing_keys()?;
+    let directory = data.directory()?;
+    // Check the key and the file before prompting for a passphrase.
+    RootKey::in_data(&directory)?;
     ensure!(
         !file.exists(),
-        "root key {}: the file is there already; choose another name",
+        "root key {}: the file already exists; choose another name",
         file.display()
     );
     let passphrase = if no_passphrase {
@@ -236,14 +263,13 @@ fn export(data: &Data, file: &std::path::Path, no_passphrase: bool) -> anyhow::R
     } else {
         let new = new_passphrase(&file.display().to_string());
         Some(new.map_err(|error| {
-            anyhow!("no passphrase: {error}; set CMTP_PASSPHRASE, or say --no-passphrase to go without one")
+            anyhow!("no passphrase: {error}; set CMTP_PASSPHRASE, or pass --no-passphrase to write the key unencrypted")
         })?)
     };
-    let root = RootKey::export(&folder, file, passphrase.as_ref())?;
-    say(format_args!(
-        "the root key of {} is in {} and nowhere else: keep a copy of it",
-        root.public(),
-        file.display()
-    ))?;
-    Ok(())
+    let root = RootKey::export(&directory, file, passphrase.as_ref())?;
+    let (did, file) = (root.public().to_string(), file.display().to_string());
+    output.print(
+        &json!({ "did": did, "file": file, "encrypted": passphrase.is_some() }),
+        format_args!("moved the root key of {did} to {file}; this is the only copy, so back it up"),
+    )
 }

@@ -1,4 +1,4 @@
-//! The log of a process that serves: a thread of its own writes it, so that nobody waits for who reads it.
+//! Non-blocking log output. A background thread writes it, so a slow reader never stalls a server.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -10,110 +10,111 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::terminal::Stream;
 
-/// Takes lines, and never waits. What can't be written is lost, and counted.
+/// A queue of lines that never blocks the caller. Lines that don't fit or can't be written are
+/// dropped and counted.
 #[derive(Clone, Debug)]
-pub(crate) struct Log(Arc<Shared>);
+pub(crate) struct LogWriter(Arc<LogQueue>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    waiting: Mutex<Waiting>,
-    /// Told of each change.
+struct LogQueue {
+    backlog: Mutex<Backlog>,
+    /// Notified on every change of the backlog.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Backlog {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// A line that was taken and is not written yet.
+    /// Whether a line has left the queue and is still being written.
     is_writing: bool,
-    /// Lines that nobody will read.
+    /// Number of lines dropped since the last warning.
     lost: u64,
 }
 
-impl Log {
+impl LogWriter {
     /// Starts the thread that writes to `to`.
     pub(crate) fn start(to: Stream) -> Self {
         let log = Self(Arc::default());
-        let writing = log.clone();
+        let writer = log.clone();
         let thread = thread::Builder::new().name("cmtpd-log".to_owned());
-        // A process that can't have a thread has no log, and finds that out elsewhere.
-        let _no_thread = thread.spawn(move || writing.write(to));
+        // Without the thread there is no log. The shortage of threads surfaces elsewhere.
+        let _no_thread = thread.spawn(move || writer.write(to));
         log
     }
 
-    /// Takes a line.
-    pub(crate) fn take(&self, line: Vec<u8>) {
-        let mut waiting = self.waiting();
-        if waiting.bytes + line.len() > WAITING_MAX {
-            waiting.lost += 1;
+    /// Queues a line, or drops it if the backlog is full.
+    pub(crate) fn push(&self, line: Vec<u8>) {
+        let mut backlog = self.backlog();
+        if backlog.bytes + line.len() > BACKLOG_MAX {
+            backlog.lost += 1;
             return;
         }
-        waiting.bytes += line.len();
-        waiting.lines.push_back(line);
-        drop(waiting);
+        backlog.bytes += line.len();
+        backlog.lines.push_back(line);
+        drop(backlog);
         self.0.changed.notify_all();
     }
 
-    /// Waits until all is written that was taken; not for long where nobody reads it.
+    /// Waits up to [`FLUSH_TIMEOUT`] for all queued lines to be written.
     pub(crate) fn flush(&self) {
-        let is_busy = |waiting: &mut Waiting| waiting.is_writing || !waiting.lines.is_empty();
-        let waited = self.0.changed.wait_timeout_while(self.waiting(), PATIENCE, is_busy);
+        let is_busy = |backlog: &mut Backlog| backlog.is_writing || !backlog.lines.is_empty();
+        let waited = self.0.changed.wait_timeout_while(self.backlog(), FLUSH_TIMEOUT, is_busy);
         drop(waited);
     }
 
     fn write(&self, mut to: Stream) {
-        // Whether the last line was cut where a disk was full.
+        // Whether the last line was written only in part, as on a full disk.
         let mut is_torn = false;
         loop {
-            let mut waiting = self.waiting();
-            waiting.is_writing = false;
+            let mut backlog = self.backlog();
+            backlog.is_writing = false;
             self.0.changed.notify_all();
-            let idle = |waiting: &mut Waiting| waiting.lines.is_empty();
-            let waited = self.0.changed.wait_while(waiting, idle);
-            let mut waiting = waited.unwrap_or_else(PoisonError::into_inner);
-            let Some(line) = waiting.lines.pop_front() else { continue };
-            waiting.bytes -= line.len();
-            waiting.is_writing = true;
-            drop(waiting);
-            let ended = if is_torn { to.write_all(b"\n") } else { Ok(()) };
-            let written = ended.and_then(|()| write_line(to, &line, &mut is_torn));
-            let mut waiting = self.waiting();
+            let idle = |backlog: &mut Backlog| backlog.lines.is_empty();
+            let waited = self.0.changed.wait_while(backlog, idle);
+            let mut backlog = waited.unwrap_or_else(PoisonError::into_inner);
+            let Some(line) = backlog.lines.pop_front() else { continue };
+            backlog.bytes -= line.len();
+            backlog.is_writing = true;
+            drop(backlog);
+            let terminated = if is_torn { to.write_all(b"\n") } else { Ok(()) };
+            let written = terminated.and_then(|()| write_line(to, &line, &mut is_torn));
+            let mut backlog = self.backlog();
             if written.is_err() {
-                waiting.lost += 1;
+                backlog.lost += 1;
                 continue;
             }
-            let lost = std::mem::take(&mut waiting.lost);
-            drop(waiting);
+            let lost = std::mem::take(&mut backlog.lost);
+            drop(backlog);
             if lost > 0 {
                 tracing::warn!(
                     lost,
-                    "lines of the log were lost: nobody read them, or their disk was full"
+                    "log lines were lost because their reader stalled or the disk was full"
                 );
             }
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        // Each change under the lock is whole before anything can fail.
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        // Poisoning is harmless: nothing can panic in the middle of an update.
+        self.0.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<'a> MakeWriter<'a> for Log {
-    type Writer = Line<'a>;
+impl<'a> MakeWriter<'a> for LogWriter {
+    type Writer = LineSink<'a>;
 
-    fn make_writer(&'a self) -> Line<'a> {
-        Line(self)
+    fn make_writer(&'a self) -> LineSink<'a> {
+        LineSink(self)
     }
 }
 
-/// Takes a line of the log, which is written at once.
-pub(crate) struct Line<'a>(&'a Log);
+/// A writer that queues each `write` call as one line.
+pub(crate) struct LineSink<'a>(&'a LogWriter);
 
-impl Write for Line<'_> {
+impl Write for LineSink<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.take(line.to_owned());
+        self.0.push(line.to_owned());
         Ok(line.len())
     }
 
@@ -122,7 +123,7 @@ impl Write for Line<'_> {
     }
 }
 
-/// Writes a line, and notes whether only its beginning could be.
+/// Writes a line. Sets `is_torn` if only part of it was written.
 fn write_line(mut to: Stream, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
     let mut rest = line;
     *is_torn = false;
@@ -140,7 +141,7 @@ fn write_line(mut to: Stream, line: &[u8], is_torn: &mut bool) -> io::Result<()>
     Ok(())
 }
 
-/// Bytes that wait to be written: some 100,000 lines.
-const WAITING_MAX: usize = 16 << 20;
-/// For who reads slowly, when the process ends.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum size of the backlog in bytes, about 100,000 lines.
+const BACKLOG_MAX: usize = 16 << 20;
+/// Maximum time to wait for a slow reader, as when the process exits.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,6 @@ mod data;
 mod demo;
 mod erase;
 mod grant;
-mod revoke;
 mod init;
 mod issuer;
 mod journal;
@@ -19,8 +18,10 @@ mod log;
 mod manual;
 mod mine;
 mod operator;
+mod output;
 mod owner;
 mod policy;
+mod revoke;
 mod root;
 mod serve;
 mod service_manager;
@@ -32,27 +33,29 @@ mod witness;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use serde_json::json;
 
-use crate::terminal::{note, say};
+use crate::output::Output;
+use crate::terminal::note;
 
-/// A request makes and drops some dozen small pieces; the system's allocator takes several times as long for each.
+/// A request makes dozens of small allocations, and the system allocator is several times slower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The CMTP node: answers authenticated requests over QUIC and seals every answer.
+/// Run and manage a CMTP node, an API gateway that signs every response.
 ///
-/// A first try, from nothing to a verified answer:
+/// See how it works:
 ///
 ///   cmtpd demo
 ///
-/// A node of one's own:
+/// Start a node and call it:
 ///
-///   cmtpd serve &                                 start the node; prints its address and DID
-///   cmtp id new                                   make an identity; prints its DID
-///   cmtp login cmtp://127.0.0.1                   open a session
+///   cmtpd serve &                     start the node and print its address and DID
+///   cmtp id new                       create an identity and print its DID
+///   cmtp login cmtp://127.0.0.1       open a session
 ///   cmtp call cmtp://127.0.0.1/0xS:echo --data hi
 #[derive(Parser)]
-#[command(name = "cmtpd", version, verbatim_doc_comment, after_long_help = AFTER)]
+#[command(name = "cmtpd", version, verbatim_doc_comment, after_long_help = AFTER_HELP)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -60,7 +63,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    // In the order in which a new user meets them.
+    // Listed in the order in which a new user needs them.
     Demo(demo::Demo),
     Init(init::Init),
     Serve(serve::Serve),
@@ -68,20 +71,24 @@ enum Command {
     Grant(grant::Grant),
     /// Print the node's DID, which clients pin.
     ///
-    /// The node need not run. Where there is no node yet, its keys are made, as `serve` does.
+    /// The node need not be running. If the data directory has no keys, they are created, as by
+    /// `cmtpd serve`.
     ///
-    ///   cmtp verify answer.cmtp --pin "$(cmtpd did)"
-    ///   cmtpd did --config /etc/cmtpd.toml
+    ///   cmtp verify response.cmtp --pin "$(cmtpd did)"
+    ///   cmtpd did --config /etc/cmtpd.toml --json
     ///   cmtpd did --log 0                         # `log KEY`, for a policy or a witness
     #[command(verbatim_doc_comment)]
     Did {
         #[command(flatten)]
         data: data::Data,
-        /// Print the policy line of the node's transparency log with this number: `log` and its verifier key.
+        /// Print the policy line of transparency log N instead: `log` and its verifier key.
         ///
-        /// The first log has number 0; those that follow it have the names of the folders in log.
+        /// The first log is number 0. The numbers of later logs are the directory names under
+        /// DATA/log.
         #[arg(long, value_name = "N")]
         log: Option<u32>,
+        #[command(flatten)]
+        output: Output,
     },
     CheckConfig(check_config::CheckConfig),
     Issuer(issuer::Issuer),
@@ -90,8 +97,9 @@ enum Command {
     Journal(journal::Journal),
     Erase(erase::Erase),
     Sessions(sessions::Sessions),
-    Hangup(revoke::Hangup),
-    Keys(keys::Keys),
+    #[command(alias = "hangup")]
+    Revoke(revoke::Revoke),
+    Keys(keys::KeysCommand),
     Mine(mine::Mine),
     Witness(witness::Witness),
     Bench(bench::Bench),
@@ -99,22 +107,27 @@ enum Command {
     Completions(manual::Completions),
 }
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Environment:
-  CMTPD_DATA       the node's data directory [default: ~/.local/share/cmtpd]
-  CMTP_PASSPHRASE  of a root key that is or was exported, where nobody is to be asked
-  RUST_LOG         how much `serve` logs, such as cmtp_server=debug [default: info]
-  NO_COLOR         if set and not empty, a log without colours
+  CMTPD_DATA       data directory of the node [default: ~/.local/share/cmtpd]
+  CMTPD_BUS        NATS URL for `serve` and `bench` [default: local]
+  CMTPD_INTERPRET  if true, `serve` interprets contracts instead of compiling them
+  CMTP_PASSPHRASE  passphrase of an exported root key, instead of a prompt
+  RUST_LOG         log filter of `serve`, such as cmtp_server=debug [default: info]
+  NO_COLOR         if set and not empty, disables colours in the log
 
 Exit codes:
-  0  success
-  1  it failed; the message names what is at fault and what to do
-  2  usage";
+  0    success
+  1    failure; the message gives the cause and the fix
+  2    usage error
+  3    no node is running on the data directory (`status`, `sessions`, `mine`)
+  4    `mine --strict` printed a warning
+  130  `mine` was stopped by Ctrl-C (143 for SIGTERM)";
 
 fn main() -> ExitCode {
-    // No command for people: `serve` starts it.
+    // An internal command, which `serve` runs in a child process.
     if std::env::args_os().skip(1).eq([compile::ARGUMENT]) {
-        return compile::run().map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
+        return compile::run().map_or_else(|error| report_error(&error), |()| ExitCode::SUCCESS);
     }
     let arguments: Arguments = cmtp_client::manual::parse();
     let result = match arguments.command {
@@ -124,59 +137,62 @@ fn main() -> ExitCode {
         Command::Backup(backup) => backup.run(),
         Command::Journal(journal) => journal.run(),
         Command::Erase(erase) => erase.run(),
-        Command::Hangup(hangup) => hangup.run(),
+        Command::Revoke(revoke) => revoke.run(),
         Command::Keys(keys) => keys.run(),
         Command::Witness(witness) => witness.run(),
         Command::CheckConfig(check) => check.run(),
         Command::Issuer(issuer) => issuer.run(),
-        // They have exit codes of their own.
-        Command::Policy(policy) => return policy.run().unwrap_or_else(|error| failed(&error)),
-        Command::Status(status) => return status.run().unwrap_or_else(|error| failed(&error)),
+        // These commands have their own exit codes.
+        Command::Policy(policy) => {
+            return policy.run().unwrap_or_else(|error| report_error(&error));
+        }
+        Command::Status(status) => {
+            return status.run().unwrap_or_else(|error| report_error(&error));
+        }
         Command::Mine(mine) => {
-            let ended = mine.run();
-            owner::hand_over();
-            return ended.unwrap_or_else(|error| failed(&error));
+            let result = mine.run();
+            owner::restore_ownership();
+            return result.unwrap_or_else(|error| report_error(&error));
         }
         Command::Sessions(sessions) => {
-            return sessions.run().unwrap_or_else(|error| failed(&error));
+            return sessions.run().unwrap_or_else(|error| report_error(&error));
         }
         Command::Demo(demo) => demo.run(),
         Command::Bench(bench) => bench.run(),
-        Command::Did { data, log } => did(&data, log),
+        Command::Did { data, log, output } => did(&data, log, output),
         Command::Man(man) => man.run(cmtp_client::manual::command::<Arguments>()),
         Command::Completions(completions) => {
             completions.run(cmtp_client::manual::command::<Arguments>())
         }
     };
-    owner::hand_over();
+    owner::restore_ownership();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(&error),
+        Err(error) => report_error(&error),
     }
 }
 
-fn failed(error: &anyhow::Error) -> ExitCode {
-    note(said(error));
+fn report_error(error: &anyhow::Error) -> ExitCode {
+    note(error_chain(error));
     ExitCode::FAILURE
 }
 
-fn did(data: &data::Data, log: Option<u32>) -> anyhow::Result<()> {
+fn did(data: &data::Data, log: Option<u32>, output: Output) -> anyhow::Result<()> {
     let keys = data.keys()?;
-    match log {
-        None => say(keys.public())?,
-        Some(number) => say(format_args!("log {}", keys.log_key(number)?))?,
-    }
-    Ok(())
+    let did = keys.public().to_string();
+    let Some(number) = log else { return output.print(&json!({ "did": did }), &did) };
+    let key = keys.log_key(number)?.to_string();
+    output.print(&json!({ "did": did, "log": number, "key": key }), format_args!("log {key}"))
 }
 
-/// An error and its causes; a cause that was said already is not said again.
-fn said(error: &anyhow::Error) -> String {
-    error.chain().fold(String::new(), |said, cause| {
+/// Formats an error and its causes, skipping any cause that the text already contains.
+fn error_chain(error: &anyhow::Error) -> String {
+    error.chain().fold(String::new(), |text, cause| {
         let cause = cause.to_string();
-        match said.is_empty() {
+        match text.is_empty() {
             true => cause,
-            false if said.contains(&cause) => said,
-            false => format!("{said}: {cause}"),
+            false if text.contains(&cause) => text,
+            false => format!("{text}: {cause}"),
         }
     })
 }

@@ -1,4 +1,4 @@
-//! What is made from the command line's own definition: manual pages and completions.
+//! Manual pages and shell completions, generated from the command-line definition.
 
 use std::path::PathBuf;
 
@@ -8,44 +8,43 @@ use cmtp_client::manual::{self, Shell};
 
 use crate::terminal::write_out;
 
-/// Write the manual: a page for each command.
+/// Generate the manual pages.
 ///
-/// With a directory, which is made where it is not there, each command's page becomes a file in it, such
-/// as cmtpd-serve.1. Without one, the page of cmtpd itself goes to standard output.
+/// With a directory, writes one page per command, such as cmtpd-serve.1. The directory is created
+/// if it is missing. Without one, prints the page of cmtpd itself.
 ///
 ///   cmtpd man ~/.local/share/man/man1      # then: man cmtpd-serve
-///   cmtpd man | man -l -                   # look at one page without keeping it
+///   cmtpd man | man -l -                   # read the main page without installing it
 ///
-/// Exit codes: 0, or 1 where the directory can't be written.
+/// Exit codes: 0 on success; 1 if the directory can't be written.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Manual {
-    /// Directory for the pages.
+    /// Directory to write the pages to.
     #[arg(value_name = "DIR")]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
-/// Print completions for a shell.
+/// Print a shell completion script.
 ///
 ///   cmtpd completions bash > ~/.local/share/bash-completion/completions/cmtpd
-///   cmtpd completions zsh > ~/.zfunc/_cmtpd      # a directory of $fpath
+///   cmtpd completions zsh > ~/.zfunc/_cmtpd      # a directory in $fpath
 ///   cmtpd completions fish > ~/.config/fish/completions/cmtpd.fish
 ///
-/// A new shell has them.
+/// Start a new shell to load the completions.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Completions {
-    /// The shell.
+    /// Shell to generate the script for.
     shell: Shell,
 }
 
 impl Manual {
     pub(crate) fn run(self, mut command: Command) -> anyhow::Result<()> {
         command.build();
-        match self.folder {
-            Some(folder) => {
-                manual::write_pages(&command, &folder).with_context(|| folder.display().to_string())
-            }
+        match self.directory {
+            Some(directory) => manual::write_pages(&command, &directory)
+                .with_context(|| directory.display().to_string()),
             None => write_out(&manual::page(&command).1),
         }
     }

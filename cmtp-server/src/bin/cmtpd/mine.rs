@@ -6,10 +6,10 @@ mod events;
 mod order;
 mod outcome;
 mod parse;
-mod saved_position;
 mod records;
 mod report;
 mod rotation;
+mod saved_position;
 mod send;
 mod source;
 mod tail;
@@ -29,89 +29,100 @@ use crate::data::Data;
 use crate::grant::patterns;
 use crate::mine::drain::Drain;
 use crate::mine::outcome::{Miner, Outcomes};
-use crate::mine::saved_position::Place;
 use crate::mine::report::Report;
+use crate::mine::saved_position::SavedPosition;
 use crate::mine::send::Sender;
 use crate::mine::source::{Plan, Source};
 use crate::operator::{self, Access, NO_NODE};
+use crate::output::Output;
 use crate::terminal::note;
 
-/// Send the requests in a file, a pipe or a channel, and publish the outcome of each.
+/// Send the requests in a file, pipe or channel, and publish the outcome of each.
 ///
-/// A request is a line ID;TARGET or ID;TARGET;BODY, such as 17;0xS:hello:["Ada"]. It may also be a row of a CSV file with
-/// the columns id, target and body, or a JSON object with these members. Each request and each invalid line gets exactly
-/// one outcome, an event on a channel: {"id":"17","status":200,…}. Requests to one target keep their order if one of them
-/// is a write. Requests to different targets have no order.
+/// A request is a line ID;TARGET or ID;TARGET;BODY, such as 17;0xS:hello:["Ada"]. It may also be a
+/// row of a CSV file with the columns id, target and body, or a JSON object with these members.
+/// Each request and each invalid line gets one outcome, an event on a channel:
+/// {"id":"17","status":200,…}. Blank lines and headers get none. Requests to one target stay in
+/// order if one of them is a write. Requests to different targets are not ordered.
 ///
-/// After a stop or a crash the miner resumes, and sends no write twice. It stops if lines that it has read were edited,
-/// and warns if lines may be lost.
+/// For a file or a channel, the miner saves its position. After a stop or a crash it resumes there,
+/// and no write is executed twice. It warns if lines may be lost, and stops if lines that it has
+/// read were edited. However, a file whose first and last 16 processed requests have all changed
+/// counts as new, and is sent from line 1. A pipe has no saved position.
 ///
 ///   cmtpd mine requests.txt
 ///   cmtpd mine requests.csv --write '0xS:orders:**'   allow writes to these targets
 ///   producer | cmtpd mine -
 ///   cmtpd mine /var/spool/requests --follow           follow a file as it grows and is rotated
-///   cmtpd mine 0xE:requests                           each event of a channel is a request
-///   cmtp sub cmtp://127.0.0.1/mined --from 1 --json   the outcomes
+///   cmtpd mine 0xE:requests                           send each event of a channel as a request
+///   cmtp sub cmtp://127.0.0.1/mined --from 1 --json   read the outcomes
 ///
-/// It runs beside the node, on its data directory, and asks in the node's own name. Lines have only the rights that --scope
-/// and --write give them, and can never publish an outcome. A streamed response is closed after its first sealed part.
+/// The miner runs on the node's data directory, and sends requests as the node's own persona.
+/// Requests have only the rights that --scope and --write give them, and can never publish an
+/// outcome. A streamed response is closed after its first sealed part.
 ///
-/// Exit codes: 0 at the end of the queue, whatever the outcomes are; 1 if it had to stop; 2 for usage; 3 if no node runs on
-/// the directory; 4 with --strict; 130 for Ctrl-C and 143 for SIGTERM, after the requests in flight have finished.
+/// The final counts go to standard error, or with --json to standard output.
+///
+/// Exit codes: 0 at the end of the queue, regardless of the outcomes; 1 if an error stopped it; 2
+/// for a usage error; 3 if no node is running on the data directory; 4 after a warning, with
+/// --strict; 130 for Ctrl-C and 143 for SIGTERM, after the requests in flight have finished.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Mine {
-    /// The queue: a file (UTF-8 or UTF-16), a named pipe, - for standard input, or a channel.
+    /// Queue to read: a file (UTF-8 or UTF-16), a named pipe, - for standard input, or a channel.
     #[arg(value_name = "QUEUE")]
     queue: String,
-    /// Pattern of targets that the requests may read; may be repeated [default: 0xS:** and 0xR:**]
+    /// Allow reads of targets that match this pattern; may be repeated [default: 0xS:** and 0xR:**]
     #[arg(long, value_name = "PATTERN")]
     scope: Vec<String>,
-    /// Pattern of targets that they may write; may be repeated. Without it they only read.
+    /// Allow writes to targets that match this pattern; may be repeated [default: no writes]
     #[arg(long, value_name = "PATTERN")]
     write: Vec<String>,
-    /// The channel that gets the outcomes.
+    /// Channel to publish the outcomes on.
     #[arg(long, value_name = "CHANNEL", default_value = "mined")]
     outcomes: String,
-    /// How many requests are under way at once.
-    #[arg(long, value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    at_once: u16,
+    /// Maximum number of requests in flight, 1 to 1024.
+    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    concurrency: u16,
     /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3000))]
     timeout: u64,
-    /// Wait for more at the end of a file or a named pipe.
+    /// Wait for more input at the end of a file or named pipe.
     #[arg(long)]
     follow: bool,
     /// Start at this line or event, counted from 1, instead of the saved position.
     #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
-    /// The input is complete: send its last line even without a final newline.
+    /// Treat the input as complete, and send its last line even without a final newline.
     #[arg(long, conflicts_with = "follow")]
     complete: bool,
-    /// Send requests to one target concurrently, too. This is faster, but a later write may be overwritten by an earlier one.
+    /// Also send requests to the same target concurrently. This is faster, but an earlier write may
+    /// overwrite a later one.
     #[arg(long)]
     unordered: bool,
     /// Copy up to 16 KiB of each response body into its outcome. Every reader of the outcomes can then read it.
     #[arg(long)]
     bodies: bool,
-    /// Exit with 4 after a warning: a line was invalid, ambiguous or unfinished, or lines may be lost.
+    /// Exit 4 after a warning: a line was invalid, ambiguous or unfinished, or lines may be lost.
     #[arg(long)]
     strict: bool,
     #[command(flatten)]
     data: Data,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Mine {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let outcomes = Outcomes::on(&self.outcomes)?;
-        let usual = ["0xS:**", "0xR:**"].map(str::to_owned);
-        let read = if self.scope.is_empty() { &usual[..] } else { &self.scope };
+        let default_scope = ["0xS:**", "0xR:**"].map(str::to_owned);
+        let read = if self.scope.is_empty() { &default_scope[..] } else { &self.scope };
         let source = Source::find(&self.queue)?;
         let mut channels = vec![outcomes.followed.target().to_owned()];
         if let Source::Events(channel) = &source {
             ensure!(
                 *channel != outcomes.followed,
-                "the outcomes would be requests again; give them another channel: --outcomes"
+                "the outcomes would be read as requests; choose another channel with --outcomes"
             );
             channels.push(channel.target().to_owned());
         }
@@ -120,39 +131,39 @@ impl Mine {
         let published = [outcomes.published.target().to_owned()];
         let own_scope =
             Scope::new(patterns("--scope", &channels)?, patterns("--write", &published)?)?;
-        let data = self.data.folder()?;
+        let data = self.data.directory()?;
         if !operator::is_running(&data)? {
             return Ok(ExitCode::from(NO_NODE));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let mut shutdown = Shutdown::listen()?;
-            let place = Place::open(&data, &source.saved_names())?;
+            let saved = SavedPosition::open(&data, &source.saved_names())?;
             let access = Arc::new(Access::new(&data, own_scope)?);
             let timeout = Duration::from_secs(self.timeout);
             let lines =
                 Rc::new(Sender::new(Access::new(&data, lines_scope)?, timeout, self.bodies));
             let name = source.name();
             let miner =
-                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &name, &place);
-            let ended = match shutdown.or(miner).await {
+                Miner::begin(Arc::clone(&access), Rc::clone(&lines), outcomes, &name, &saved);
+            let result = match shutdown.or(miner).await {
                 Ok(Ok(miner)) => {
                     let (sender, inputs) = mpsc::channel(1);
                     let mut report = Report::new(source.size().filter(|_| !self.follow));
-                    source.read(self.plan(&place), Arc::clone(&access), sender);
-                    let drain = Drain::new(miner, place, self.at_once.into(), !self.unordered);
-                    let ended = drain.run(inputs, &mut report, &mut shutdown).await;
+                    source.read(self.plan(&saved), Arc::clone(&access), sender);
+                    let drain = Drain::new(miner, saved, self.concurrency.into(), !self.unordered);
+                    let result = drain.run(inputs, &mut report, &mut shutdown).await;
                     let is_incomplete = self.strict && !report.is_clean();
-                    report.finish();
-                    ended.map(|signal| (signal, is_incomplete))
+                    let printed = report.finish(self.output);
+                    result.and_then(|signal| printed.map(|()| (signal, is_incomplete)))
                 }
                 Ok(Err(error)) => Err(error),
                 Err(signal) => Ok((Some(signal), false)),
             };
             let close =
                 async { tokio::join!(lines.close(), async { access.channel().close().await }) };
-            let _node_is_gone = tokio::time::timeout(CLOSING, close).await;
-            Ok(match ended? {
+            let _node_is_gone = tokio::time::timeout(CLOSE_TIMEOUT, close).await;
+            Ok(match result? {
                 (Some(signal), _) => {
                     note(format_args!("stopped by {signal}"));
                     ExitCode::from(signal.exit_code())
@@ -163,10 +174,10 @@ impl Mine {
         })
     }
 
-    fn plan(&self, place: &Place) -> Plan {
+    fn plan(&self, saved: &SavedPosition) -> Plan {
         Plan {
-            unfinished: place.unfinished(),
-            last: place.last(),
+            unfinished: saved.unfinished(),
+            last: saved.last(),
             from: self.from,
             follow: self.follow,
             is_complete: self.complete,
@@ -176,5 +187,5 @@ impl Mine {
 
 /// The exit code of `--strict`.
 const INCOMPLETE: u8 = 4;
-/// How long to wait for the node to confirm that a connection is closed.
-const CLOSING: Duration = Duration::from_secs(3);
+/// Time allowed for the node to confirm that a connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! The operator's requests to a node that runs: as the node itself, by its root key or by what is beside its online keys.
+//! Operator requests to a running node, authenticated by its root key or as its own persona.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,71 +17,73 @@ use crate::address_file;
 use crate::root::Root;
 use crate::terminal::note;
 
-/// A connection to the node that runs on a data directory, under a token that the node's own keys signed.
+/// A connection to the node on a data directory, with a token signed by the node's own keys.
 pub(crate) struct Operator {
     client: Client,
     connection: Connection,
 }
 
 impl Operator {
-    /// Connects as the node's own persona, to look how the node is: the root key may be elsewhere.
+    /// Connects as the node's own persona for status queries, which need no root key.
     ///
-    /// A node that does not answer is one that is not well, so that nobody waits for it long.
-    async fn watch(data: &Path) -> anyhow::Result<Self> {
+    /// The timeout is short, because a node that does not respond is unhealthy.
+    async fn monitor(data: &Path) -> anyhow::Result<Self> {
         let keys = NodeKeys::load_or_create(data)?;
         let identity = keys.identity()?;
         let read = [binding::NODE_STATUS, binding::NODE_SESSIONS].map(Pattern::parse);
         let scope = Scope::new(read.into_iter().collect::<Result<_, _>>()?, Vec::new())?;
-        let connecting =
-            tokio::time::timeout(WATCHED, Self::connect(data, &keys, identity, (scope, TOKEN)));
+        let connecting = Self::connect(data, &keys, identity, scope, LIFETIME_PER_CALL);
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
         connecting.await.unwrap_or_else(|_elapsed| {
-            let (data, seconds) = (data.display(), WATCHED.as_secs());
-            Err(anyhow!("the node that uses {data} has not answered for {seconds} s"))
+            let (data, seconds) = (data.display(), CONNECT_TIMEOUT.as_secs());
+            Err(anyhow!("the node on {data} did not respond within {seconds} s"))
         })
     }
 
-    /// Connects by the node's root key, for so many calls.
+    /// Connects with the node's root key, and a token that lasts for `calls` calls.
     pub(crate) async fn root(data: &Path, root: &Root, calls: usize) -> anyhow::Result<Self> {
-        // Where no node listens nobody is asked for a passphrase.
+        // Fail before prompting for a passphrase if no node is listening.
         address_file::read(data)?;
         let keys = NodeKeys::load_or_create(data)?;
         let [iam, contracts, forget] =
             ["0xI:**", "0xA:**", "0xA:code:forget:*"].map(Pattern::parse);
         let scope = Scope::new(vec![contracts?], vec![iam?, forget?])?;
-        let lifetime = TOKEN.saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX)).min(LONGEST);
-        Self::connect(data, &keys, root.key(data)?.identity()?, (scope, lifetime)).await
+        let lifetime = LIFETIME_PER_CALL
+            .saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX))
+            .min(LIFETIME_MAX);
+        Self::connect(data, &keys, root.key(data)?.identity()?, scope, lifetime).await
     }
 
     async fn connect(
         data: &Path,
         keys: &NodeKeys,
         identity: Identity,
-        (scope, lifetime): (Scope, Duration),
+        scope: Scope,
+        lifetime: Duration,
     ) -> anyhow::Result<Self> {
         let address = address_file::read(data)?;
         let client = client(keys, identity, scope, lifetime)?;
         let connection =
-            client
-                .connect(address, "localhost", Trust::Pinned(keys.public()))
-                .await
-                .with_context(|| format!("the node that uses {} on {address}", data.display()))?;
-        taken_over(&connection, keys.list().number, data).await?;
+            client.connect(address, "localhost", Trust::Pinned(keys.public())).await.with_context(
+                || format!("can't connect to the node on {} at {address}", data.display()),
+            )?;
+        wait_for_key_list(&connection, keys.list().number, data).await?;
         Ok(Self { client, connection })
     }
 
-    /// The body of what the node answers; `patience` is how long that may take.
-    pub(crate) async fn call(&self, target: Fqmn, patience: Duration) -> anyhow::Result<Bytes> {
-        self.send(Request::new(target).valid_for(patience)).await
+    /// Calls `target` and returns the body of a successful response.
+    pub(crate) async fn call(&self, target: Fqmn, timeout: Duration) -> anyhow::Result<Bytes> {
+        self.send(Request::new(target).valid_for(timeout)).await
     }
 
     /// Sends a request and returns the body of a successful response.
     pub(crate) async fn send(&self, request: Request) -> anyhow::Result<Bytes> {
-        let answer = self.connection.call(request).await?;
-        ensure!(answer.is_success(), "{}", answer.detail().unwrap_or_default());
-        Ok(answer.body().unwrap_or_default())
+        let response = self.connection.call(request).await?;
+        ensure!(response.is_success(), "{}", response.detail().unwrap_or_default());
+        Ok(response.body().unwrap_or_default())
     }
 
-    /// The largest body that the node accepts, in bytes.
+    /// Returns the largest body that the node accepts, in bytes.
     pub(crate) fn body_max(&self) -> u64 {
         self.connection.settings().body_max
     }
@@ -91,7 +93,7 @@ impl Operator {
     }
 }
 
-/// Who calls the node under a token that its keys sign now.
+/// Creates a client with a new token signed by the node's keys.
 fn client(
     keys: &NodeKeys,
     identity: Identity,
@@ -104,11 +106,11 @@ fn client(
     Ok(Client::new(ClientConfig { token, ..ClientConfig::new(Arc::new(identity)) })?)
 }
 
-/// The way to the node that uses a data directory, in the name of its own persona, for longer than a token lives.
+/// A channel to the node on a data directory, as the node's own persona. It renews its token.
 pub(crate) struct Access {
     data: PathBuf,
     scope: Scope,
-    /// With when it was made, by the clock that tokens end by.
+    /// The channel and its creation time, by the wall clock that tokens expire by.
     channel: Mutex<(Channel, SystemTime)>,
 }
 
@@ -118,11 +120,11 @@ impl Access {
         Ok(Self { data: data.to_owned(), scope, channel })
     }
 
-    /// A channel with a token that holds for some minutes more.
+    /// Returns a channel whose token is valid for several more minutes.
     pub(crate) fn channel(&self) -> Channel {
         let mut current = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
-        // Where the node starts just now, the token of before will do.
-        if current.1.elapsed().is_ok_and(|it| it > RENEWED)
+        // Renewal fails while the node restarts. The previous token is still valid then.
+        if current.1.elapsed().is_ok_and(|it| it > RENEW_AFTER)
             && let Ok(channel) = connect(&self.data, &self.scope)
         {
             *current = (channel, SystemTime::now());
@@ -130,38 +132,40 @@ impl Access {
         current.0.clone()
     }
 
-    /// Calls the node, again for a while where it does not accept the token.
+    /// Sends a request, and retries briefly if the node rejects the token.
     pub(crate) async fn call(&self, request: Request) -> Result<Answer, ChannelError> {
-        let mut refused = Refused::default();
+        let mut token_retry = TokenRetry::default();
         loop {
-            let answer = self.channel().call(request.clone()).await?;
-            if !refused.again(self, answer.status()).await {
-                return Ok(answer);
+            let response = self.channel().call(request.clone()).await?;
+            if !token_retry.should_retry(self, response.status()).await {
+                return Ok(response);
             }
         }
     }
 }
 
-/// When a node did not accept a token: at first, and the last time. That may pass: it has not taken over the newest keys yet, or the
-/// token was over, a clock was set, or the machine slept, while a request or a handshake was on its way.
+/// Retry state for rejected tokens: the times of the first and the latest rejection.
+///
+/// A rejection may be temporary. The node may not have loaded the latest keys yet. The token may
+/// also have expired during a request or handshake, as after a clock change or a suspend.
 #[derive(Default)]
-pub(crate) struct Refused(Option<(Instant, Instant)>);
+pub(crate) struct TokenRetry(Option<(Instant, Instant)>);
 
-impl Refused {
-    /// Whether to ask again what was answered so: on a new channel, with another token.
-    pub(crate) async fn again(&mut self, access: &Access, status: Status) -> bool {
+impl TokenRetry {
+    /// Returns whether to retry after `status`. If so, the next call gets a new channel and token.
+    pub(crate) async fn should_retry(&mut self, access: &Access, status: Status) -> bool {
         if status != Status::TOKEN_INVALID {
             return false;
         }
         let now = Instant::now();
-        // Where it accepted one for a while the count begins anew.
-        let lasts = self.0.filter(|(_, last)| now - *last < TAKEN_OVER);
-        let first = lasts.map_or(now, |(first, _)| first);
+        // A rejection after a quiet period starts a new retry window.
+        let ongoing = self.0.filter(|(_, last)| now - *last < KEY_RELOAD_TIMEOUT);
+        let first = ongoing.map_or(now, |(first, _)| first);
         self.0 = Some((first, now));
-        if now - first > TAKEN_OVER {
+        if now - first > KEY_RELOAD_TIMEOUT {
             return false;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         access.channel.lock().unwrap_or_else(PoisonError::into_inner).1 = UNIX_EPOCH;
         true
     }
@@ -169,103 +173,107 @@ impl Refused {
 
 fn connect(data: &Path, scope: &Scope) -> anyhow::Result<Channel> {
     let (address, keys) = (address_file::read(data)?, NodeKeys::load_or_create(data)?);
-    let client = client(&keys, keys.identity()?, scope.clone(), LONGEST)?;
+    let client = client(&keys, keys.identity()?, scope.clone(), LIFETIME_MAX)?;
     let trust = Trust::Pinned(keys.public());
     Ok(Channel::new(client, address.ip().to_string(), address.port(), trust))
 }
 
-/// Whether a node runs on `data`; where none does that is said.
+/// Returns whether a node is running on `data`, and prints a note if not.
 pub(crate) fn is_running(data: &Path) -> anyhow::Result<bool> {
     let journal = data.join(JOURNAL);
     let is_running = is_in_use(&journal).with_context(|| journal.display().to_string())?;
     if !is_running {
         note(format_args!(
-            "no node runs on {}; start it (cmtpd serve), or say where the node's data is: --data or --config",
+            "no node runs on {}; start one with `cmtpd serve`, or pass its data directory with --data or --config",
             data.display()
         ));
     }
     Ok(is_running)
 }
 
-/// Asks the node that runs on `data` how it is; `None` where none runs, which is said.
-pub(crate) fn look<T>(
+/// Runs a status query on the node of `data`. Prints a note and returns `None` if none is running.
+pub(crate) fn query<T>(
     data: &Path,
-    ask: impl AsyncFnOnce(&Operator) -> anyhow::Result<T>,
+    request: impl AsyncFnOnce(&Operator) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<T>> {
     if !is_running(data)? {
         return Ok(None);
     }
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let operator = Operator::watch(data).await?;
-        let said = ask(&operator).await;
+        let operator = Operator::monitor(data).await?;
+        let result = request(&operator).await;
         operator.close().await;
-        said.map(Some)
+        result.map(Some)
     })
 }
 
-/// What commands exit with that look at a node, where none runs.
+/// Exit code of the commands that need a running node and find none.
 pub(crate) const NO_NODE: u8 = 3;
-/// For one answer to them: nothing is waited for but the node's turn.
-pub(crate) const TURN: Duration = Duration::from_secs(5);
+/// Timeout of a status query, which waits only for the node to schedule it.
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Calls a write of the node that uses `data`, and gives back the answer's body; `patience` is how long that may take.
-pub(crate) async fn ask(
+/// Makes one call with the root key of the node on `data`, and returns the response body.
+pub(crate) async fn call_as_root(
     data: &Path,
     root: &Root,
     target: Fqmn,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<Bytes> {
     let operator = Operator::root(data, root, 1).await?;
-    let answer = operator.call(target, patience).await;
+    let response = operator.call(target, timeout).await;
     operator.close().await;
-    answer
+    response
 }
 
-/// Says where the node that runs would refuse a token that was just made: it does not have the keys of the data directory.
+/// Checks that a running node has loaded the keys in `data`, so that it accepts a new token.
 pub(crate) async fn check_keys(data: &Path, keys: &NodeKeys) -> anyhow::Result<()> {
     let changed = |file: &str| std::fs::metadata(data.join(file)).and_then(|file| file.modified());
-    // A node that started after they were made has them; where none runs none refuses.
-    let (Ok(started), Ok(made)) = (changed(address_file::FILE), changed(KEYS)) else {
+    // Skip the check if no node is running, or if it started after the keys were written.
+    let (Ok(started), Ok(created)) = (changed(address_file::FILE), changed(KEYS)) else {
         return Ok(());
     };
-    if made <= started {
+    if created <= started {
         return Ok(());
     }
     let address = address_file::read(data)?;
     let client = Client::new(ClientConfig::new(Arc::new(Identity::ephemeral()?)))?;
     let connecting = client.connect(address, "localhost", Trust::Pinned(keys.public()));
-    if let Ok(Ok(connection)) = tokio::time::timeout(TAKEN_OVER, connecting).await {
-        taken_over(&connection, keys.list().number, data).await?;
+    if let Ok(Ok(connection)) = tokio::time::timeout(KEY_RELOAD_TIMEOUT, connecting).await {
+        wait_for_key_list(&connection, keys.list().number, data).await?;
     }
     Ok(())
 }
 
-/// Waits until the node shows the key list with this number; for as long as it may need.
-async fn taken_over(connection: &Connection, number: u64, data: &Path) -> anyhow::Result<()> {
-    let begun = Instant::now();
+/// Waits up to [`KEY_RELOAD_TIMEOUT`] for the node to present key list `number`.
+async fn wait_for_key_list(
+    connection: &Connection,
+    number: u64,
+    data: &Path,
+) -> anyhow::Result<()> {
+    let started = Instant::now();
     while connection.keys().number < number {
         ensure!(
-            begun.elapsed() < TAKEN_OVER,
-            "the node that runs has key list {}, and {} has list {number}: it could not take that over, and refuses its tokens; \
-             its log says why. Can its user read the file?",
+            started.elapsed() < KEY_RELOAD_TIMEOUT,
+            "the running node has key list {}, but {} has list {number}, so the node rejects new tokens; \
+             check the node's log, and that its user can read the file",
             connection.keys().number,
             data.join(KEYS).display()
         );
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// The file with the node's keys.
+/// Name of the file with the node's online keys.
 pub(crate) const KEYS: &str = "online.keys";
-/// A node that can read new keys has them by then.
-const TAKEN_OVER: Duration = Duration::from_secs(3);
-/// For a handshake on this machine, and a node that is busy; less than the client would wait.
-const WATCHED: Duration = Duration::from_secs(4);
-const LOOK: Duration = Duration::from_millis(20);
-/// A token is checked when the request comes, which is at once.
-const TOKEN: Duration = Duration::from_secs(60);
-/// As long as a token may live.
-const LONGEST: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX);
-/// After which time another is made.
-const RENEWED: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX / 3 * 2);
+/// Time within which a node loads new keys, if it can read them.
+const KEY_RELOAD_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a local handshake with a busy node. It is shorter than the client's default.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Token lifetime per call. The node checks a token only when a request arrives.
+const LIFETIME_PER_CALL: Duration = Duration::from_secs(60);
+/// Maximum lifetime of a token.
+const LIFETIME_MAX: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX);
+/// Age at which [`Access`] replaces its token.
+const RENEW_AFTER: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX / 3 * 2);

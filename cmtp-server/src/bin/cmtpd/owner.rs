@@ -1,4 +1,6 @@
-//! Whose the files in a data directory are. An operator's commands run as root, and the node as its own user.
+//! File ownership in a data directory.
+//!
+//! An operator's commands may run as root, while the node runs as its own user.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -11,62 +13,64 @@ use rustix::process::geteuid;
 
 use crate::terminal::note;
 
-/// Notes which data directory this process writes to, for [`hand_over`]. What root left there before is handed over now.
-pub(crate) fn used(data: &Path) {
+/// Records the data directory for [`restore_ownership`], and fixes files that root left earlier.
+pub(crate) fn track(data: &Path) {
     if DATA.set(data.to_owned()).is_ok() {
-        hand_over();
+        restore_ownership();
     }
 }
 
-/// Gives what root wrote to the data directory to the user whose directory it is: else its node can't read it.
-pub(crate) fn hand_over() {
+/// Gives root's files in the data directory to the directory's owner, so the node can read them.
+pub(crate) fn restore_ownership() {
     let Some(data) = DATA.get().filter(|_| geteuid().is_root()) else { return };
-    // Where there is no directory there is nothing in it.
-    let Ok(folder) = File::open(data) else { return };
-    let given = folder.metadata().and_then(|owner| match owner.uid() {
+    // A missing directory has nothing to fix.
+    let Ok(directory) = File::open(data) else { return };
+    let result = directory.metadata().and_then(|owner| match owner.uid() {
         0 => Ok(()),
-        _ => give(&folder, &owner),
+        _ => chown_tree(&directory, &owner),
     });
-    if let Err(error) = given {
+    if let Err(error) = result {
         let data = data.display();
         note(format_args!(
-            "{data}: what root wrote there can't be given to the directory's owner: {error}; run: chown -R --reference={data} {data}"
+            "{data}: can't give root's files to the directory's owner: {error}; run: chown -R --reference={data} {data}"
         ));
     }
 }
 
-/// Whoever owns the folder can put links there: none is followed, and no file is given away that has another name, too.
-fn give(folder: &File, owner: &Metadata) -> io::Result<()> {
-    for entry in Dir::read_from(folder)? {
+/// Changes the owner of root's files in `directory`, recursively.
+///
+/// The owner could plant links, so this follows no symbolic link and skips hard-linked files.
+fn chown_tree(directory: &File, owner: &Metadata) -> io::Result<()> {
+    for entry in Dir::read_from(directory)? {
         let entry = entry?;
         let name = entry.file_name();
-        // `lost+found` is the file system's.
+        // `lost+found` belongs to the file system.
         if matches!(name.to_bytes(), b"." | b".." | b"lost+found") {
             continue;
         }
-        let found = match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
-            // A node that runs removes files.
+        let file_type = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            // A running node may have removed the file.
             Err(rustix::io::Errno::NOENT) => continue,
-            found => FileType::from_raw_mode(found?.st_mode),
+            file_type => FileType::from_raw_mode(file_type?.st_mode),
         };
-        if !matches!(found, FileType::RegularFile | FileType::Directory) {
+        if !matches!(file_type, FileType::RegularFile | FileType::Directory) {
             continue;
         }
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = match openat(folder, name, flags, Mode::empty()) {
+        let file = match openat(directory, name, flags, Mode::empty()) {
             Err(rustix::io::Errno::NOENT) => continue,
             file => File::from(file?),
         };
-        let of = file.metadata()?;
-        if of.uid() == 0 && (of.is_dir() || of.nlink() == 1) {
+        let metadata = file.metadata()?;
+        if metadata.uid() == 0 && (metadata.is_dir() || metadata.nlink() == 1) {
             fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }
-        if of.is_dir() {
-            give(&file, owner)?;
+        if metadata.is_dir() {
+            chown_tree(&file, owner)?;
         }
     }
     Ok(())
 }
 
-/// One for each process.
+/// The data directory of this process.
 static DATA: OnceLock<PathBuf> = OnceLock::new();

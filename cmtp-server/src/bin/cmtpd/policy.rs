@@ -13,25 +13,28 @@ use cmtp_spec::Opcode;
 use serde_json::json;
 
 use crate::data::Data;
-use crate::terminal::{note, say};
+use crate::output::{Output, print_json};
+use crate::terminal::{note, print_line};
 
-/// Check the policies that decide what of a token's scope is allowed, and ask them.
+/// Validate access policies and explain their decisions.
 ///
-/// They are files in the folder `policies` of the node's data directory (or `policy.folder` of its
-/// configuration) whose names end in .cedar. A node makes the folder at its first start, with a file that
-/// explains itself; a change is in force within a second, without a signal. Nothing is allowed that no
-/// `permit` permits, and what a `forbid` forbids is denied. The language is Cedar (docs.cedarpolicy.com).
+/// Policies decide which requests within a token's scope are allowed. They are written in Cedar
+/// (docs.cedarpolicy.com). A request is allowed only if a `permit` matches and no `forbid` does.
 ///
-/// A policy may name:
+/// The node reads the .cedar files in DATA/policies, or in the directory set by `policy.folder`.
+/// Its first start creates the directory with a commented default file. Changes take effect within
+/// a second, without a signal.
 ///
-///   principal        Persona::"did:key:z6Mk…", in Group::"editors", with tags
-///                    that are texts: principal.hasTag("country") &&
+/// A policy can refer to:
+///
+///   principal        Persona::"did:key:z6Mk…", in Group::"editors", with
+///                    string tags: principal.hasTag("country") &&
 ///                    principal.getTag("country") == "ch"
 ///   action           Action::"read", "write", "publish", "subscribe",
 ///                    "register", "deploy"
 ///   resource         Fqmn::"0xS:0x001:color", in Fqmn::"0xS:0x001" and in
-///                    Fqmn::"0xS"; spelled with the read opcode for a write,
-///                    too; resource.opcode is "0xS"
+///                    Fqmn::"0xS"; writes also use the read opcode, so
+///                    resource.opcode is "0xS"
 ///   context.granted  "operator" (cmtpd grant) or "session"
 ///
 ///   cmtpd policy check
@@ -49,65 +52,66 @@ enum Command {
     Explain(Explain),
 }
 
-/// Check policies, and print their digest and ids.
+/// Validate policies and print their digest and IDs.
 ///
-/// Nothing is changed, and no node need run. What is wrong is named with file, line and cure.
+/// Nothing is changed, and the node need not be running. An error gives the file, the line and the
+/// fix.
 ///
 ///   cmtpd policy check
 ///   cmtpd policy check ./new-policies && cp ./new-policies/*.cedar /var/lib/cmtpd/policies/
 ///   cmtpd policy check --config /etc/cmtpd.toml --json | jq -r .digest
 ///
-/// Exit codes: 0, 1 where a node would not take them, 2 for usage.
+/// Exit codes: 0 if the policies are valid; 1 if a node would reject them; 2 for a usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Check {
     #[command(flatten)]
-    from: From,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    source: PolicySource,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// Say what policies decide, and which of them do.
+/// Show whether a request is allowed, and by which policies.
 ///
-/// The token's scope is another matter: what it does not cover is refused before policies are asked.
+/// This does not check a token's scope. The node rejects a request outside the scope before it
+/// evaluates policies.
 ///
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted session --group editors --attribute country=ch
 ///   cmtpd policy explain ./new-policies --as did:key:z6Mk… --target 0xE:audit --json
 ///
-/// Exit codes: 0 where it is allowed, 1 where it is denied or the policies are bad, 2 for usage.
+/// Exit codes: 0 if the request is allowed; 1 if it is denied or the policies are invalid; 2 for a
+/// usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Explain {
     #[command(flatten)]
-    from: From,
-    /// DID of who asks.
+    source: PolicySource,
+    /// DID of the caller.
     #[arg(long = "as", value_name = "DID", value_parser = cmtp_client::text::did)]
-    who: PublicKey,
-    /// What for; a write is spelled with its write opcode, such as 0xSW:0x001:color.
+    principal: PublicKey,
+    /// Target of the request. Use the write opcode for a write, such as 0xSW:0x001:color.
     #[arg(long, value_name = "FQMN", value_parser = target)]
     target: Fqmn,
-    /// A group of who asks; may be repeated.
+    /// Group of the caller; may be repeated.
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
-    /// An attribute of who asks; may be repeated.
+    /// Attribute of the caller; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = attribute)]
     attribute: Vec<(String, String)>,
-    /// Who granted the token: operator or session.
+    /// Origin of the caller's token: operator or session.
     #[arg(long, value_name = "WHO", default_value = "operator")]
     granted: GrantedBy,
-    /// Print the result as JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// Where the policies are.
+/// The location of the policies.
 #[derive(Args)]
-struct From {
-    /// A folder of policies [default: the node's]
+struct PolicySource {
+    /// Directory of policies [default: the node's policy directory]
     #[arg(value_name = "DIR")]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     #[command(flatten)]
     data: Data,
 }
@@ -123,16 +127,16 @@ impl Policy {
 
 impl Check {
     fn run(self) -> anyhow::Result<ExitCode> {
-        let policies = self.from.load()?;
+        let policies = self.source.load()?;
         let ids: Vec<&str> = policies.ids().collect();
         let digest = policies.digest().to_string();
-        if self.json {
-            say(json!({ "good": true, "digest": digest, "policies": ids }))?;
+        if self.output.is_json() {
+            print_json(&json!({ "good": true, "digest": digest, "policies": ids }))?;
             return Ok(ExitCode::SUCCESS);
         }
         let policies = if ids.len() == 1 { "policy" } else { "policies" };
-        say(format_args!("good: {} {policies}, digest {digest}", ids.len()))?;
-        ids.iter().try_for_each(|id| say(format_args!("  {id}")))?;
+        print_line(format_args!("good: {} {policies}, digest {digest}", ids.len()))?;
+        ids.iter().try_for_each(|id| print_line(format_args!("  {id}")))?;
         if ids.is_empty() {
             note("a node with no policies denies every request");
         }
@@ -147,9 +151,9 @@ impl Explain {
             attributes: self.attribute.into_iter().collect(),
         };
         subject.check()?;
-        let policies = self.from.load()?;
+        let policies = self.source.load()?;
         let question = Question {
-            principal: self.who,
+            principal: self.principal,
             subject: &subject,
             granted: self.granted,
             target: &self.target,
@@ -157,7 +161,7 @@ impl Explain {
         let decision = policies.decide(&question);
         let is_judged = is_judged(&self.target);
         let (action, resource) = (question.action(), question.resource());
-        if self.json {
+        if self.output.is_json() {
             let result = json!({
                 "allowed": decision.is_allowed,
                 "action": action.name(),
@@ -166,55 +170,55 @@ impl Explain {
                 "judged": is_judged,
                 "digest": policies.digest().to_string(),
             });
-            say(result)?;
+            print_json(&result)?;
         } else {
             let word = if decision.is_allowed { "allowed" } else { "denied" };
-            say(format_args!("{word}: {action} Fqmn::{:?}", resource.as_str()))?;
+            print_line(format_args!("{word}: {action} Fqmn::{:?}", resource.as_str()))?;
             for id in &decision.policies {
-                say(format_args!("  by {id}"))?;
+                print_line(format_args!("  by {id}"))?;
             }
             if !is_judged {
-                say("  policies are not asked about it: it is for everybody")?;
+                print_line("  policies do not apply: this target is open to all callers")?;
             } else if decision.policies.is_empty() {
-                say("  no policy permits it, and what none permits is denied")?;
+                print_line("  no policy permits it, so it is denied by default")?;
             }
             if decision.is_allowed && self.target.opcode() == Opcode::R {
-                say("  what the name stands for has to be allowed, too: explain that as well")?;
+                print_line(
+                    "  the target that the name resolves to must also be allowed; explain it separately",
+                )?;
             }
         }
         Ok(if decision.is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
-impl From {
+impl PolicySource {
     fn load(&self) -> anyhow::Result<Policies> {
         ensure!(
             IS_BUILT_IN,
-            "this cmtpd was built without policies: build it with the feature `cedar`"
+            "this cmtpd was built without policies; rebuild it with the feature `cedar`"
         );
-        let folder = match &self.folder {
-            Some(folder) => folder.clone(),
+        let directory = match &self.directory {
+            Some(directory) => directory.clone(),
             None => self.data.policies()?,
         };
         ensure!(
-            folder.is_dir(),
-            "there is no folder {}; a node makes its own at its first start, or name one: cmtpd policy … DIR",
-            folder.display()
+            directory.is_dir(),
+            "there is no directory {}; start the node once to create it, or pass one: cmtpd policy … DIR",
+            directory.display()
         );
-        for file in passed_over(&folder)? {
-            note(format_args!(
-                "{file} is passed over: policies are in files whose names end in .cedar"
-            ));
+        for file in passed_over(&directory)? {
+            note(format_args!("{file} is skipped: the name of a policy file must end in .cedar"));
         }
-        let policies = Policies::load(&folder)?;
-        policies.check(&Policies::none()).map_err(|error| error.in_folder(&folder))?;
+        let policies = Policies::load(&directory)?;
+        policies.check(&Policies::none()).map_err(|error| error.in_folder(&directory))?;
         Ok(policies)
     }
 }
 
 fn target(text: &str) -> Result<Fqmn, String> {
-    let cure = "expected such as 0xS:echo, or 0xSW:0x001:color for a write";
-    Fqmn::parse_target(text).map_err(|error| format!("{error}; {cure}"))
+    let expected = "expected a target such as 0xS:echo, or 0xSW:0x001:color for a write";
+    Fqmn::parse_target(text).map_err(|error| format!("{error}; {expected}"))
 }
 
 fn attribute(text: &str) -> Result<(String, String), String> {

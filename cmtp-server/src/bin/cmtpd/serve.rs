@@ -19,108 +19,124 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::terminal::{self, say};
+use crate::terminal::{self, print_line};
 use crate::{address_file, owner, service_manager};
 
 /// Start the node.
 ///
-/// Prints one line once it listens: address, DID, and how to pin it. Logs go to stderr; RUST_LOG sets how
-/// much (such as RUST_LOG=cmtp_server=debug). IAM comes first: the node opens a session at itself, then starts its
-/// services. On first start the node's key is made in the data directory;
-/// whoever has that file is the node. SIGINT and SIGTERM end it in order: requests that came are answered
-/// first; a second signal ends it at once. SIGHUP reads the configuration file again, and keeps
-/// connections; a bad file changes nothing.
+/// Once the node listens, it prints one line with its address, its DID and a command that pins it.
+/// Logs go to standard error, filtered by RUST_LOG (such as RUST_LOG=cmtp_server=debug).
+///
+/// The first start creates the node's key in the data directory. Anyone who has that file can
+/// impersonate the node. On every start, the identity service (IAM) comes up first. The node opens
+/// its own session there, and then starts the other services.
+///
+/// SIGINT and SIGTERM stop the node after the requests in flight have finished. A second signal
+/// stops it at once. SIGHUP reloads the configuration file without closing connections. An invalid
+/// file changes nothing.
 ///
 ///   cmtpd serve
 ///   cmtpd serve --config cmtpd.toml --http 127.0.0.1:9433
 ///   cmtpd serve --listen 0.0.0.0:4433 --data /var/lib/cmtpd --log json --access-log
 ///   cmtpd serve --bus nats://127.0.0.1:4222 --config cmtpd.toml
 ///
-/// Exit codes: 0 after a signal; 1 where it can't start, or its disk fails; 2 for usage.
+/// Exit codes: 0 after a signal; 1 if the node can't start or its disk fails; 2 for a usage error.
 #[derive(Args)]
-#[command(verbatim_doc_comment, after_long_help = CONFIGURATION)]
+#[command(verbatim_doc_comment, after_long_help = AFTER_HELP)]
 pub(crate) struct Serve {
     /// Configuration file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// UDP address to listen on; port 0 takes a free one [default: 127.0.0.1:4433]
+    /// UDP address to listen on; port 0 picks a free port [default: 127.0.0.1:4433]
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "listen")]
     listen: Option<SocketAddr>,
-    /// Directory for the node's key and journal [default: ~/.local/share/cmtpd]
+    /// Directory for the node's keys and journal [default: ~/.local/share/cmtpd]
     #[arg(long, value_name = "DIR", env = "CMTPD_DATA")]
     data: Option<PathBuf>,
-    /// Where services outside of the process are reached: local (none), or the URL of NATS servers [default: local]
+    /// URL of the NATS servers that services listen on, or `local` for no NATS [default: local]
     ///
-    /// Others on this machine see the command line: a URL with a password stands in the configuration file, or in CMTPD_BUS.
+    /// Other users of this machine can see the command line. Put a URL with a password in the
+    /// configuration file or in CMTPD_BUS.
     #[arg(long, value_name = "BUS", env = "CMTPD_BUS", hide_env_values = true)]
     bus: Option<String>,
-    /// Take routes with bus-auth = "none": whoever is on the bus can forge their callers and answers.
+    /// Accept routes with bus-auth = "none". Any NATS client can then forge their callers and
+    /// responses.
     #[arg(long)]
     insecure_bus: bool,
-    /// Threads that serve connections, 1 to 256 [default: 1]
+    /// Number of threads that serve connections, 1 to 256 [default: 1]
     ///
-    /// Each connection stays on one. A client whose address changes may come to another and has to connect again, which
-    /// the client library does. The journal and the bus have threads of their own, or share the first.
+    /// Each connection stays on one thread. A client whose address changes may reach another thread
+    /// and must reconnect, which the client library does. The journal and NATS use their own
+    /// threads or share the first.
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// TCP address of /healthz and /metrics, such as 127.0.0.1:9433 [default: not served]
+    /// TCP address for the HTTP endpoints, such as 127.0.0.1:9433 [default: not served]
+    ///
+    /// The endpoints are /healthz, /metrics, /log (the transparency log) and
+    /// /.well-known/jwks.json.
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "http")]
     http: Option<SocketAddr>,
-    /// Begin a new transparency log: the data were restored, and lack what was done since the backup. Say it once.
+    /// Start a new transparency log after restoring older data. Pass it only once.
     ///
-    /// The new log cites the newest checkpoint that is known of the old one, for every auditor to see, and no writes are
-    /// served for an hour: one of them may have been done already. What `cmtpd backup` copied of a node that ran needs no word.
+    /// The new log cites the latest known checkpoint of the old one, so every auditor can see the
+    /// restore. Writes are rejected for an hour, because a retried write may have been executed
+    /// already. A copy that `cmtpd backup` made of a running node does not need this flag.
     #[arg(long)]
     follow_log: bool,
-    /// Interpret contracts, and make no machine code. A build without the feature wasmtime always does.
+    /// Interpret contracts instead of compiling them. A build without the wasmtime feature always
+    /// does.
     #[arg(long, env = "CMTPD_INTERPRET", value_parser = clap::builder::FalseyValueParser::new())]
     interpret: bool,
-    /// How the log is written.
-    #[arg(long, value_enum, default_value_t = Log::Text)]
-    log: Log,
-    /// Log a line for each answer: who asked from where for what, the status, and how long it took.
+    /// Log format.
+    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    log: LogFormat,
+    /// Log one line per response, with the caller, address, target, status and duration.
     ///
-    /// Neither arguments nor fields nor bodies stand there. What is logged is somebody's data: keep it no longer than you need it.
+    /// Arguments, fields and bodies are not logged. The log still contains personal data, so store
+    /// it no longer than you need it.
     #[arg(long)]
     access_log: bool,
 }
 
-/// Reads an address to listen on.
+/// Parses a listen address.
 pub(crate) fn socket_address(text: &str) -> Result<SocketAddr, &'static str> {
-    let expected = "expected an IP address and a port, such as 127.0.0.1:4433, or 0.0.0.0:4433 for all networks";
+    let expected = "expected an IP address and a port, such as 127.0.0.1:4433, or 0.0.0.0:4433 for all interfaces";
     text.parse().map_err(|_no_address| expected)
 }
 
-/// How the log is written.
+/// The format of the log.
 #[derive(Clone, Copy, ValueEnum)]
-enum Log {
-    /// A line for people.
+enum LogFormat {
+    /// Human-readable lines.
     Text,
-    /// An object a line.
+    /// One JSON object per line.
     Json,
 }
 
 impl Serve {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let filter = env::var(EnvFilter::DEFAULT_ENV).ok().filter(|filter| !filter.is_empty());
-        // The NATS client tells of each attempt to connect again; the node says when the bus is lost, why, and when it is back.
+        // The NATS client logs every reconnect attempt. The node logs the loss, its cause and the
+        // recovery itself.
         let mut filter = filter.unwrap_or_else(|| "info,async_nats=off".to_owned());
         if self.access_log {
             filter += ",access=debug";
         }
-        let filter = EnvFilter::try_new(&filter)
-            .with_context(|| format!("RUST_LOG={filter}: expected such as cmtp_server=debug"))?;
+        let filter = EnvFilter::try_new(&filter).with_context(|| {
+            format!("invalid filter RUST_LOG={filter} (example: cmtp_server=debug)")
+        })?;
         let lines = terminal::start_log();
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(lines.clone());
         match self.log {
-            Log::Text => log.with_ansi(terminal::has_colours()).init(),
-            Log::Json => log.json().init(),
+            LogFormat::Text => log.with_ansi(terminal::has_colours()).init(),
+            LogFormat::Json => log.json().init(),
         }
         raise_descriptor_limit();
-        // The allocator asks for huge pages. To clear two megabytes for each large head takes longer than to judge it.
+        // The allocator requests huge pages. Zeroing 2 MB for each large request head takes longer
+        // than verifying it.
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-            tracing::debug!(%error, "huge pages stay allowed");
+            tracing::debug!(%error, "can't disable transparent huge pages");
         }
         let served = runtime()?.block_on(serve(self));
         lines.flush();
@@ -148,13 +164,13 @@ impl Serve {
     }
 }
 
-/// What the system tells the node.
+/// The signals that the node handles.
 struct Signals {
     shutdown: Shutdown,
     hangup: Signal,
 }
 
-/// What a signal means.
+/// The action that a signal requests.
 enum Command {
     Stop,
     Reload,
@@ -172,35 +188,38 @@ impl Signals {
         }
     }
 
-    /// Waits until the node is told to stop, and for nothing else: service managers send SIGHUP behind SIGTERM.
+    /// Waits for a stop signal. Ignores SIGHUP, which service managers may send after SIGTERM.
     async fn stop(&mut self) {
         while let Command::Reload = self.next().await {
-            tracing::info!("the node stops: nothing is read again");
+            tracing::info!("ignoring SIGHUP: the node is stopping");
         }
     }
 }
 
 async fn serve(options: Serve) -> anyhow::Result<()> {
-    // Before anything can be reloaded, so that no signal is missed, and none that asks for that ends the node.
-    let hangup = signal(SignalKind::hangup()).context("can't wait for signals")?;
+    // Handle SIGHUP first, so that an early one is neither missed nor fatal.
+    let hangup = signal(SignalKind::hangup()).context("can't install signal handlers")?;
     let config = options.config()?;
-    owner::used(&config.data);
+    owner::track(&config.data);
     let node = Arc::new(Node::open(&config).await?);
-    // Until here a signal to stop ends the process at once: a long journal is read for minutes, and a kill harms none.
-    let mut signals = Signals::new(hangup).context("can't wait for signals")?;
+    // Until here a stop signal kills the process. That is safe, and reading a long journal can
+    // take minutes.
+    let mut signals = Signals::new(hangup).context("can't install signal handlers")?;
     node.hold_services();
     let did = node.did();
     let report = node.journal_report();
     tracing::info!(entries = report.entries, torn = report.torn, "the journal is open");
     let mut sockets = Bound::sockets(&node, config.listen, config.threads)?.into_iter();
-    let first = sockets.next().context("there is at least one socket")?;
+    let first = sockets.next().context("no socket was bound")?;
     let listener = Arc::new(first.listen()?);
     let address = listener.address()?;
-    let others = sockets.map(Thread::start).collect::<anyhow::Result<Vec<_>>>()?;
+    let others = sockets.map(ListenerThread::start).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(listen) = config.http {
         let http = Http::bind(Arc::clone(&node), listen).await;
         let http = http.with_context(|| {
-            format!("can't serve HTTP on {listen}; choose another with --http or http.listen")
+            format!(
+                "can't serve HTTP on {listen}; choose another address with --http or http.listen"
+            )
         })?;
         tracing::info!(address = %http.address()?, "/healthz and /metrics are served");
         tokio::spawn(http.with_hosts(&config.http_hosts).run());
@@ -210,22 +229,25 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
         async move { listener.run().await }
     });
     boot(&node, address, config.session.is_open).await?;
-    let said = address_file::write(&config.data, address);
-    // Once nothing is left that could keep it from starting.
-    if matches!(options.log, Log::Json) && service_manager::is_there() {
-        // Both go into one journal there, whose lines are all to be JSON.
+    let published = address_file::write(&config.data, address);
+    // Announce the node only when startup can no longer fail.
+    if matches!(options.log, LogFormat::Json) && service_manager::is_present() {
+        // The service manager merges both streams into one log, which must be all JSON.
         tracing::info!(%address, %did, "cmtpd listens");
     } else {
-        say(format_args!("cmtpd listens on {address} as {did} ({})", how_to_call(address, did)))?;
+        print_line(format_args!(
+            "cmtpd listens on {address} as {did} ({})",
+            first_call_hint(address, did)
+        ))?;
     }
     service_manager::ready();
-    let keeping = tokio::spawn({
+    let maintenance = tokio::spawn({
         let node = Arc::clone(&node);
         async move { node.keep().await }
     });
     let failed = loop {
         tokio::select! {
-            told = signals.next() => match told {
+            signal = signals.next() => match signal {
                 Command::Reload => {
                     service_manager::reloading();
                     reload(&options, &node).await;
@@ -234,29 +256,29 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
                 }
                 Command::Stop => break None,
             },
-            // What is not durable must not be acknowledged, so there is nothing left to do.
+            // Without a working journal, no request can be acknowledged.
             reason = node.failed() => break Some(reason),
         }
     };
     service_manager::stopping();
     if failed.is_none() {
-        tracing::info!("stopping: no more requests are taken, those that came are finished");
+        tracing::info!("stopping: accepting no more requests, and finishing those in flight");
         tokio::select! {
             left = listener.drain(Duration::from_secs(limits::DRAIN_TIMEOUT)) => match left {
-                0 => tracing::info!("all requests were answered"),
-                left => tracing::warn!(left, "some requests took too long and were cut off"),
+                0 => tracing::info!("all requests have finished"),
+                left => tracing::warn!(left, "some requests did not finish in time and were cancelled"),
             },
-            () = signals.stop() => tracing::warn!("told again to stop: requests are cut off"),
+            () = signals.stop() => tracing::warn!("second stop signal: cancelling the requests in flight"),
         }
     }
     for thread in &others {
         thread.listener.close().await;
     }
     listener.close().await;
-    others.into_iter().for_each(Thread::join);
+    others.into_iter().for_each(ListenerThread::join);
     running.abort();
-    keeping.abort();
-    drop(said);
+    maintenance.abort();
+    drop(published);
     node.summarize().await;
     node.close();
     match failed {
@@ -265,8 +287,8 @@ async fn serve(options: Serve) -> anyhow::Result<()> {
     }
 }
 
-/// A first call. Nobody can call an unspecified address such as 0.0.0.0.
-fn how_to_call(address: SocketAddr, did: impl std::fmt::Display) -> String {
+/// Suggests a first call. An unspecified address such as 0.0.0.0 is replaced by a placeholder.
+fn first_call_hint(address: SocketAddr, did: impl std::fmt::Display) -> String {
     if !address.ip().is_unspecified() {
         return format!("pin it: cmtp call --pin {did} cmtp://{address}/0xS:echo");
     }
@@ -274,19 +296,19 @@ fn how_to_call(address: SocketAddr, did: impl std::fmt::Display) -> String {
     format!("open UDP port {port}, then: cmtp call --pin {did} cmtp://THIS-HOST:{port}/0xS:echo")
 }
 
-/// Brings the node up in its order: IAM listens already; the node opens a session of its own there, as everybody does, and
-/// then starts its services.
+/// Opens the node's own session through IAM, which is already listening, and then starts the
+/// services.
 async fn boot(node: &Arc<Node>, address: SocketAddr, has_sessions: bool) -> anyhow::Result<()> {
     if has_sessions {
         tracing::info!("IAM is up; the node opens its own session");
         match own_session(node, address).await {
             Ok(persona) => tracing::info!(%persona, "the node has its session"),
-            // Whoever else asks is told the same, until there is room, or somebody sets the clock.
-            Err(error) if error.is_retryable() || error.is_of_the_clock() => {
+            // Other callers get the same error until capacity is free or the clock is corrected.
+            Err(error) if error.is_retryable() || error.is_clock_skew() => {
                 node.warn_of_own_session(Some(&error));
                 tokio::spawn(open_later(Arc::clone(node), address));
             }
-            Err(error) => return Err(anyhow!("the node can't open a session at itself: {error}")),
+            Err(error) => return Err(anyhow!("the node can't open its own session: {error}")),
         }
     }
     node.start_services();
@@ -294,10 +316,10 @@ async fn boot(node: &Arc<Node>, address: SocketAddr, has_sessions: bool) -> anyh
     Ok(())
 }
 
-/// Opens the node's own session as soon as it can be.
+/// Retries opening the node's own session until it succeeds.
 async fn open_later(node: Arc<Node>, address: SocketAddr) {
     loop {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(SESSION_RETRY_DELAY).await;
         if own_session(&node, address).await.is_ok() {
             return node.warn_of_own_session(None);
         }
@@ -319,7 +341,7 @@ async fn own_session(node: &Node, address: SocketAddr) -> Result<PublicKey, Boot
     Ok(connection.identity().did())
 }
 
-/// Why the node has no session of its own.
+/// An error opening the node's own session.
 #[derive(Debug, thiserror::Error)]
 enum BootError {
     #[error(transparent)]
@@ -333,12 +355,12 @@ enum BootError {
 }
 
 impl BootError {
-    /// Whether a clock is off: this machine's, or where the node's keys were made.
-    const fn is_of_the_clock(&self) -> bool {
+    /// Returns whether a clock is wrong, on this machine or on the one that created the keys.
+    const fn is_clock_skew(&self) -> bool {
         matches!(self, Self::Connect(ConnectError::Untrusted(Untrusted::NotYetValid { .. })))
     }
 
-    /// Whether it may go better later: callers may have taken all the room there is.
+    /// Returns whether a retry may succeed, as when callers have used up the node's capacity.
     const fn is_retryable(&self) -> bool {
         match self {
             Self::Connect(error) => error.is_retryable(),
@@ -349,13 +371,13 @@ impl BootError {
 }
 
 /// A thread that serves the connections of one socket.
-struct Thread {
+struct ListenerThread {
     listener: Arc<Listener>,
     thread: JoinHandle<()>,
 }
 
-impl Thread {
-    /// Starts it, and waits until it listens.
+impl ListenerThread {
+    /// Starts the thread and waits until it listens.
     fn start(socket: Bound) -> anyhow::Result<Self> {
         let (listening, is_listening) = mpsc::channel();
         let thread = thread::Builder::new().name("cmtpd-quic".to_owned());
@@ -371,30 +393,30 @@ impl Thread {
                 };
                 if listening.send(Ok(Arc::clone(&listener))).is_ok() {
                     listener.run().await;
-                    // Until its peers were told.
+                    // Wait until the peers have been notified of the close.
                     listener.close().await;
                 }
             });
         })?;
-        let listener = is_listening.recv().context("a thread ended before it listened")??;
+        let listener = is_listening.recv().context("a listener thread exited during startup")??;
         Ok(Self { listener, thread })
     }
 
-    /// Waits for its end, which closing its listener brings.
+    /// Waits for the thread to exit. Close its listener first.
     fn join(self) {
-        // One that panicked said so.
+        // The panic hook has already logged any panic.
         let _panicked = self.thread.join();
     }
 }
 
-/// Connections and what they ask for stay on one thread.
+/// Builds a single-threaded runtime, so that a connection and its requests stay on one thread.
 fn runtime() -> std::io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 
 async fn reload(options: &Serve, node: &Node) {
     if let Err(error) = node.renew_keys().await {
-        tracing::error!(%error, "the keys of before stay in use");
+        tracing::error!(%error, "can't reload the keys; the previous keys stay in use");
     }
     let reloaded = match options.config() {
         Ok(config) => node.reload(&config).await.map_err(anyhow::Error::from),
@@ -405,26 +427,37 @@ async fn reload(options: &Serve, node: &Node) {
             node.warn_of_configuration(None);
             tracing::info!("the configuration was reloaded");
             for key in unchanged {
-                tracing::warn!(key, "changed in the file, and stays as it is until the next start");
+                tracing::warn!(
+                    key,
+                    "this setting has changed, but takes effect only after a restart"
+                );
             }
         }
         Err(error) => {
             let error = format!("{error:#}");
-            tracing::error!(error, "the old configuration stays in force");
+            tracing::error!(
+                error,
+                "can't reload the configuration; the old configuration stays in force"
+            );
             node.warn_of_configuration(Some(&error));
         }
     }
 }
 
-/// Between two attempts at a session of the node's own.
-const AGAIN: Duration = Duration::from_secs(10);
+/// Delay between attempts to open the node's own session.
+const SESSION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-const CONFIGURATION: &str = "\
-Configuration file: `cmtpd init` writes one that says every key, its default and what it is for. Flags win over it.
+const AFTER_HELP: &str = "\
+Run `cmtpd init` to create a configuration file that documents every key and its default. Flags override the file.
 
-0xS:echo, 0xS:time, 0xS:time:ticks, 0xS:whoami, 0xE:audit and State (0xS:ADDRESS:KEY, 0xSW:ADDRESS:KEY) are always there.
-Policies decide what of a token's scope is allowed: see cmtpd policy --help. A change of them needs no signal.
-SIGHUP reads the file and the node's keys again; listen, threads, data, http, audit, policy, limits and segment-bytes need a new start.";
+These targets are built in: 0xS:echo, 0xS:time, 0xS:time:ticks, 0xS:whoami, 0xE:audit, and State, the key-value \
+store (0xS:ADDRESS:KEY, 0xSW:ADDRESS:KEY).
+
+Policies decide which requests within a token's scope are allowed (see `cmtpd policy --help`). They reload without a \
+signal.
+
+SIGHUP reloads the configuration file and the node's keys. Changes to listen, threads, data, [http], [audit], [log], \
+[policy], [limits] and journal.segment-bytes need a restart. So does enabling or disabling NATS.";
 
 #[cfg(test)]
 mod tests {
@@ -432,8 +465,10 @@ mod tests {
 
     #[test]
     fn an_unspecified_address_is_not_offered_as_a_url() {
-        let hint = how_to_call(([0, 0, 0, 0], 4433).into(), "DID");
+        let hint = first_call_hint(([0, 0, 0, 0], 4433).into(), "DID");
         assert!(hint.contains("UDP port 4433") && !hint.contains("0.0.0.0"), "{hint}");
-        assert!(how_to_call(([127, 0, 0, 1], 4433).into(), "DID").contains("//127.0.0.1:4433/"));
+        assert!(
+            first_call_hint(([127, 0, 0, 1], 4433).into(), "DID").contains("//127.0.0.1:4433/")
+        );
     }
 }

@@ -1,35 +1,35 @@
-//! What a service manager such as systemd is told, where one started the node and wants to know.
+//! Status notifications to a service manager such as systemd.
 
 use sd_notify::NotifyState;
 
-/// Whether one started the node.
-pub(crate) fn is_there() -> bool {
+/// Returns whether a service manager expects notifications.
+pub(crate) fn is_present() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
 }
 
-/// The node listens, and its services are up.
+/// Reports that the node is listening and its services are up.
 pub(crate) fn ready() {
-    tell(&[NotifyState::Ready]);
+    notify(&[NotifyState::Ready]);
 }
 
-/// It reads its configuration again; [`ready`] ends that.
+/// Reports that the node is reloading its configuration. Call [`ready`] afterwards.
 pub(crate) fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => tell(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::warn!(%error, "the service manager is not told of the reload"),
+        Ok(now) => notify(&[NotifyState::Reloading, now]),
+        Err(error) => tracing::warn!(%error, "can't notify the service manager of the reload"),
     }
 }
 
-/// It takes no more requests, and finishes those that came.
+/// Reports that the node accepts no more requests and is finishing those in flight.
 pub(crate) fn stopping() {
-    tell(&[NotifyState::Stopping]);
+    notify(&[NotifyState::Stopping]);
 }
 
-/// Does nothing where `NOTIFY_SOCKET` is not set.
-fn tell(state: &[NotifyState<'_>]) {
-    if is_there()
+/// Sends a notification, unless `NOTIFY_SOCKET` is unset.
+fn notify(state: &[NotifyState<'_>]) {
+    if is_present()
         && let Err(error) = sd_notify::notify(state)
     {
-        tracing::warn!(%error, "the service manager that NOTIFY_SOCKET names can't be told anything");
+        tracing::warn!(%error, "can't notify the service manager at NOTIFY_SOCKET");
     }
 }

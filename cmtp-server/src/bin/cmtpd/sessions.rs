@@ -10,57 +10,60 @@ use cmtp_spec::binding;
 
 use crate::amounts::span;
 use crate::data::Data;
-use crate::operator::{self, Operator, TURN};
-use crate::terminal::say;
+use crate::operator::{self, Operator, QUERY_TIMEOUT};
+use crate::output::{Output, print_json};
+use crate::terminal::print_line;
 
-/// List who has a session at the node now.
+/// List the open sessions of a running node.
 ///
-/// Under each persona stand its sessions: the name that `cmtpd hangup` takes, how long ago each was opened, when
-/// it ends, and from where it was opened. A node that was started again since does not know from where. Tokens
-/// of `cmtpd grant` are no sessions: the node keeps no list of them.
+/// Sessions are grouped by persona. Each row has the session ID to pass to `cmtpd revoke`, the
+/// session's age, its remaining lifetime, and the address that opened it. The address is unknown
+/// after a restart. Tokens from `cmtpd grant` are not sessions, and the node has no list of them.
 ///
 ///   cmtpd sessions
 ///   cmtpd sessions --json | jq -r 'select(.address == "192.0.2.7").grant'
 ///
-/// Exit codes: 0; 1 where the node does not answer; 2 for usage; 3 where no node runs on the directory.
+/// --json prints one object per line, with times in seconds since 1970.
+///
+/// Exit codes: 0 on success; 1 if the node does not respond; 2 for a usage error; 3 if no node is
+/// running on the data directory.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Sessions {
     #[command(flatten)]
     data: Data,
-    /// Print them as JSON, an object a line; times in seconds since 1970.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Sessions {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
-        let folder = self.data.folder()?;
-        let Some(mut sessions) = operator::look(&folder, all)? else {
+        let directory = self.data.directory()?;
+        let Some(mut sessions) = operator::query(&directory, all_sessions)? else {
             return Ok(ExitCode::from(operator::NO_NODE));
         };
-        if self.json {
-            sessions.iter().try_for_each(|session| say(serde_json::to_string(session)?))?;
+        if self.output.is_json() {
+            sessions.iter().try_for_each(print_json)?;
         } else if sessions.is_empty() {
-            say("no sessions")?;
+            print_line("no sessions")?;
         } else {
-            let own = NodeKeys::load_or_create(&folder)?.identity()?.did();
+            let own = NodeKeys::load_or_create(&directory)?.identity()?.did();
             sessions.sort_by(|a, b| (&a.persona, a.begun).cmp(&(&b.persona, b.begun)));
-            say(table(&sessions, &own.to_string()))?;
+            print_line(table(&sessions, &own.to_string()))?;
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Sessions that stand in the order of their personas; `own` is the node's.
+/// Formats sessions, which must be sorted by persona. `own` is the node's persona.
 fn table(sessions: &[NodeSession], own: &str) -> String {
     let now = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs());
     let mut lines = vec![row(["SESSION", "OPENED", "ENDS IN", "FROM"])];
-    for of_one in sessions.chunk_by(|a, b| a.persona == b.persona) {
-        let persona = of_one.first().map_or("", |session| &session.persona);
-        let whose = if persona == own { " (the node's own)" } else { "" };
-        lines.push(format!("{persona}{whose}"));
-        lines.extend(of_one.iter().map(|session| {
+    for group in sessions.chunk_by(|a, b| a.persona == b.persona) {
+        let persona = group.first().map_or("", |session| &session.persona);
+        let suffix = if persona == own { " (the node's own)" } else { "" };
+        lines.push(format!("{persona}{suffix}"));
+        lines.extend(group.iter().map(|session| {
             let (opened, left) =
                 (now.saturating_sub(session.begun), session.ends.saturating_sub(now));
             let address = session.address.map_or_else(|| "?".to_owned(), |it| it.to_string());
@@ -70,21 +73,22 @@ fn table(sessions: &[NodeSession], own: &str) -> String {
     lines.join("\n")
 }
 
-/// 80 columns hold the longest IPv6 address.
+/// Formats a row. It fits in 80 columns even with the longest IPv6 address.
 fn row([session, opened, left, address]: [&str; 4]) -> String {
     format!("{session:<24}{opened:<8}{left:<8}{address}")
 }
 
-async fn all(operator: &Operator) -> anyhow::Result<Vec<NodeSession>> {
-    let (mut all, mut next) = (Vec::new(), Some(Vec::<String>::new()));
+async fn all_sessions(operator: &Operator) -> anyhow::Result<Vec<NodeSession>> {
+    let (mut sessions, mut next) = (Vec::new(), Some(Vec::<String>::new()));
     while let Some(after) = next {
         let target = Fqmn::parse(binding::NODE_SESSIONS)?;
         let target = target.with_words(after.iter().map(String::as_str))?;
-        let page: SessionPage = serde_json::from_slice(&operator.call(target, TURN).await?)?;
-        all.extend(page.sessions);
+        let page: SessionPage =
+            serde_json::from_slice(&operator.call(target, QUERY_TIMEOUT).await?)?;
+        sessions.extend(page.sessions);
         next = page.next;
     }
-    Ok(all)
+    Ok(sessions)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! `cmtpd status`.
 
-mod snapshot;
 mod samples;
 mod screen;
+mod snapshot;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -14,59 +14,59 @@ use cmtp_server::NodeStatus;
 use cmtp_spec::binding;
 
 use crate::data::Data;
-use crate::operator::{self, Operator, TURN};
-use crate::status::snapshot::Reading;
+use crate::operator::{self, Operator, QUERY_TIMEOUT};
+use crate::output::Output;
 use crate::status::samples::Samples;
-use crate::terminal::{note, say};
+use crate::status::snapshot::Snapshot;
+use crate::terminal::note;
 
-/// Say how the node is that runs on this data directory: health, load, journal, disk, log, keys and bus.
+/// Show the status of a running node.
 ///
-/// It is asked as `cmtpd hangup` asks it, and needs no --http. Its answer takes a second, in which requests are
-/// counted.
+/// Reports health, load, journal, disk, transparency log, keys and NATS. The command queries the
+/// node over QUIC with the keys in the data directory, so the node needs no --http. It takes one
+/// second, to measure the current request rate.
 ///
 ///   cmtpd status
 ///   cmtpd status --json | jq .disk
 ///   cmtpd status >/dev/null || systemctl status cmtpd
 ///
-/// Exit codes: 0 where requests are served, whatever it warns of; 1 where they are refused, or the node does not
-/// answer, the message says why; 2 for usage; 3 where no node runs on the directory.
+/// With --json, times are in seconds since 1970 and sizes are in bytes.
+///
+/// Exit codes: 0 if the node is serving requests, even with warnings; 1 if it rejects requests or
+/// does not respond; 2 for a usage error; 3 if no node is running on the data directory.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Status {
     #[command(flatten)]
     data: Data,
-    /// Print it as JSON: times in seconds since 1970, sizes in bytes.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Status {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
-        let folder = self.data.folder()?;
-        let reading = operator::look(&folder, async |operator| read(&folder, operator).await)?;
-        let Some(reading) = reading else { return Ok(ExitCode::from(operator::NO_NODE)) };
-        if self.json {
-            say(serde_json::to_string(&reading)?)?;
-        } else {
-            say(screen::text(&reading))?;
-        }
-        let Some(trouble) = &reading.trouble else { return Ok(ExitCode::SUCCESS) };
-        note(format_args!("the node refuses requests: {trouble}"));
+        let directory = self.data.directory()?;
+        let snapshot =
+            operator::query(&directory, async |operator| read(&directory, operator).await)?;
+        let Some(snapshot) = snapshot else { return Ok(ExitCode::from(operator::NO_NODE)) };
+        self.output.print(&snapshot, screen::text(&snapshot))?;
+        let Some(trouble) = &snapshot.trouble else { return Ok(ExitCode::SUCCESS) };
+        note(format_args!("the node is rejecting requests: {trouble}"));
         Ok(ExitCode::FAILURE)
     }
 }
 
-/// Asks the node twice: what it counted in between is what it does now.
-async fn read(data: &Path, operator: &Operator) -> anyhow::Result<Reading> {
-    let (before, asked) = (ask(operator).await?, Instant::now());
-    tokio::time::sleep(COUNTED).await;
-    let (status, took) = (ask(operator).await?, asked.elapsed());
-    Reading::new(data, status, (&Samples::read(&before.metrics), took))
+/// Queries the node twice. The difference between the counters gives the current request rate.
+async fn read(data: &Path, operator: &Operator) -> anyhow::Result<Snapshot> {
+    let (before, started) = (fetch(operator).await?, Instant::now());
+    tokio::time::sleep(SAMPLE_INTERVAL).await;
+    let (status, elapsed) = (fetch(operator).await?, started.elapsed());
+    Snapshot::new(data, status, &Samples::read(&before.metrics), elapsed)
 }
 
-async fn ask(operator: &Operator) -> anyhow::Result<NodeStatus> {
-    let answer = operator.call(Fqmn::parse(binding::NODE_STATUS)?, TURN).await?;
-    Ok(serde_json::from_slice(&answer)?)
+async fn fetch(operator: &Operator) -> anyhow::Result<NodeStatus> {
+    let response = operator.call(Fqmn::parse(binding::NODE_STATUS)?, QUERY_TIMEOUT).await?;
+    Ok(serde_json::from_slice(&response)?)
 }
 
-const COUNTED: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

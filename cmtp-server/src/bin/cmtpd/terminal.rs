@@ -1,4 +1,4 @@
-//! What goes to standard output and standard error. Who reads there may have seen enough, be slow, or be gone.
+//! Standard output and standard error, whose readers may be slow or may close the pipe early.
 
 use std::env;
 use std::fmt::Display;
@@ -10,49 +10,49 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::io::Errno;
 
-use crate::log::Log;
+use crate::log::LogWriter;
 
-/// Prints a line. A reader that went away is no error, and the command ends with its own code.
-pub(crate) fn say(text: impl Display) -> anyhow::Result<()> {
+/// Prints a line on standard output. A closed pipe is ignored and does not change the exit code.
+pub(crate) fn print_line(text: impl Display) -> anyhow::Result<()> {
     let line = format!("{text}\n").into_bytes();
     match OUTPUT.get() {
-        // A node goes on, whatever becomes of its output.
-        Some(output) => output.take(line),
+        // A server keeps running even if its output fails.
+        Some(output) => output.push(line),
         None => write_out(&line)?,
     }
     Ok(())
 }
 
-/// Writes to standard output, as [`say`].
+/// Writes bytes to standard output. A closed pipe is ignored.
 pub(crate) fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
-    unless_gone(Stream::Out.write_all(bytes)).context("standard output")
+    ignore_broken_pipe(Stream::Out.write_all(bytes)).context("standard output")
 }
 
-/// A reader that went away is no error.
-pub(crate) fn unless_gone(written: io::Result<()>) -> io::Result<()> {
+/// Treats a closed pipe as success.
+pub(crate) fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
     }
 }
 
-/// Says something beside what was asked for, on standard error; where that can't be written nobody is told.
+/// Prints a diagnostic on standard error. Write errors are ignored.
 pub(crate) fn note(text: impl Display) {
     let line = format!("cmtpd: {text}\n").into_bytes();
     match LOG.get() {
         Some(log) => {
-            log.take(line);
+            log.push(line);
             log.flush();
         }
         None => drop(Stream::Error.write_all(&line)),
     }
 }
 
-/// Has threads of their own write the log, and all else that this process says from now on.
-pub(crate) fn start_log() -> &'static Log {
-    let log = LOG.get_or_init(|| Log::start(Stream::Error));
-    // Nobody who stops reading the one keeps the other waiting.
-    OUTPUT.get_or_init(|| Log::start(Stream::Out));
+/// Moves the log, [`print_line`] and [`note`] to background threads, and returns the log writer.
+pub(crate) fn start_log() -> &'static LogWriter {
+    let log = LOG.get_or_init(|| LogWriter::start(Stream::Error));
+    // Each stream has its own thread, so a stalled reader of one does not block the other.
+    OUTPUT.get_or_init(|| LogWriter::start(Stream::Out));
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!("{panic}");
         log.flush();
@@ -60,14 +60,15 @@ pub(crate) fn start_log() -> &'static Log {
     log
 }
 
-/// Whether the log has colours: on a terminal that shows them, where nobody set `NO_COLOR` (<https://no-color.org>).
+/// Returns whether to colour the log: standard error is a terminal that supports it, and `NO_COLOR`
+/// (<https://no-color.org>) is not set.
 pub(crate) fn has_colours() -> bool {
     let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_dumb = env::var_os("TERM").is_some_and(|term| term == "dumb");
     io::stderr().is_terminal() && !is_set("NO_COLOR") && !is_dumb
 }
 
-/// Standard output or standard error, without a buffer.
+/// Unbuffered standard output or standard error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stream {
     Out,
@@ -82,8 +83,8 @@ impl Write for Stream {
                 Self::Error => rustix::io::write(io::stderr(), bytes),
             };
             match written {
-                // Others that have the same terminal or pipe may have made it one that does not wait.
-                Err(Errno::AGAIN) => sleep(AGAIN),
+                // Another process may have made the shared terminal or pipe non-blocking.
+                Err(Errno::AGAIN) => sleep(RETRY_DELAY),
                 written => return Ok(written?),
             }
         }
@@ -94,7 +95,7 @@ impl Write for Stream {
     }
 }
 
-/// Standard error and standard output of a process that has a log.
-static LOG: OnceLock<Log> = OnceLock::new();
-static OUTPUT: OnceLock<Log> = OnceLock::new();
-const AGAIN: Duration = Duration::from_millis(5);
+/// The writers of standard error and standard output, set by [`start_log`].
+static LOG: OnceLock<LogWriter> = OnceLock::new();
+static OUTPUT: OnceLock<LogWriter> = OnceLock::new();
+const RETRY_DELAY: Duration = Duration::from_millis(5);

@@ -9,58 +9,70 @@ use clap::Args;
 use cmtp_client::program::Shutdown;
 use cmtp_codec::log::Policy;
 use cmtp_server::{WitnessHttp, WitnessKey, raise_descriptor_limit};
+use serde_json::json;
 
+use crate::output::Output;
 use crate::owner;
 use crate::serve::socket_address;
-use crate::terminal::{self, say};
+use crate::terminal::{self, print_line};
 
-/// Run a witness: it cosigns what logs say of themselves, and never two stories of one.
+/// Run a witness that cosigns the checkpoints of transparency logs.
 ///
-/// A process with a key and a disk of its own, best in other hands than the logs it watches (C2SP
-/// tlog-witness over HTTP). Prints one line once it listens: URL and key, which is what a node has in
-/// [[log.witness]] and an auditor in a policy. The key is made in the data directory on first start;
-/// what was cosigned stands there, too: who restores an older copy of it lets logs take back what came
-/// since. The logs are those of the policy file:
+/// A witness never cosigns conflicting checkpoints of one log, which protects auditors from a split
+/// view. It serves C2SP tlog-witness over HTTP. Ideally, it is run by a party other than the
+/// operators of the logs, with its own key and disk.
 ///
-///   log cmtp/z6Mk…/0+1b2c3d4e+AQ…     a line from: cmtpd did --log 0
+/// Once it listens, it prints its URL and key. Add both to a node's [[log.witness]] table, and the
+/// key to an auditor's policy.
+///
+/// The data directory has the key, which is created on the first start, and the cosigned
+/// checkpoints. Restoring an older copy of it lets a log retract the entries added since.
+///
+/// The policy file lists the logs to witness:
+///
+///   log cmtp/z6Mk…/0+1b2c3d4e+AQ…     the output of: cmtpd did --log 0
 ///   quorum none
+///
+/// Start the witness, or print its key. --json requires --vkey.
 ///
 ///   cmtpd witness --policy logs.policy --listen 127.0.0.1:7380 --data /var/lib/witness
 ///   cmtpd witness --vkey --data /var/lib/witness
 ///
-/// Exit codes: 0 after a signal; 1 where it can't start; 2 for usage.
+/// Exit codes: 0 after a signal; 1 if it can't start; 2 for a usage error.
 #[derive(Args)]
-#[command(verbatim_doc_comment)]
+#[command(verbatim_doc_comment, mut_arg("json", |json| json.requires("vkey")))]
 pub(crate) struct Witness {
-    /// Directory for the witness's key and memory; made where it is not there.
+    /// Directory for the witness's key and state, created if it is missing.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// TCP address to listen on; port 0 takes a free one.
+    /// TCP address to listen on; port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7380", value_parser = socket_address)]
     listen: SocketAddr,
-    /// Name of the key, without blanks and plus signs [default: cmtp-witness/ and the key]
+    /// Name of the key, without spaces or plus signs [default: cmtp-witness/ followed by the key]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// File with a line `log KEY` for each log to witness, as C2SP tlog-policy has it.
+    /// Policy file (C2SP tlog-policy) with a `log KEY` line for each log to witness.
     #[arg(long, value_name = "FILE", required_unless_present = "vkey")]
     policy: Option<PathBuf>,
-    /// Print the witness's verifier key, and end.
+    /// Print the witness's verifier key and exit.
     #[arg(long)]
     vkey: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 impl Witness {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        owner::used(&self.data);
+        owner::track(&self.data);
         let signer = WitnessKey::load_or_create(&self.data, self.name.as_deref())?.into_signer();
         if self.vkey {
-            say(signer.public())?;
-            return Ok(());
+            let key = signer.public().to_string();
+            return self.output.print(&json!({ "key": key }), &key);
         }
-        let policy = self.policy.context("--policy FILE names the logs to witness")?;
-        let named = || policy.display().to_string();
+        let policy = self.policy.context("no logs to witness; pass --policy FILE")?;
+        let policy_name = || policy.display().to_string();
         let text = cmtp_client::text::read(&policy, 1 << 20)?;
-        let policy: Policy = text.parse().with_context(named)?;
+        let policy: Policy = text.parse().with_context(policy_name)?;
         let log = terminal::start_log();
         tracing_subscriber::fmt()
             .with_writer(log.clone())
@@ -76,14 +88,15 @@ impl Witness {
 }
 
 async fn serve(witness: Arc<cmtp_server::Witness>, listen: SocketAddr) -> anyhow::Result<()> {
-    // Before it says that it listens, so that no signal is missed.
+    // Handle signals before announcing the address, so that none is missed.
     let mut shutdown = Shutdown::listen()?;
     let key = witness.public().clone();
     let http = WitnessHttp::bind(witness, listen).await;
-    let http =
-        http.with_context(|| format!("can't listen on {listen}; choose another: --listen"))?;
-    say(format_args!("cmtpd witness listens on http://{} as {key}", http.address()?))?;
-    // What is half done was answered to nobody.
+    let http = http.with_context(|| {
+        format!("can't listen on {listen}; choose another address with --listen")
+    })?;
+    print_line(format_args!("cmtpd witness listens on http://{} as {key}", http.address()?))?;
+    // Cancelling is safe: an unfinished request has not been acknowledged.
     let Err(_signal) = shutdown.or(http.run()).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What `--of` would destroy, computed in one pass over the journal.
+//! The plan of `erase --of`, computed in one pass over the journal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::erase::targets::{Contracts, Exchange, Stored};
 pub(super) struct Plan<'a> {
     subject: &'a Subject,
     messages: Vec<Selected>,
-    /// Messages that only mention the subject, and stay.
+    /// Messages that only mention the subject and are not erased.
     mentions: Vec<Selected>,
     /// Keys of State whose latest write is erased.
     values: BTreeMap<String, Owner>,
@@ -26,7 +26,7 @@ pub(super) struct Plan<'a> {
     pub(super) asks_contracts: bool,
 }
 
-/// Whose data a value or an event is.
+/// The owner of a value or an event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Subject,
@@ -40,7 +40,8 @@ struct Selected {
 }
 
 impl<'a> Plan<'a> {
-    /// Selects the messages that are not yet erased to `degree`. With `with_mentions`, a mention is enough.
+    /// Selects the messages that are not yet erased to `degree`. With `with_mentions`, a mention is
+    /// enough.
     pub(super) fn read(
         subject: &'a Subject,
         journal: &Path,
@@ -71,13 +72,13 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
-    /// The seals of the messages to erase whose target passes `filter`, in hexadecimal.
+    /// Returns the hexadecimal seals of the messages to erase whose target passes `filter`.
     pub(super) fn seals(&self, filter: impl Fn(&str) -> bool) -> Vec<String> {
         let selected = self.messages.iter().filter(|it| filter(&it.target));
         selected.map(|it| it.seal.to_string()).collect()
     }
 
-    /// The plan as text, with at most `max` targets in each list.
+    /// Formats the plan as text, with at most `max` targets in each list.
     pub(super) fn text(&self, max: usize) -> String {
         let values = |of: Owner| {
             let values = self.values.iter().filter(|(_, owner)| **owner == of);
@@ -118,7 +119,7 @@ impl<'a> Plan<'a> {
         lines.join("\n")
     }
 
-    /// The plan as one line of JSON.
+    /// Formats the plan as one line of JSON.
     pub(super) fn json(&self) -> String {
         let list = |messages: &[Selected]| -> Value {
             let item = |it: &Selected| json!({ "entry": it.entry, "seal": it.seal.to_string(), "target": it.target });
@@ -138,7 +139,8 @@ impl<'a> Plan<'a> {
         PrintableJson(&plan).to_string()
     }
 
-    /// Records what a write stored. A later write that stays takes its keys out of the plan.
+    /// Records the data that a write stored. A later write that is not erased removes its keys from
+    /// the plan.
     fn track(&mut self, exchange: &Exchange<'_>, is_erased: bool) {
         if !is_erased && self.values.is_empty() {
             return;
@@ -162,7 +164,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Data is the subject's if its target is, or if the subject is the person who wrote it.
+    /// Returns the owner of data: the subject, if it covers the target or is the writer.
     fn owner(&self, target: &str, write: &Exchange<'_>) -> Owner {
         let writer = write.message.origin().map(|origin| origin.actor);
         let is_writer = self.subject.persona().is_some_and(|persona| writer == Some(persona));

@@ -12,7 +12,7 @@ use crate::erase::targets::{Contracts, Exchange, is_within, name_form, read_form
 /// A person, or a target with everything below it.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
-    /// As the operator typed it.
+    /// The argument as the operator typed it.
     pub(super) text: String,
     kind: Kind,
     /// The text that counts as a mention: plain, and as a JSON string escapes it.
@@ -21,9 +21,9 @@ pub(super) struct Subject {
 
 #[derive(Clone, Debug)]
 enum Kind {
-    /// With the spellings of the DID.
+    /// A persona and the spellings of its DID.
     Person(PublicKey, [String; 3]),
-    /// In its read form.
+    /// A target in its read form.
     Target(String),
 }
 
@@ -40,7 +40,8 @@ impl Subject {
         }
     }
 
-    /// Whether `target` is the subject or below it. For a person, whether one of its elements is the DID.
+    /// Returns whether `target` is the subject or below it. For a person, one of its elements must
+    /// be the DID.
     pub(super) fn covers(&self, target: &str) -> bool {
         match &self.kind {
             Kind::Person(_, dids) => target.split(':').any(|it| dids.iter().any(|did| did == it)),
@@ -48,7 +49,7 @@ impl Subject {
         }
     }
 
-    /// [ERA-10] Whether the message belongs to the subject by its structure.
+    /// [ERA-10] Returns whether the message belongs to the subject by its structure.
     pub(super) fn owns(&self, exchange: &Exchange<'_>, contracts: &Contracts) -> bool {
         let is_party = match &self.kind {
             Kind::Person(persona, dids) => is_party(exchange, persona, dids),
@@ -57,7 +58,7 @@ impl Subject {
         is_party || exchange.targets(contracts).iter().any(|target| self.covers(target))
     }
 
-    /// Whether a body or a field of the message contains the subject as text.
+    /// Returns whether a body or a field of the message contains the subject as text.
     pub(super) fn is_mentioned(&self, exchange: &Exchange<'_>) -> bool {
         let mentions = |text: &[u8]| self.words.iter().any(|word| has_word(text, word.as_bytes()));
         // A word may span two segments of a stream.
@@ -84,12 +85,13 @@ impl FromStr for Subject {
             let dids = [persona.multibase(), encode_segment(&did).into_owned(), did];
             return Ok(Self::new(text, &persona.multibase(), Kind::Person(persona, dids)));
         }
-        let wrong = "expected a DID, or a target such as 0xS:0x001:color";
-        let target = Fqmn::parse_target(text).map_err(|error| format!("{wrong}: {error}"))?;
-        let (_, word) = target.target().split_once(':').ok_or(wrong)?;
+        let expected = "expected a DID, or a target such as 0xS:0x001:color";
+        let target = Fqmn::parse_target(text).map_err(|error| format!("{expected}: {error}"))?;
+        let (_, word) = target.target().split_once(':').ok_or(expected)?;
         let (target, first) = (read_form(target.target()), word.split(':').next().unwrap_or(word));
         let target = match target.split_once(':') {
-            // Messages name a registered name in registered form, and a contract by its name.
+            // Messages refer to a registered name in its registered form, and to a contract by
+            // name.
             Some(("0xR", _)) if name_form(first).contains('.') => {
                 target.replacen(first, &name_form(first), 1)
             }
@@ -102,7 +104,8 @@ impl FromStr for Subject {
     }
 }
 
-/// Whether a person acted in the exchange, or is named in an argument or in JSON that the node reads or writes.
+/// Returns whether a person acted in the exchange, or is named in an argument or in JSON that the
+/// node reads or writes.
 ///
 /// Values of State, events and the bodies of services are opaque, so a DID in them is only a mention.
 fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bool {
@@ -124,7 +127,7 @@ fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bo
     if !is_defined || !exchange.is_local() {
         return false;
     }
-    // [NAM-2] The refusal of a name that is taken names its owner.
+    // [NAM-2] The error for a name that is already registered names its owner.
     let details = exchange.layers().filter_map(|layer| layer.text(FieldIndex::DETAIL));
     let mut words = details.filter(|_| served.starts_with("0xR:")).flat_map(|it| it.split(' '));
     words.any(|word| dids.iter().any(|did| did == word))
@@ -133,10 +136,10 @@ fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bo
         || exchange.response().iter().any(|value| names(value, dids))
 }
 
-/// Characters of a contract's address.
+/// Length of a contract address in characters.
 const CONTRACT_ADDRESS: usize = 42;
 
-/// Whether a string or a member's name in `value` is one of `dids`.
+/// Returns whether a string or a member's name in `value` is one of `dids`.
 fn names(value: &Value, dids: &[String]) -> bool {
     match value {
         Value::String(text) => dids.contains(text),
@@ -148,7 +151,8 @@ fn names(value: &Value, dids: &[String]) -> bool {
     }
 }
 
-/// Whether `text` has `word` as a whole word: `a:b` is in `a:b:c`, but not in `a:bc` or `a:bé`.
+/// Returns whether `text` has `word` as a whole word: `a:b` is in `a:b:c`, but not in `a:bc` or
+/// `a:bé`.
 fn has_word(text: &[u8], word: &[u8]) -> bool {
     let continues =
         |byte: &u8| !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"-_.~%@".contains(byte);
@@ -163,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_found_where_it_is_whole() {
+    fn only_whole_words_match() {
         for text in ["a:b", "0xS:a:b", "{\"target\":\"0xS:a:b\"}", "a:bc a:b", "0xS:a:b:c"] {
             assert!(has_word(text.as_bytes(), b"a:b"), "{text}");
         }

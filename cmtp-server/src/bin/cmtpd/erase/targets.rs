@@ -9,7 +9,7 @@ use cmtp_server::registered_form;
 use cmtp_spec::{FieldIndex, Opcode, Step, binding};
 use serde_json::Value;
 
-/// A message, as far as erasure looks at it.
+/// A view of a message for selecting it for erasure.
 pub(super) struct Exchange<'a> {
     pub(super) message: &'a Message,
     /// The request's target. Empty if the request is already redacted.
@@ -18,7 +18,7 @@ pub(super) struct Exchange<'a> {
     pub(super) is_write: bool,
 }
 
-/// What a successful write stored.
+/// The data that a successful write stored.
 pub(super) enum Stored {
     /// Keys of State, each with whether it got a value or was removed.
     Keys(Vec<(String, bool)>),
@@ -48,7 +48,8 @@ impl<'a> Exchange<'a> {
         self.resolved().last().unwrap_or_else(|| self.target.clone())
     }
 
-    /// Whether the node answered by itself, so that the specification defines the response.
+    /// Returns whether the node served the request itself, so that the specification defines the
+    /// response.
     pub(super) fn is_local(&self) -> bool {
         self.message.links.iter().all(|link| link.step() != Step::DISPATCH)
     }
@@ -92,7 +93,7 @@ impl<'a> Exchange<'a> {
         targets
     }
 
-    /// What the message stored, if it is a successful write to State or to a channel.
+    /// Returns the data that the message stored, if it is a successful write to State or a channel.
     pub(super) fn stored(&self) -> Option<Stored> {
         let serve = self.serve().filter(|_| self.is_write && self.is_local())?;
         if self.target.starts_with("0xE:") {
@@ -115,24 +116,25 @@ impl<'a> Exchange<'a> {
         serve.filter(|_| !self.layers().any(Layer::refuses))
     }
 
-    /// The keys of a batch, done or refused, each with whether it gets a value.
+    /// Returns the keys of an executed or rejected batch, each with whether it gets a value.
     ///
-    /// This accepts more than the node does, because a batch that was refused for one bad item still holds the others.
+    /// This accepts more than the node does, because a batch that was rejected for one invalid item
+    /// still contains the others.
     fn batch(&self) -> Option<Vec<(String, bool)>> {
         let origin = self.message.origin()?;
-        // [STT-8] If a write was done, its serve layer says whether it was a batch.
+        // [STT-8] If a write was executed, its serve layer says whether it was a batch.
         let is_batch = self.serve().unwrap_or(origin).literal("verb") == Some("batch");
         if !is_batch || self.message.opcode() != Some(Opcode::SW) {
             return None;
         }
-        // A cut body still names the keys before the cut.
+        // A truncated body still names the keys before the cut.
         let mut rest = origin.data()?.trim_ascii_start().strip_prefix(b"[")?;
         let mut keys = Vec::new();
         loop {
             let mut items = serde_json::Deserializer::from_slice(rest).into_iter::<Value>();
             let Some(Ok(item)) = items.next() else { break };
             // Older nodes also accepted an item as an array of its members.
-            let member = |name, place| item.get(name).or_else(|| item.get::<usize>(place));
+            let member = |name, index| item.get(name).or_else(|| item.get::<usize>(index));
             if let Some(key) = member("key", 0).and_then(Value::as_str) {
                 let is_removal = member("delete", 3) == Some(&Value::Bool(true));
                 keys.push((format!("{}:{key}", self.target), !is_removal));
@@ -146,7 +148,7 @@ impl<'a> Exchange<'a> {
 }
 
 impl Contracts {
-    /// Learns a contract's address from a response that holds its record.
+    /// Learns a contract's address from a response that contains its record.
     pub(super) fn learn(&mut self, exchange: &Exchange<'_>) {
         if !exchange.target.starts_with("0xA:code:") {
             return;
@@ -167,7 +169,7 @@ impl Contracts {
     }
 }
 
-/// Whether `target` is `above` or below it, element by element.
+/// Returns whether `target` is `above` or below it, element by element.
 pub(super) fn is_within(target: &str, above: &str) -> bool {
     target.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
@@ -229,12 +231,12 @@ mod tests {
 
     use super::*;
 
-    /// The targets of a read that is answered by one layer.
-    fn targets_of(request: &[(&str, &str)], answer: Layer) -> Vec<String> {
+    /// Returns the targets of a read whose response is one layer.
+    fn targets_of(request: &[(&str, &str)], response: Layer) -> Vec<String> {
         let origin = request.iter().fold(layer(Step::ORIGIN), |origin, (name, value)| {
             origin.with_public(Field::new(name, (*value).to_owned()).unwrap())
         });
-        let links = vec![Link::Layer(origin), Link::Layer(answer)];
+        let links = vec![Link::Layer(origin), Link::Layer(response)];
         let seal = Seal::new(PublicKey([0; 32]), Digest::ZERO);
         Exchange::new(&Message { links, interims: Vec::new(), seal }).targets(&Contracts::default())
     }
@@ -256,10 +258,10 @@ mod tests {
     fn a_list_names_its_keys_and_a_value_that_looks_like_one_does_not() {
         // [ERA-10] Journals from before STT-9 have the bodies of both.
         let page = r#"{"keys":[{"target":"0xS:0x001:ada"}]}"#;
-        let answer = || layer(Step::SERVE).with_body(Salt([0; 16]), page);
+        let response = || layer(Step::SERVE).with_body(Salt([0; 16]), page);
         let list = [("target", "0xS:0x001"), ("verb", "list")];
-        assert_eq!(targets_of(&list, answer()), ["0xS:0x001", "0xS:0x001:ada"]);
-        assert_eq!(targets_of(&list[..1], answer()), ["0xS:0x001"]);
+        assert_eq!(targets_of(&list, response()), ["0xS:0x001", "0xS:0x001:ada"]);
+        assert_eq!(targets_of(&list[..1], response()), ["0xS:0x001"]);
     }
 
     #[test]

@@ -10,23 +10,23 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::source::Position;
+use crate::mine::source::QueuePosition;
 
 /// Hashes of the bytes before a position.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fingerprint {
     pub(super) at: u64,
-    /// Of the last 4 KiB. It is cheap enough to check before each read.
+    /// The hash of the last 4 KiB, which is cheap enough to check before each read.
     pub(super) tail: String,
-    /// Of all of them. Earlier releases did not save it.
+    /// The hash of all bytes. Older saved positions lack it.
     pub(super) whole: Option<String>,
 }
 
-/// How a file compares with a [`Fingerprint`].
+/// The result of comparing a file with a [`Fingerprint`].
 pub(super) enum Match {
-    /// With the running hash up to the position.
+    /// The bytes match. Contains the running hash up to the position.
     Same(Box<Context>),
-    /// The tail is the same, and something before it is not.
+    /// The tail matches, but earlier bytes differ.
     Edited,
     Other,
 }
@@ -78,7 +78,7 @@ impl Samples {
         self.0.len()
     }
 
-    /// How many of the sampled records are in `file`.
+    /// Counts the sampled records that are in `file`.
     pub(super) fn count_in(&self, file: &File) -> io::Result<usize> {
         let mut missing = self.0.clone();
         each_record(file, file.metadata()?.len(), |record| {
@@ -89,7 +89,7 @@ impl Samples {
         Ok(self.0.len() - missing.len())
     }
 
-    /// Whether `file` starts with the first sampled record.
+    /// Returns whether `file` starts with the first sampled record.
     pub(super) fn start(&self, file: &File) -> io::Result<bool> {
         let mut is_same = false;
         each_record(file, file.metadata()?.len(), |record| {
@@ -140,7 +140,7 @@ impl Seek for Prefix<'_> {
 /// Calls `visit` until it returns false.
 fn each_record(file: &File, length: u64, mut visit: impl FnMut(Record) -> bool) -> io::Result<()> {
     let mut records =
-        Records::resume(Prefix::new(file, length), End::Complete, Position::default(), None)?;
+        Records::resume(Prefix::new(file, length), End::Complete, QueuePosition::default(), None)?;
     loop {
         let wants_more = match records.next()? {
             Next::Record(record) => visit(record),

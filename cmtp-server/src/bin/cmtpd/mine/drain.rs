@@ -10,18 +10,19 @@ use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
+use crate::amounts::count;
 use crate::mine::order::{Claim, Schedule};
 use crate::mine::outcome::{Miner, Outcome};
-use crate::mine::saved_position::{Begun, Place};
 use crate::mine::records::Record;
 use crate::mine::report::Report;
-use crate::mine::source::{Input, Position};
+use crate::mine::saved_position::{SavedPosition, StartedSpan};
+use crate::mine::source::{Input, QueuePosition};
 
-/// Gives each record of a source its outcome.
+/// A loop that processes every record of a source.
 pub(super) struct Drain {
     miner: Miner,
-    place: Place,
-    at_once: usize,
+    saved: SavedPosition,
+    concurrency: usize,
     is_ordered: bool,
     schedule: Schedule<Job>,
     in_flight: FuturesUnordered<LocalBoxFuture<'static, Finished>>,
@@ -31,23 +32,28 @@ pub(super) struct Drain {
 
 struct Job {
     record: Record,
-    begun: Rc<Begun>,
+    started: Rc<StartedSpan>,
 }
 
 struct Finished {
-    span: Position,
-    position: Position,
+    span: QueuePosition,
+    position: QueuePosition,
     claim: Option<Claim>,
     outcome: anyhow::Result<Outcome>,
 }
 
 impl Drain {
-    pub(super) fn new(miner: Miner, place: Place, at_once: usize, is_ordered: bool) -> Self {
+    pub(super) fn new(
+        miner: Miner,
+        saved: SavedPosition,
+        concurrency: usize,
+        is_ordered: bool,
+    ) -> Self {
         let (in_flight, gap) = (FuturesUnordered::new(), FuturesUnordered::new());
-        Self { miner, place, at_once, is_ordered, schedule: Schedule::new(), in_flight, gap }
+        Self { miner, saved, concurrency, is_ordered, schedule: Schedule::new(), in_flight, gap }
     }
 
-    /// Runs until the source ends or a signal comes, and saves the position. Returns the signal.
+    /// Runs until the source ends or a signal arrives, and saves the position. Returns the signal.
     pub(super) async fn run(
         mut self,
         mut inputs: mpsc::Receiver<anyhow::Result<Input>>,
@@ -55,40 +61,40 @@ impl Drain {
         shutdown: &mut Shutdown,
     ) -> anyhow::Result<Option<StopSignal>> {
         // If the source fails, the records that it has delivered are finished first.
-        let mut ended = None;
+        let mut result = None;
         let mut ticks = tokio::time::interval(TICK);
-        while ended.is_none() || !self.in_flight.is_empty() {
-            let wants_input = ended.is_none() && self.gap.is_empty() && self.schedule.wants_more();
+        while result.is_none() || !self.in_flight.is_empty() {
+            let wants_input = result.is_none() && self.gap.is_empty() && self.schedule.wants_more();
             tokio::select! {
                 Some(finished) = self.in_flight.next() => self.finish(finished, report)?,
                 Some(published) = self.gap.next() => published?,
                 input = inputs.recv(), if wants_input => match input {
                     Some(Ok(input)) => self.take(input, report)?,
-                    Some(Err(error)) => ended = Some(Err(error)),
-                    None => ended = Some(Ok(None)),
+                    Some(Err(error)) => result = Some(Err(error)),
+                    None => result = Some(Ok(None)),
                 },
                 signal = shutdown.recv() => {
                     return self.stop(report, shutdown).await.map(|()| Some(signal));
                 }
                 _ = ticks.tick() => {
                     report.show();
-                    self.place.save_if_done()?;
+                    self.saved.save_if_done()?;
                 }
             }
             self.start_jobs();
         }
-        self.place.save()?;
-        ended.unwrap_or(Ok(None))
+        self.saved.save()?;
+        result.unwrap_or(Ok(None))
     }
 
     fn take(&mut self, input: Input, report: &mut Report) -> anyhow::Result<()> {
         let last_event = self.miner.last_event();
-        let (begun, records) = match input {
+        let (started, records) = match input {
             Input::Fresh(records, span) => {
-                (self.place.begin(*span, &records, last_event)?, records)
+                (self.saved.begin(*span, &records, last_event)?, records)
             }
             Input::Resumed(mut records, from) => {
-                (self.place.resume(from, &mut records, last_event)?, records)
+                (self.saved.resume(from, &mut records, last_event)?, records)
             }
             Input::Gap(gap) => {
                 report.warn(&gap);
@@ -101,7 +107,7 @@ impl Drain {
                 return Ok(());
             }
         };
-        let begun = Rc::new(begun);
+        let started = Rc::new(started);
         for record in records {
             let command = record.command.as_ref().ok();
             if let Some(doubt) = command.and_then(|command| command.doubt) {
@@ -109,19 +115,19 @@ impl Drain {
             }
             let claim =
                 command.filter(|_| self.is_ordered).map(|command| Claim::of(&command.target));
-            self.schedule.push(claim, Job { record, begun: Rc::clone(&begun) });
+            self.schedule.push(claim, Job { record, started: Rc::clone(&started) });
         }
         Ok(())
     }
 
     fn start_jobs(&mut self) {
-        while self.in_flight.len() < self.at_once
-            && let Some((claim, Job { record, begun })) = self.schedule.pop()
+        while self.in_flight.len() < self.concurrency
+            && let Some((claim, Job { record, started })) = self.schedule.pop()
         {
             let (miner, position) = (self.miner.clone(), record.position);
             self.in_flight.push(Box::pin(async move {
-                let outcome = miner.mine(record, &begun).await;
-                Finished { span: begun.from, position, claim, outcome }
+                let outcome = miner.mine(record, &started).await;
+                Finished { span: started.from, position, claim, outcome }
             }));
         }
     }
@@ -132,12 +138,12 @@ impl Drain {
         let outcome = outcome
             .with_context(|| format!("stopped at line {line}; the next run resumes there"))?;
         report.count(position, &outcome);
-        self.place.finish(span, position);
+        self.saved.finish(span, position);
         claim.into_iter().for_each(|claim| self.schedule.finish(claim));
         Ok(())
     }
 
-    /// Waits for the requests in flight, unless that takes too long or another signal comes.
+    /// Waits for the requests in flight, for up to [`GRACE`] or until another signal arrives.
     async fn stop(mut self, report: &mut Report, shutdown: &mut Shutdown) -> anyhow::Result<()> {
         let deadline = tokio::time::Instant::now() + GRACE;
         while let Ok(Ok(Some(finished))) =
@@ -146,19 +152,23 @@ impl Drain {
             self.finish(finished, report)?;
         }
         match self.in_flight.len() {
-            0 => self.place.pause(),
-            count => report.note(format_args!("{count} requests in flight have no outcome yet")),
+            0 => self.saved.pause(),
+            left => report.note(format_args!(
+                "{} no outcome yet",
+                count(left, "request in flight has", "requests in flight have")
+            )),
         }
-        if let (false, Some((_, job))) = (self.place.is_saved(), self.schedule.pop()) {
+        if let (false, Some((_, job))) = (self.saved.is_saved(), self.schedule.pop()) {
             let line = job.record.position.line + 1;
             report.warn(&format!(
                 "line {line} is the first that was read from the pipe and not sent"
             ));
         }
-        self.place.save()
+        self.saved.save()
     }
 }
 
 const TICK: Duration = Duration::from_millis(500);
-/// How long a stop waits for requests in flight. It is below the default of systemd and of Kubernetes.
+/// Time that a stop waits for requests in flight. It is below the stop timeouts of systemd and
+/// Kubernetes.
 const GRACE: Duration = Duration::from_secs(20);

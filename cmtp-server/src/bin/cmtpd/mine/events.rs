@@ -1,4 +1,4 @@
-//! Channels: those that requests come from, and the one that has the outcomes.
+//! Readers for the channel of requests and the channel of outcomes.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
@@ -9,12 +9,12 @@ use cmtp_client::{Beginning, Event, Events, EventsError};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::mine::saved_position::Span;
 use crate::mine::records::Record;
-use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, Position};
-use crate::operator::{Access, Refused};
+use crate::mine::saved_position::Span;
+use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition};
+use crate::operator::{Access, TokenRetry};
 
-/// Who reads the events of a channel, for longer than a token lives.
+/// A channel subscription that survives the expiry of its token.
 struct Follower<'a> {
     access: &'a Access,
     target: &'a Fqmn,
@@ -22,7 +22,7 @@ struct Follower<'a> {
     /// The time of the event before `next`, if it was received.
     time: Option<SystemTime>,
     events: Events,
-    refused: Refused,
+    token_retry: TokenRetry,
 }
 
 impl<'a> Follower<'a> {
@@ -31,10 +31,10 @@ impl<'a> Follower<'a> {
             Some(_) => Events::resume(access.channel(), target.clone(), next - 1, time),
             None => Events::new(access.channel(), target.clone(), Beginning::Event(next)),
         };
-        Self { access, target, next, time, events, refused: Refused::default() }
+        Self { access, target, next, time, events, token_retry: TokenRetry::default() }
     }
 
-    /// The next event, once there is one.
+    /// Waits for the next event.
     async fn next(&mut self) -> anyhow::Result<Event> {
         loop {
             match self.events.next().await {
@@ -42,10 +42,10 @@ impl<'a> Follower<'a> {
                     (self.next, self.time) = (event.sequence() + 1, event.time());
                     return Ok(event);
                 }
-                // The node stops.
-                Ok(None) => tokio::time::sleep(PAUSE).await,
+                // The node is stopping.
+                Ok(None) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(EventsError::Refused(ending))
-                    if self.refused.again(self.access, ending.status()).await => {}
+                    if self.token_retry.should_retry(self.access, ending.status()).await => {}
                 Err(error @ EventsError::Diverged(_)) => {
                     let target = self.target.target();
                     bail!("{target}: {error}; choose the next event with --from");
@@ -56,7 +56,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// The next event as a record. Reports the events before it that have expired.
+    /// Returns the next event as a record. Reports earlier events that have expired.
     async fn next_record(&mut self, inputs: &Inputs) -> anyhow::Result<Record> {
         let expected = self.next;
         let event = self.next().await?;
@@ -115,11 +115,11 @@ pub(super) async fn read(
     Ok(())
 }
 
-const fn at(sequence: u64) -> Position {
-    Position { file: 0, at: sequence, line: sequence.saturating_sub(1) }
+const fn at(sequence: u64) -> QueuePosition {
+    QueuePosition { file: 0, at: sequence, line: sequence.saturating_sub(1) }
 }
 
-/// The ids that have an outcome among the events with these numbers.
+/// Returns the message IDs that have an outcome among the events with these numbers.
 pub(super) async fn outcomes(
     access: &Access,
     channel: &Fqmn,
@@ -135,5 +135,5 @@ pub(super) async fn outcomes(
     Ok(ids)
 }
 
-/// Before a stream that ended is asked for again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Delay before reopening a stream that has closed.
+const RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -1,11 +1,12 @@
-//! Keeps the order of requests to one target.
+//! Ordering of requests to the same target.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use cmtp_codec::Fqmn;
 
-/// Releases jobs in their order, and holds one back while it conflicts with an earlier job that is not finished.
+/// A queue that releases jobs in order, but holds one back while it conflicts with an earlier,
+/// unfinished job.
 pub(super) struct Schedule<T> {
     /// Jobs that may start, by order of arrival.
     ready: BTreeMap<u64, (Option<Claim>, T)>,
@@ -14,7 +15,8 @@ pub(super) struct Schedule<T> {
     held: usize,
 }
 
-/// What a request accesses. Two claims conflict if they have the same resource and one is a write.
+/// The resource that a request accesses. Two claims conflict if they have the same resource and one
+/// is a write.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     resource: String,
@@ -71,7 +73,7 @@ impl<T> Schedule<T> {
         self.release(claim.resource);
     }
 
-    /// Whether more jobs would help: none is ready, and few are held back.
+    /// Returns whether to read more jobs: none is ready, and few are held back.
     pub(super) fn wants_more(&self) -> bool {
         self.ready.is_empty() && self.held < HELD_MAX
     }

@@ -1,4 +1,4 @@
-//! What becomes of a line: its request is sent, and the outcome published.
+//! Sends the request of a line and publishes its outcome.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -16,21 +16,21 @@ use uuid::Uuid;
 
 use crate::mine::events;
 use crate::mine::parse::Command;
-use crate::mine::saved_position::{Begun, Place, now};
 use crate::mine::records::Record;
+use crate::mine::saved_position::{SavedPosition, StartedSpan, now};
 use crate::mine::send::{Response, Sender};
 use crate::operator::Access;
 
-/// What a line came to.
+/// The result of processing a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    Answered,
-    /// With the reason.
-    Refused(String),
-    /// Not a request, for this reason.
+    Succeeded,
+    /// The request failed, for this reason.
+    Failed(String),
+    /// The line is not a request, for this reason.
     Invalid(String),
-    /// It had its outcome already.
-    Before,
+    /// An earlier run published the outcome.
+    AlreadyDone,
 }
 
 impl Outcome {
@@ -38,14 +38,14 @@ impl Outcome {
     fn of(event: &Value) -> Self {
         let detail = event["detail"].as_str().unwrap_or_default();
         match event["status"].as_u64() {
-            Some(status) if status < Status::BAD_REQUEST.0.into() => Self::Answered,
-            Some(status) => Self::Refused(format!("{status} {detail}")),
-            None => Self::Refused(detail.to_owned()),
+            Some(status) if status < Status::BAD_REQUEST.0.into() => Self::Succeeded,
+            Some(status) => Self::Failed(format!("{status} {detail}")),
+            None => Self::Failed(detail.to_owned()),
         }
     }
 }
 
-/// The channel that has them, as it is followed and as it is written to.
+/// The outcomes channel, as the targets for subscribing and for publishing.
 #[derive(Clone)]
 pub(super) struct Outcomes {
     pub(super) followed: Fqmn,
@@ -55,14 +55,15 @@ pub(super) struct Outcomes {
 impl Outcomes {
     pub(super) fn on(channel: &str) -> anyhow::Result<Self> {
         let target = |opcode| {
-            Fqmn::parse_target(&format!("{opcode}:{channel}"))
-                .with_context(|| format!("--outcomes {channel} is no channel, such as mined"))
+            Fqmn::parse_target(&format!("{opcode}:{channel}")).with_context(|| {
+                format!("invalid channel in --outcomes {channel} (example: mined)")
+            })
         };
         Ok(Self { followed: target(Opcode::E)?, published: target(Opcode::EW)? })
     }
 }
 
-/// Asks the node, in its own name. Clones share all that they have.
+/// A processor of records that calls the node as its own persona. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Miner {
     /// The miner's own token, for the queue and the outcomes.
@@ -71,34 +72,34 @@ pub(super) struct Miner {
     sender: Rc<Sender>,
     queue: Rc<str>,
     outcomes: Outcomes,
-    /// The ids that have an outcome.
+    /// The message IDs that already have an outcome.
     done: Rc<HashSet<String>>,
-    /// Of the outcomes' channel.
+    /// The sequence number of the last known event on the outcomes channel.
     last_event: Rc<Cell<u64>>,
 }
 
 impl Miner {
-    /// Says on the channel that it begins, and reads there what had its outcome before.
+    /// Publishes a start event, and reads the outcomes that an interrupted run has published.
     pub(super) async fn begin(
         access: Arc<Access>,
         sender: Rc<Sender>,
         outcomes: Outcomes,
         queue: &str,
-        place: &Place,
+        saved: &SavedPosition,
     ) -> anyhow::Result<Self> {
         let (done, last_event) = (Rc::default(), Rc::default());
         let mut miner = Self { access, sender, queue: queue.into(), outcomes, done, last_event };
         miner.publish(&json!({"begins": queue}), Uuid::now_v7()).await?;
-        let interrupted = place.unfinished().into_iter().filter(|span| !span.is_paused);
+        let interrupted = saved.unfinished().into_iter().filter(|span| !span.is_paused);
         if let Some(first) = interrupted.map(|span| span.event).min() {
-            let told = first + 1..=miner.last_event();
-            let done = events::outcomes(&miner.access, &miner.outcomes.followed, told).await?;
+            let range = first + 1..=miner.last_event();
+            let done = events::outcomes(&miner.access, &miner.outcomes.followed, range).await?;
             miner.done = Rc::new(done);
         }
         Ok(miner)
     }
 
-    /// The last event that the channel of outcomes is known to have.
+    /// Returns the last known event on the outcomes channel.
     pub(super) fn last_event(&self) -> u64 {
         self.last_event.get()
     }
@@ -108,44 +109,53 @@ impl Miner {
         self.publish(&json!({"queue": *self.queue, "gap": gap}), Uuid::now_v7()).await
     }
 
-    /// Gives a record its outcome.
-    pub(super) async fn mine(self, record: Record, begun: &Begun) -> anyhow::Result<Outcome> {
-        let id = record.position.id(&begun.queue, begun.time);
+    /// Sends a record's request and publishes its outcome.
+    pub(super) async fn mine(
+        self,
+        record: Record,
+        started: &StartedSpan,
+    ) -> anyhow::Result<Outcome> {
+        let id = record.position.id(&started.queue, started.time);
         if self.done.contains(&id.to_string()) {
-            return Ok(Outcome::Before);
+            return Ok(Outcome::AlreadyDone);
         }
         let mut event = json!({"line": record.position.line + 1, "message_id": id.to_string()});
-        let (said, outcome) = match record.command {
+        let (fields, outcome) = match record.command {
             Ok(command) => {
                 event["id"] = json!(command.id);
-                let said = self.ask(command, id, begun).await?;
-                let outcome = Outcome::of(&said);
-                (said, outcome)
+                let fields = self.send(command, id, started).await?;
+                let outcome = Outcome::of(&fields);
+                (fields, outcome)
             }
             Err(reason) => {
-                let text: String = record.text.chars().take(SHOWN).collect();
+                let text: String = record.text.chars().take(INVALID_TEXT_MAX).collect();
                 (json!({"wrong": reason, "text": text.trim_end()}), Outcome::Invalid(reason))
             }
         };
-        if let (Value::Object(event), Value::Object(said)) = (&mut event, said) {
-            event.extend(said);
+        if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
+            event.extend(fields);
         }
-        // An id of its own: of the same time, as long as the node knows it again.
-        let of_event =
-            if is_late(begun.time) { Uuid::now_v7() } else { Uuid::from_u128(id.as_u128() ^ 1) };
-        if let Err(error) = self.publish(&event, of_event).await {
+        // The event's ID derives from the request's, while the node can still detect a repeat.
+        let event_id =
+            if is_late(started.time) { Uuid::now_v7() } else { Uuid::from_u128(id.as_u128() ^ 1) };
+        if let Err(error) = self.publish(&event, event_id).await {
             // With the body, the event may be larger than the node accepts.
             if !remove_body(&mut event) {
                 return Err(error);
             }
-            self.publish(&event, of_event).await?;
+            self.publish(&event, event_id).await?;
         }
         Ok(outcome)
     }
 
-    /// Sends a request, and says what came of it.
-    async fn ask(&self, command: Command, id: Uuid, begun: &Begun) -> anyhow::Result<Value> {
-        let (Command { target, body, .. }, is_late) = (command, is_late(begun.time));
+    /// Sends a request and returns the fields of its outcome.
+    async fn send(
+        &self,
+        command: Command,
+        id: Uuid,
+        started: &StartedSpan,
+    ) -> anyhow::Result<Value> {
+        let (Command { target, body, .. }, is_late) = (command, is_late(started.time));
         let (name, is_write) = (target.to_string(), target.is_write());
         // A wide --write covers this channel too, and the event would pass for one of the miner's.
         if target.target() == self.outcomes.published.target() {
@@ -153,12 +163,12 @@ impl Miner {
             let event = json!({"request": name, "status": Status::FORBIDDEN.0, "detail": detail});
             return Ok(event);
         }
-        if is_late && is_write && begun.is_replay {
+        if is_late && is_write && started.is_replay {
             let detail = "the miner stood still for so long that nobody knows whether this was done; look first";
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
             return Ok(event);
         }
-        let request = Request::new(target).valid_for(KNOWN);
+        let request = Request::new(target).valid_for(REPLAY_WINDOW);
         let request = if let Some(body) = body { request.body(body) } else { request };
         let request = if is_late { request } else { request.repeatable(id) };
         let response = match self.sender.send(request, is_write).await {
@@ -168,7 +178,7 @@ impl Miner {
                 let event = json!({"request": name, "timed_out": true, "outcome_unknown": false, "detail": detail});
                 return Ok(event);
             }
-            // There is no node: the next start goes on here.
+            // The node is unreachable. The next run resumes at this line.
             Err(error @ ChannelError::Connect { .. }) => return Err(error.into()),
             Err(error) => {
                 let unknown = is_write && error.is_outcome_unknown();
@@ -196,21 +206,21 @@ impl Miner {
     async fn publish(&self, event: &Value, id: Uuid) -> anyhow::Result<()> {
         let request =
             Request::new(self.outcomes.published.clone()).body(event.to_string()).repeatable(id);
-        let request = request.valid_for(KNOWN);
-        let answer = self.access.call(request).await.context("an outcome can't be published")?;
-        // A miner that was killed published it just before.
-        if !answer.is_success() && answer.status() != Status::ID_REUSED {
-            bail!("an outcome can't be published: {}", answer.detail().unwrap_or_default());
+        let request = request.valid_for(REPLAY_WINDOW);
+        let response = self.access.call(request).await.context("can't publish an outcome")?;
+        // `ID_REUSED` means that an earlier miner published it just before it was killed.
+        if !response.is_success() && response.status() != Status::ID_REUSED {
+            bail!("can't publish an outcome: {}", response.detail().unwrap_or_default());
         }
         self.last_event
-            .set(self.last_event().max(answer.number(FieldIndex::SEQUENCE).unwrap_or(0)));
+            .set(self.last_event().max(response.number(FieldIndex::SEQUENCE).unwrap_or(0)));
         Ok(())
     }
 }
 
-/// Whether a node may not know a request again that was begun then, in milliseconds since 1970.
+/// Returns whether `time`, in milliseconds since 1970, is older than [`REPLAY_WINDOW`].
 fn is_late(time: u64) -> bool {
-    now().saturating_sub(time) > u64::try_from(KNOWN.as_millis()).unwrap_or(u64::MAX)
+    now().saturating_sub(time) > u64::try_from(REPLAY_WINDOW.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Adds the start of a response body to an outcome.
@@ -242,9 +252,9 @@ fn remove_body(event: &mut Value) -> bool {
     had_body
 }
 
-/// How long a node knows a request again; less than its window, for clocks that are off.
-pub(super) const KNOWN: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
-/// Characters of a line that is no request.
-const SHOWN: usize = 200;
-/// Bytes of a response body in an outcome.
+/// Time for which a node detects a repeated request, less a margin for clock skew.
+pub(super) const REPLAY_WINDOW: Duration = Duration::from_secs(limits::ID_WINDOW / 6 * 5);
+/// Maximum characters of an invalid line in an outcome.
+const INVALID_TEXT_MAX: usize = 200;
+/// Maximum bytes of a response body in an outcome.
 const BODY_MAX: usize = 16 * 1024;

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 /// The request that a line describes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Command {
-    /// The producer's name for it.
+    /// The producer's ID for the request.
     pub(super) id: String,
     pub(super) target: Fqmn,
     pub(super) body: Option<String>,
@@ -15,7 +15,7 @@ pub(super) struct Command {
     pub(super) doubt: Option<&'static str>,
 }
 
-/// How the lines of a file are split.
+/// The way in which the lines of a file are split into fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Layout {
     /// No header: ID, target, and the rest of the line as the body.
@@ -39,7 +39,7 @@ pub(super) struct Columns {
     unknown: Option<String>,
 }
 
-/// Why a line is not a request.
+/// The reason why a line is not a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Invalid {
     /// A quoted field may continue on the next line.
@@ -69,7 +69,7 @@ impl Layout {
         Some(Self::Table(Columns { separator, count: names.len(), id, target, body, unknown }))
     }
 
-    /// Whether this is a table, and `line` a request with exactly its columns.
+    /// Returns whether this is a table, and `line` is a request with exactly its columns.
     pub(super) fn is_table_of(&self, line: &str) -> bool {
         let Self::Table(columns) = self else { return false };
         // A quoted body may continue on the next line.
@@ -135,7 +135,7 @@ impl Invalid {
     }
 }
 
-/// Whether a line is empty, or an empty row of a spreadsheet.
+/// Returns whether a line is empty, or an empty row of a spreadsheet.
 pub(super) fn is_blank(line: &str) -> bool {
     line.chars().all(|it| it.is_whitespace() || u8::try_from(it).is_ok_and(is_separator))
 }
@@ -148,7 +148,8 @@ fn parse_target(text: &str) -> Result<Fqmn, Invalid> {
     Fqmn::parse(text).map_err(|error| Invalid::Other(format!("{text:?} is not a target: {error}")))
 }
 
-/// Unknown members are errors: a write whose `body` is misspelled would delete the key.
+/// A request in JSON. Unknown members are errors: a write with a misspelled `body` would delete the
+/// key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonLine<'a> {
@@ -171,7 +172,8 @@ fn parse_json(line: &str) -> Result<Command, Invalid> {
     Ok(Command { id, target: parse_target(&json.target)?, body, doubt: None })
 }
 
-/// This is not CSV: arguments and the body may contain the separator without quotes.
+/// Parses `ID;TARGET;BODY`. Unlike in CSV, arguments and the body may contain an unquoted
+/// separator.
 fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
     let expected = || Invalid::Other("expected ID;TARGET, such as 17;0xS:hello:[\"Ada\"]".into());
     let start = quoted_length(line).unwrap_or(0);

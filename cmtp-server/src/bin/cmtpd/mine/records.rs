@@ -1,4 +1,5 @@
-//! Lines to records: headers, blank lines, fields that span lines, and an unfinished last line.
+//! Splits lines into records, handling headers, blank lines, multi-line fields and an unfinished
+//! last line.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Seek};
@@ -7,17 +8,17 @@ use std::mem;
 use cmtp_client::text::{Line, LineFault, LineReader};
 
 use crate::mine::parse::{Command, Invalid, Layout, is_blank};
-use crate::mine::source::Position;
+use crate::mine::source::QueuePosition;
 
 /// One entry of a queue. Each gets one outcome.
 pub(super) struct Record {
-    pub(super) position: Position,
+    pub(super) position: QueuePosition,
     pub(super) text: String,
-    /// The request, or why there is none.
+    /// The request, or the reason why the record is invalid.
     pub(super) command: Result<Command, String>,
 }
 
-/// What the end of the input means for a last line without a line ending.
+/// The treatment of a last line that has no line ending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// More may come: leave the line.
@@ -28,7 +29,7 @@ pub(super) enum End {
     Cut,
 }
 
-/// What [`Records::next`] found.
+/// The result of [`Records::next`].
 pub(super) enum Next {
     Record(Record),
     /// A blank line or a header.
@@ -49,14 +50,14 @@ pub(super) struct Records<R> {
     header: Option<String>,
     end: End,
     /// The end of the last record.
-    position: Position,
+    position: QueuePosition,
     /// Whether the next line is the rest of one that has an outcome.
     is_inside_line: bool,
 }
 
 impl Record {
-    /// The record that an event of a channel is.
-    pub(super) fn of_event(position: Position, data: &[u8]) -> Self {
+    /// Parses an event of a channel as a record.
+    pub(super) fn of_event(position: QueuePosition, data: &[u8]) -> Self {
         let command = match str::from_utf8(data) {
             _ if data.len() > LINE_MAX => Err(LineFault::TooLong { max: LINE_MAX }.to_string()),
             Ok(text) => {
@@ -72,7 +73,7 @@ impl Record {
 
 impl<R: Read> Records<R> {
     pub(super) fn new(input: R, end: End) -> Self {
-        let (lines, position) = (LineReader::new(input, LINE_MAX), Position::default());
+        let (lines, position) = (LineReader::new(input, LINE_MAX), QueuePosition::default());
         Self {
             lines,
             ahead: VecDeque::new(),
@@ -85,7 +86,7 @@ impl<R: Read> Records<R> {
     }
 
     /// The end of the last record.
-    pub(super) const fn position(&self) -> Position {
+    pub(super) const fn position(&self) -> QueuePosition {
         self.position
     }
 
@@ -94,7 +95,7 @@ impl<R: Read> Records<R> {
         self.header.clone()
     }
 
-    /// Whether the next line has arrived.
+    /// Returns whether the next line has arrived.
     pub(super) fn has_line(&self) -> bool {
         !self.ahead.is_empty() || self.lines.has_line()
     }
@@ -140,9 +141,9 @@ impl<R: Read> Records<R> {
             }
         }
         let file = self.position.file;
-        self.position = Position { file, at: *end, line: last.number };
+        self.position = QueuePosition { file, at: *end, line: last.number };
         self.ahead.drain(..count);
-        let position = Position { file, at: line.offset, line: line.number - 1 };
+        let position = QueuePosition { file, at: line.offset, line: line.number - 1 };
         Ok(Next::Record(Record { position, text, command: command.map_err(Invalid::into_reason) }))
     }
 
@@ -157,7 +158,7 @@ impl<R: Read> Records<R> {
         }
         // The name of an unknown column may be in any encoding.
         let text = String::from_utf8_lossy(line.bytes());
-        // After a rotation, the producer goes on with the same columns and no header.
+        // After a rotation, the producer continues with the same columns and no header.
         let inherited = self.header.as_deref().and_then(Layout::of_header);
         if let Some(layout) = inherited.filter(|layout| layout.is_table_of(&text)) {
             self.layout = Some(layout);
@@ -216,7 +217,7 @@ impl<R: Read + Seek> Records<R> {
     pub(super) fn resume(
         input: R,
         end: End,
-        position: Position,
+        position: QueuePosition,
         header: Option<String>,
     ) -> io::Result<Self> {
         let mut records = Self { position, header, ..Self::new(input, end) };
@@ -237,9 +238,9 @@ enum Joined {
     Never,
 }
 
-/// Bytes of a record: the longest target with the longest arguments, and an ID.
+/// Maximum bytes of a record: the longest target with the longest arguments, and an ID.
 const LINE_MAX: usize = 64 * 1024;
-/// Exports have titles and other details above the header.
+/// Number of lines to search for a header. Exports have titles and other details above it.
 const HEADER_WITHIN: u64 = 32;
 const CUT: &str = "the input ends inside this line, so the write was not sent; end the line with a newline, or pass --complete";
 const REST: &str =

@@ -5,20 +5,23 @@ use std::time::{Duration, Instant};
 
 use cmtp_client::printable;
 use cmtp_client::program::Progress;
+use serde_json::json;
 
+use crate::amounts::count;
 use crate::mine::outcome::Outcome;
-use crate::mine::source::Position;
+use crate::mine::source::QueuePosition;
+use crate::output::{Output, print_json};
 use crate::terminal::note;
 
-/// Counts outcomes and shows them.
+/// Outcome counts and their progress display.
 pub(super) struct Report {
     /// Started with the first outcome, because only then the amount of work is known.
     bar: Option<Progress>,
-    /// The length of the file, if no more is to come.
+    /// The length of the file, unless it may still grow.
     size: Option<u64>,
     /// The offsets of the first record of this run, and of the furthest that has an outcome.
     range: Option<(u64, u64)>,
-    began: Instant,
+    started: Instant,
     logged: Instant,
     counts: Counts,
     has_warned: bool,
@@ -27,10 +30,10 @@ pub(super) struct Report {
 
 #[derive(Default)]
 struct Counts {
-    answered: u64,
-    refused: u64,
+    succeeded: u64,
+    failed: u64,
     invalid: u64,
-    before: u64,
+    already_done: u64,
 }
 
 impl Report {
@@ -40,7 +43,7 @@ impl Report {
             bar: None,
             size,
             range: None,
-            began: now,
+            started: now,
             logged: now,
             counts,
             has_warned: false,
@@ -48,23 +51,23 @@ impl Report {
         }
     }
 
-    pub(super) fn count(&mut self, position: Position, outcome: &Outcome) {
+    pub(super) fn count(&mut self, position: QueuePosition, outcome: &Outcome) {
         let (first, furthest) = self.range.get_or_insert((position.at, position.at));
         *furthest = position.at.max(*furthest);
         let total = self.size.map(|size| size.saturating_sub(*first));
         self.bar.get_or_insert_with(|| Progress::new(total));
         match outcome {
-            Outcome::Answered => self.counts.answered += 1,
-            Outcome::Refused(reason) => {
-                self.counts.refused += 1;
-                if self.counts.refused == 1 {
+            Outcome::Succeeded => self.counts.succeeded += 1,
+            Outcome::Failed(reason) => {
+                self.counts.failed += 1;
+                if self.counts.failed == 1 {
                     let (line, reason) = (position.line + 1, printable(reason));
                     self.note(format_args!(
                         "line {line} failed: {reason} (later failures are only in the outcomes)"
                     ));
                 }
             }
-            Outcome::Before => self.counts.before += 1,
+            Outcome::AlreadyDone => self.counts.already_done += 1,
             Outcome::Invalid(reason) => {
                 self.counts.invalid += 1;
                 if self.counts.invalid <= INVALID_SHOWN {
@@ -81,8 +84,8 @@ impl Report {
         self.note(format_args!("warning: {}", printable(warning)));
     }
 
-    /// Warns of the first line with this doubt.
-    pub(super) fn doubt(&mut self, position: Position, doubt: &'static str) {
+    /// Warns about an ambiguous line, once for each kind of ambiguity.
+    pub(super) fn doubt(&mut self, position: QueuePosition, doubt: &'static str) {
         if !self.doubts.contains(&doubt) {
             self.doubts.push(doubt);
             self.warn(&format!("line {}, and any like it: {doubt}", position.line + 1));
@@ -96,7 +99,7 @@ impl Report {
         }
     }
 
-    /// Whether there was no warning.
+    /// Returns whether there was no warning.
     pub(super) const fn is_clean(&self) -> bool {
         !self.has_warned
     }
@@ -104,8 +107,8 @@ impl Report {
     /// Updates the bar on a terminal. Elsewhere, prints a line each minute.
     pub(super) fn show(&mut self) {
         let (Some(bar), Some((first, furthest))) = (&self.bar, self.range) else { return };
-        let Counts { answered, refused, invalid, .. } = self.counts;
-        let rate = (answered + refused + invalid) as f64 / self.began.elapsed().as_secs_f64();
+        let Counts { succeeded, failed, invalid, .. } = self.counts;
+        let rate = (succeeded + failed + invalid) as f64 / self.started.elapsed().as_secs_f64();
         let text = || format!("{}, {rate:.0}/s", self.counts);
         bar.update(furthest - first, text);
         if !bar.is_visible() && self.logged.elapsed() >= Duration::from_secs(60) {
@@ -114,23 +117,36 @@ impl Report {
         }
     }
 
-    /// Prints the summary.
-    pub(super) fn finish(self) {
+    /// Prints the summary. With `--json` it goes to standard output.
+    pub(super) fn finish(self, output: Output) -> anyhow::Result<()> {
         drop(self.bar);
-        note(self.counts);
+        if !output.is_json() {
+            note(self.counts);
+            return Ok(());
+        }
+        let Counts { succeeded, failed, invalid, already_done } = self.counts;
+        print_json(&json!({
+            "succeeded": succeeded, "failed": failed, "invalid": invalid,
+            "already_done": already_done, "warned": self.has_warned,
+        }))
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} requests answered, {} refused", self.answered, self.refused)?;
+        write!(
+            f,
+            "{} succeeded, {} failed",
+            count(self.succeeded, "request", "requests"),
+            self.failed
+        )?;
         match self.invalid {
             0 => {}
             1 => f.write_str(", 1 invalid line")?,
             invalid => write!(f, ", {invalid} invalid lines")?,
         }
-        if self.before > 0 {
-            write!(f, "; {} had their outcome before", self.before)?;
+        if self.already_done > 0 {
+            write!(f, "; {} already had an outcome", self.already_done)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The rotated files beside a queue, and which of them are unread.
+//! Discovery of a queue's rotated files, and tracking of the unread ones.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mine::cursor::tail_hash;
 
-/// What `stat` says of a file.
+/// The identity, length and modification time of a file.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(super) struct Stamp {
     pub(super) id: FileId,
@@ -34,14 +34,15 @@ pub(super) struct Rotated {
     pub(super) path: PathBuf,
     pub(super) stamp: Stamp,
     pub(super) is_compressed: bool,
-    /// What follows the queue's name, without the extension of the compression.
+    /// The part after the queue's name, without the compression extension.
     suffix: String,
 }
 
-/// Tells rotated files that are done from those that are not.
+/// A record of the rotated files that are done.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(super) struct History {
-    /// When the live file was last seen to be written, in nanoseconds since 1970. Older rotated files are done.
+pub(super) struct RotationHistory {
+    /// The last observed write to the live file, in nanoseconds since 1970. Older rotated files are
+    /// done.
     horizon: u64,
     /// Finished files that are newer than that, and a few more.
     finished: Vec<Finished>,
@@ -97,7 +98,7 @@ impl Rotated {
         }
     }
 
-    /// Whether the name alone shows a rotation. `jobs-2` may be another queue.
+    /// Returns whether the name alone shows a rotation. `jobs-2` may be another queue.
     pub(super) fn has_usual_name(&self) -> bool {
         self.suffix.starts_with('.') || self.is_dated()
     }
@@ -110,8 +111,10 @@ impl Rotated {
         let mut files = Vec::new();
         let target = fs::canonicalize(queue).ok().filter(|_| queue.is_symlink());
         for queue in [queue].into_iter().chain(target.as_deref()) {
-            let (Some(folder), Some(name)) = (queue.parent(), queue.file_name()) else { continue };
-            let entries = match fs::read_dir(folder) {
+            let (Some(directory), Some(name)) = (queue.parent(), queue.file_name()) else {
+                continue;
+            };
+            let entries = match fs::read_dir(directory) {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => continue,
                 entries => entries?,
             };
@@ -137,7 +140,7 @@ impl Rotated {
     }
 }
 
-impl History {
+impl RotationHistory {
     /// Starts a history in which all of `rotated` are done.
     pub(super) fn after(rotated: &[Rotated]) -> io::Result<Self> {
         let mut history = Self::default();
@@ -150,7 +153,7 @@ impl History {
         Ok(history)
     }
 
-    /// Whether the clock was set back, so that new files look older than those that are done.
+    /// Returns whether the clock was set back, so that new files look older than finished ones.
     pub(super) fn is_ahead(&self) -> bool {
         self.horizon > nanos(SystemTime::now())
     }
@@ -209,17 +212,18 @@ impl Finished {
     }
 }
 
-/// The error for files that changed while the miner looked at them. It looks again.
+/// Returns the error for files that changed during a poll. The miner then polls again.
 pub(super) fn changed() -> io::Error {
     io::ErrorKind::Interrupted.into()
 }
 
-/// Whether another process has `file` open for writing. Only Linux tells, and only of the same user unless this is root.
+/// Returns whether another process has `file` open for writing. This works only on Linux, and only
+/// for processes of the same user unless run as root.
 pub(super) fn has_writer(file: &File) -> bool {
     let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
         return false;
     };
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
     let is_other = |name: &str| name.parse().is_ok_and(|id: u32| id != std::process::id());
     let processes = entries("/proc".into());
     let processes = processes.filter(|it| it.file_name().to_str().is_some_and(is_other));

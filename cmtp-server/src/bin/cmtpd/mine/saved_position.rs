@@ -13,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::mine::records::Record;
-use crate::mine::source::Position;
+use crate::mine::source::QueuePosition;
 use crate::mine::tail::FileState;
 
 /// Records that were read together. Earlier releases did not save the members after `left`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Span {
-    pub(super) from: Position,
-    pub(super) to: Position,
+    pub(super) from: QueuePosition,
+    pub(super) to: QueuePosition,
     /// The hashes of the last bytes before `from` and before `to`.
     pub(super) before: (String, String),
     /// Milliseconds since 1970, for the ids of its requests.
     pub(super) time: u64,
-    /// The last event of the outcomes' channel when it was begun.
+    /// The last event on the outcomes channel when the span was started.
     pub(super) event: u64,
-    /// How many lines have no outcome yet.
+    /// Number of lines that have no outcome yet.
     pub(super) left: usize,
     /// The name of the queue in the ids of its requests.
     #[serde(default)]
@@ -42,7 +42,7 @@ pub(super) struct Span {
     pub(super) is_cut: bool,
     /// The hash of all bytes before `to`.
     pub(super) whole: Option<String>,
-    /// What is known of the files at `to`. Only the last span has it.
+    /// The state of the files at `to`. Only the last span has it.
     pub(super) files: Option<FileState>,
     /// In a channel, the time of the event before `to`.
     pub(super) event_time: Option<SystemTime>,
@@ -51,13 +51,13 @@ pub(super) struct Span {
     pub(super) is_own: bool,
 }
 
-/// The position in a queue.
-pub(super) struct Place {
+/// The miner's progress in a queue, saved in the data directory.
+pub(super) struct SavedPosition {
     queue: String,
-    /// One for each name of the queue; none if it can't be read again.
+    /// One file for each name of the queue. Empty if the queue can't be read again.
     files: Vec<PathBuf>,
     _locks: Vec<File>,
-    /// Those that lack outcomes, and the last one.
+    /// The spans that lack outcomes, and the last span.
     spans: Vec<Span>,
     /// Whether a span was finished after the last save.
     has_finished_span: bool,
@@ -65,31 +65,34 @@ pub(super) struct Place {
     on_disk: Option<Vec<u8>>,
 }
 
-/// How to send the records of a span.
-pub(super) struct Begun {
-    pub(super) from: Position,
+/// The parameters for sending the records of a span.
+pub(super) struct StartedSpan {
+    pub(super) from: QueuePosition,
     pub(super) queue: String,
     pub(super) time: u64,
     /// Whether an earlier miner may have sent them.
     pub(super) is_replay: bool,
 }
 
-impl Place {
+impl SavedPosition {
     /// Locks a queue against other miners, and loads the latest position that was saved under any of its `names`.
     pub(super) fn open(data: &Path, names: &[String]) -> anyhow::Result<Self> {
-        let folder = data.join(cmtp_server::MINED);
-        let shown = || folder.display().to_string();
+        let directory = data.join(cmtp_server::MINED);
+        let context = || directory.display().to_string();
         let (mut files, mut locks) = (Vec::new(), Vec::new());
         for name in names {
-            fs::create_dir_all(&folder).with_context(shown)?;
+            fs::create_dir_all(&directory).with_context(context)?;
             let digest = HEXLOWER.encode(&Digest::of(name.as_bytes()).0);
-            let lock = File::create(folder.join(format!("{digest}.lock"))).with_context(shown)?;
+            let lock =
+                File::create(directory.join(format!("{digest}.lock"))).with_context(context)?;
             match lock.try_lock() {
                 Ok(()) => locks.push(lock),
-                Err(TryLockError::WouldBlock) => bail!("{name}: another cmtpd mine drains it"),
-                Err(TryLockError::Error(error)) => return Err(error).with_context(shown),
+                Err(TryLockError::WouldBlock) => {
+                    bail!("{name}: another cmtpd mine is reading this queue")
+                }
+                Err(TryLockError::Error(error)) => return Err(error).with_context(context),
             }
-            files.push(folder.join(format!("{digest}.json")));
+            files.push(directory.join(format!("{digest}.json")));
         }
         let mut saved = Vec::new();
         for (file, name) in files.iter().zip(names) {
@@ -108,7 +111,7 @@ impl Place {
         Ok(Self { queue, files, _locks: locks, spans, has_finished_span: false, on_disk })
     }
 
-    /// Whether the position is saved. That of a pipe is not.
+    /// Returns whether the position is saved, which it is not for a pipe.
     pub(super) const fn is_saved(&self) -> bool {
         !self.files.is_empty()
     }
@@ -129,7 +132,7 @@ impl Place {
         read: Span,
         records: &[Record],
         last_event: u64,
-    ) -> anyhow::Result<Begun> {
+    ) -> anyhow::Result<StartedSpan> {
         let (queue, time, from) = (self.queue.clone(), now(), read.from);
         let mut span = Span { queue: queue.clone(), time, event: last_event, is_own: true, ..read };
         span.set_pending(records);
@@ -137,16 +140,17 @@ impl Place {
         self.spans.iter_mut().for_each(|span| span.files = None);
         self.spans.push(span);
         self.save()?;
-        Ok(Begun { from, queue, time, is_replay: false })
+        Ok(StartedSpan { from, queue, time, is_replay: false })
     }
 
-    /// Takes up the unfinished span that starts at `from`, and drops the records that are known to be done.
+    /// Resumes the unfinished span that starts at `from`, and drops the records that are known to
+    /// be done.
     pub(super) fn resume(
         &mut self,
-        from: Position,
+        from: QueuePosition,
         records: &mut Vec<Record>,
         last_event: u64,
-    ) -> anyhow::Result<Begun> {
+    ) -> anyhow::Result<StartedSpan> {
         let span = self.find(from).context("the saved position has no such span")?;
         if let Some(pending) = &span.pending {
             records.retain(|record| pending.contains(&record.position.at));
@@ -157,13 +161,13 @@ impl Place {
         if span.is_paused {
             (span.time, span.event, span.is_paused) = (now(), last_event, false);
         }
-        let begun = Begun { from, queue: span.queue.clone(), time: span.time, is_replay };
+        let started = StartedSpan { from, queue: span.queue.clone(), time: span.time, is_replay };
         self.save()?;
-        Ok(begun)
+        Ok(started)
     }
 
     /// Notes that the record at `record`, of the span that starts at `from`, has its outcome.
-    pub(super) fn finish(&mut self, from: Position, record: Position) {
+    pub(super) fn finish(&mut self, from: QueuePosition, record: QueuePosition) {
         if let Some(span) = self.find(from)
             && let Some(pending) = &mut span.pending
         {
@@ -196,7 +200,8 @@ impl Place {
         Ok(())
     }
 
-    /// A restore takes back writes and position together. Saving over that position would skip the lines of the lost writes.
+    /// Fails if the file was replaced. A restore reverts writes and position together, and saving
+    /// over that position would skip the lines of the lost writes.
     fn check_not_restored(&self) -> anyhow::Result<()> {
         let Some(file) = self.files.first() else { return Ok(()) };
         let on_disk = match fs::read(file) {
@@ -212,13 +217,13 @@ impl Place {
         Ok(())
     }
 
-    fn find(&mut self, from: Position) -> Option<&mut Span> {
+    fn find(&mut self, from: QueuePosition) -> Option<&mut Span> {
         self.spans.iter_mut().find(|span| span.from == from && span.left > 0)
     }
 }
 
 impl Span {
-    /// The message for an unfinished span that is given up.
+    /// Returns the message for an unfinished span that is abandoned.
     pub(super) fn abandoned(&self) -> String {
         let (first, last) = (self.from.line + 1, self.to.line);
         format!("up to {} of lines {first} to {last} have no outcome and were given up", self.left)
@@ -241,7 +246,7 @@ fn load(file: &Path, name: &str) -> anyhow::Result<Vec<Span>> {
     Ok(spans)
 }
 
-/// Milliseconds since 1970.
+/// Returns the time in milliseconds since 1970.
 pub(super) fn now() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)

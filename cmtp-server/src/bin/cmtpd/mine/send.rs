@@ -7,8 +7,8 @@ use cmtp_client::{ChannelError, Request};
 use cmtp_spec::{Retry, Status};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::mine::outcome::KNOWN;
-use crate::operator::{Access, Refused};
+use crate::mine::outcome::REPLAY_WINDOW;
+use crate::operator::{Access, TokenRetry};
 
 /// The connection that lines are sent on.
 pub(super) struct Sender {
@@ -24,7 +24,7 @@ pub(super) struct Response {
     pub(super) is_outcome_unknown: bool,
     /// Whether the response was a stream that the miner closed before its end.
     pub(super) is_stream: bool,
-    /// Only if the sender keeps bodies.
+    /// The body, if `--bodies` is set.
     pub(super) body: Option<Bytes>,
 }
 
@@ -49,22 +49,22 @@ impl Sender {
     }
 
     async fn write(&self, request: Request) -> Result<Response, ChannelError> {
-        let answer = self.access.call(request).await?;
+        let response = self.access.call(request).await?;
         Ok(Response {
-            status: answer.status(),
-            detail: answer.detail().map(str::to_owned),
-            is_outcome_unknown: answer.is_outcome_unknown(),
+            status: response.status(),
+            detail: response.detail().map(str::to_owned),
+            is_outcome_unknown: response.is_outcome_unknown(),
             is_stream: false,
-            body: self.keeps_bodies.then(|| answer.body()).flatten(),
+            body: self.keeps_bodies.then(|| response.body()).flatten(),
         })
     }
 
     /// The timeout applies to each attempt, so that a restart of the node or of a service fails no line.
     async fn read(&self, request: &Request) -> Result<Option<Response>, ChannelError> {
-        let (mut refused, mut backoff) = (Refused::default(), FIRST_PAUSE);
-        let until = Instant::now() + KNOWN;
+        let (mut token_retry, mut backoff) = (TokenRetry::default(), FIRST_PAUSE);
+        let until = Instant::now() + REPLAY_WINDOW;
         loop {
-            let connection = self.access.channel().connect_within(KNOWN).await?;
+            let connection = self.access.channel().connect_within(REPLAY_WINDOW).await?;
             let read = match timeout(self.timeout, self.read_once(request)).await {
                 Ok(read) => read,
                 Err(_elapsed) if connection.is_open() => return Ok(None),
@@ -72,7 +72,11 @@ impl Sender {
             };
             let may_retry = Instant::now() < until;
             let wait = match read {
-                Ok((response, _)) if refused.again(&self.access, response.status).await => continue,
+                Ok((response, _))
+                    if token_retry.should_retry(&self.access, response.status).await =>
+                {
+                    continue;
+                }
                 Ok((_, Some(wait))) if may_retry => wait,
                 Ok((response, _)) => return Ok(Some(response)),
                 Err(error) if may_retry && error.is_retryable() => Duration::ZERO,
@@ -88,7 +92,8 @@ impl Sender {
         &self,
         request: &Request,
     ) -> Result<(Response, Option<Duration>), ChannelError> {
-        let mut streaming = self.access.channel().open(request.clone()).await?.begins_within(KNOWN);
+        let mut streaming =
+            self.access.channel().open(request.clone()).await?.begins_within(REPLAY_WINDOW);
         if self.keeps_bodies {
             streaming = streaming.keeping();
         }

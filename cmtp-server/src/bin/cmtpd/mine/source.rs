@@ -1,4 +1,4 @@
-//! Where requests come from.
+//! Request sources: files, pipes and channels.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use uuid::{Builder, Uuid};
 
 use crate::mine::events;
-use crate::mine::saved_position::Span;
 use crate::mine::records::{End, Next, Record, Records};
+use crate::mine::saved_position::Span;
 use crate::mine::tail::{self, is_finished};
 use crate::operator::Access;
 
@@ -30,7 +30,7 @@ pub(super) enum Source {
     Events(Fqmn),
 }
 
-/// Where to start reading, and when to stop.
+/// The start and stop conditions for reading a source.
 pub(super) struct Plan {
     /// Spans that earlier miners did not finish.
     pub(super) unfinished: Vec<Span>,
@@ -44,56 +44,58 @@ pub(super) struct Plan {
     pub(super) is_complete: bool,
 }
 
-/// What a source delivers.
+/// An item that a source delivers.
 pub(super) enum Input {
     /// Records that were never read before. Without any, it only moves the position.
     Fresh(Vec<Record>, Box<Span>),
     /// The records of the unfinished span that starts at this position, as far as they still exist.
-    Resumed(Vec<Record>, Position),
+    Resumed(Vec<Record>, QueuePosition),
     /// Lines that are or may be lost.
     Gap(String),
     /// A last line that was left for the next run.
     Unfinished(String),
 }
 
-/// A place in a queue.
+/// A position in a queue.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub(super) struct Position {
-    /// How many files of this name were read before.
+pub(super) struct QueuePosition {
+    /// Number of files of this name that were read earlier.
     pub(super) file: u64,
-    /// Bytes before it, or the number of an event.
+    /// The byte offset, or the number of an event.
     pub(super) at: u64,
-    /// Lines before it.
+    /// Number of preceding lines.
     pub(super) line: u64,
 }
 
-/// Takes what is read; an error ends it.
+/// The sender of a source's items. An error is the last item.
 pub(super) type Inputs = mpsc::Sender<anyhow::Result<Input>>;
 
-impl Position {
-    /// The id of the request that stands here: the same at each start, where the time is, in milliseconds since 1970.
+impl QueuePosition {
+    /// Derives the message ID of the request at this position.
+    ///
+    /// The ID is the same in every run with the same `time`, in milliseconds since 1970.
     pub(super) fn id(&self, queue: &str, time: u64) -> Uuid {
-        let place = format!("{queue}\n{} {}", self.file, self.at);
-        let digest = Digest::of(place.as_bytes()).0;
-        let drawn = digest.first_chunk().copied().unwrap_or_default();
-        Builder::from_unix_timestamp_millis(time, &drawn).into_uuid()
+        let key = format!("{queue}\n{} {}", self.file, self.at);
+        let digest = Digest::of(key.as_bytes()).0;
+        let random = digest.first_chunk().copied().unwrap_or_default();
+        Builder::from_unix_timestamp_millis(time, &random).into_uuid()
     }
 }
 
 impl Source {
-    /// What `-`, a channel or a file's name stands for.
+    /// Resolves the queue argument: `-`, a channel or a path.
     pub(super) fn find(queue: &str) -> anyhow::Result<Self> {
         if queue == "-" {
             return Ok(Self::Stdin);
         }
         if queue.starts_with("0xE:") {
             let channel = Fqmn::parse_target(queue);
-            return Ok(Self::Events(channel.with_context(|| format!("{queue} is no channel"))?));
+            return Ok(Self::Events(channel.with_context(|| format!("invalid channel {queue}"))?));
         }
         let path = std::path::absolute(queue)?;
         let metadata = fs::metadata(&path).with_context(|| queue.to_owned())?;
-        ensure!(!metadata.is_dir(), "{queue} is a directory; name a file in it");
-        // Opening and closing a pipe would end its writer.
+        ensure!(!metadata.is_dir(), "{queue} is a directory; pass a file");
+        // Don't probe a pipe: opening and closing it would terminate its writer.
         if !metadata.is_file() {
             return Ok(Self::Pipe(path));
         }
@@ -145,7 +147,8 @@ impl Source {
             Self::File(path) => in_thread(name, inputs, move |it| tail::read(&path, &plan, it)),
             Self::Pipe(path) => in_thread(name, inputs, move |inputs| {
                 let pipe = File::open(&path)?;
-                // With a writer of its own, a named pipe outlasts its producers. That of `<(producer)` has no real path.
+                // Holding a writer keeps a named pipe open between producers. The pipe of
+                // `<(producer)` has no real path.
                 let stays_open = plan.follow
                     && pipe.metadata()?.file_type().is_fifo()
                     && fs::canonicalize(&path).is_ok();
@@ -163,7 +166,7 @@ impl Source {
     }
 }
 
-/// Files and pipes block a thread, which ends with the process.
+/// Runs a blocking read of a file or pipe on a thread that may live until the process exits.
 fn in_thread(
     name: String,
     inputs: Inputs,
@@ -178,7 +181,7 @@ fn in_thread(
 
 fn read_pipe(pipe: impl Read, is_complete: bool, plan: &Plan, inputs: &Inputs) -> io::Result<()> {
     let mut records = Records::new(pipe, if is_complete { End::Complete } else { End::Cut });
-    let (mut batch, mut from) = (Vec::new(), Position::default());
+    let (mut batch, mut from) = (Vec::new(), QueuePosition::default());
     loop {
         let next = records.next()?;
         let is_end = matches!(next, Next::End);
@@ -198,10 +201,10 @@ fn read_pipe(pipe: impl Read, is_complete: bool, plan: &Plan, inputs: &Inputs) -
     }
 }
 
-/// Blocks until the miner takes `input`. Fails if the miner has stopped.
+/// Blocks until the miner accepts `input`. Fails if the miner has stopped.
 pub(super) fn deliver(inputs: &Inputs, input: Input) -> io::Result<()> {
     inputs.blocking_send(Ok(input)).or(Err(io::ErrorKind::BrokenPipe.into()))
 }
 
-/// Records in a span. The position is saved once for each span.
+/// Maximum number of records in a span. The position is saved once for each span.
 pub(super) const BATCH_MAX: usize = 1024;

@@ -1,8 +1,9 @@
 //! Reads a file that may grow, be rotated, be replaced or be emptied.
 //!
-//! The miner knows its file by the bytes before its position. At each look it finds the file that has them
-//! ([`locate`]), reads on, and moves to the next file once that one is exhausted ([`leave`]). It never guesses: it stops if
-//! lines would be sent twice, and reports a gap if lines may be lost.
+//! The miner recognizes its file by the bytes before its position. Each poll finds the file that
+//! has them ([`locate`]), reads on, and moves to the next file once that one is exhausted
+//! ([`leave`]). It never guesses: it stops if lines would be sent twice, and reports a gap if lines
+//! may be lost.
 
 mod leave;
 mod locate;
@@ -17,20 +18,20 @@ use aws_lc_rs::digest::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::mine::cursor::{self, Fingerprint, Prefix, Samples, TAIL, read_range, tail_hash};
-use crate::mine::saved_position::Span;
 use crate::mine::records::{End, Next, Record, Records};
-use crate::mine::rotation::{FileId, History, Rotated, Stamp, changed, has_writer, nanos};
-use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, Position, deliver};
+use crate::mine::rotation::{FileId, Rotated, RotationHistory, Stamp, changed, has_writer, nanos};
+use crate::mine::saved_position::Span;
+use crate::mine::source::{BATCH_MAX, Input, Inputs, Plan, QueuePosition, deliver};
 use crate::mine::tail::leave::Leaving;
 use crate::mine::tail::locate::Role;
 
-/// What is saved with a position in a file.
+/// The state that is saved with a position in a file.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct FileState {
     /// The current file, if it was ever seen under the queue's name.
     live: Option<FileId>,
     samples: Samples,
-    history: History,
+    history: RotationHistory,
     /// The last header. It also applies to a later file that has none.
     header: Option<String>,
 }
@@ -39,23 +40,23 @@ struct Tail<'a> {
     path: &'a Path,
     plan: &'a Plan,
     inputs: &'a Inputs,
-    position: Position,
+    position: QueuePosition,
     fingerprint: Fingerprint,
     /// The running hash of the bytes before the position.
     digest: Box<Context>,
     state: FileState,
-    /// The file that had those bytes at the last look. It stays readable after it is deleted.
+    /// The file that had those bytes at the last poll. It stays readable after it is deleted.
     held: Option<(File, Stamp)>,
     leaving: Option<Leaving>,
-    /// When finished files were last checked for late writes.
+    /// The time of the last check of finished files for late writes.
     checked: Option<Instant>,
 }
 
-/// The result of one look at the files.
-enum Look {
-    /// Look again at once.
+/// The result of one poll of the files.
+enum Poll {
+    /// Poll again at once.
     Moved,
-    /// Look again after a pause.
+    /// Poll again after a pause.
     Waiting,
     /// Nothing is left to read but perhaps an unfinished record, which starts on this line.
     AtEnd(Option<u64>),
@@ -64,7 +65,7 @@ enum Look {
 /// Records that were read and are not yet delivered.
 struct Batch {
     records: Vec<Record>,
-    to: Position,
+    to: QueuePosition,
     end: End,
     unfinished: Option<u64>,
     fingerprint: Fingerprint,
@@ -93,18 +94,18 @@ pub(super) fn read(path: &Path, plan: &Plan, inputs: &Inputs) -> io::Result<()> 
         None if plan.last.is_none() => tail.save()?,
         None => {}
     }
-    // The unfinished line that is waited for, and when to warn of it.
+    // The unfinished line being waited for, and the time at which to warn about it.
     let mut awaited = (None, None);
     while !inputs.is_closed() {
-        match retry(|| tail.look())? {
-            Look::Moved => {}
-            Look::AtEnd(unfinished) if !plan.follow => {
+        match retry(|| tail.poll())? {
+            Poll::Moved => {}
+            Poll::AtEnd(unfinished) if !plan.follow => {
                 let Some(line) = unfinished else { break };
                 let message =
                     format!("line {line} {UNFINISHED}; if the file is complete, add --complete");
                 return deliver(inputs, Input::Unfinished(message));
             }
-            Look::AtEnd(unfinished) => {
+            Poll::AtEnd(unfinished) => {
                 if awaited.0 != unfinished {
                     awaited = (unfinished, Some(Instant::now() + ABANDONED));
                 }
@@ -113,15 +114,16 @@ pub(super) fn read(path: &Path, plan: &Plan, inputs: &Inputs) -> io::Result<()> 
                 {
                     deliver(inputs, Input::Unfinished(format!("line {line} {UNFINISHED}")))?;
                 }
-                sleep(LOOK);
+                sleep(POLL_INTERVAL);
             }
-            Look::Waiting => sleep(LOOK),
+            Poll::Waiting => sleep(POLL_INTERVAL),
         }
     }
     Ok(())
 }
 
-/// Whether nobody seems to be writing to a file, so that its last line is whole even without a line ending.
+/// Returns whether a file seems to have no writer, so that its last line is complete even without a
+/// line ending.
 pub(super) fn is_finished(file: &File) -> io::Result<bool> {
     Ok(age(Stamp::of(file)?) >= ABANDONED && !has_writer(file))
 }
@@ -132,7 +134,7 @@ impl<'a> Tail<'a> {
             path,
             plan,
             inputs,
-            position: Position::default(),
+            position: QueuePosition::default(),
             fingerprint: Fingerprint::default(),
             digest: cursor::new_digest(),
             state: FileState::default(),
@@ -146,7 +148,7 @@ impl<'a> Tail<'a> {
                 tail.position.file = last.as_ref().map_or(0, |last| last.to.file + 1);
                 tail.state.header =
                     last.as_ref().and_then(|last| last.files.as_ref()?.header.clone());
-                tail.state.history = History::after(&Rotated::list(path)?)?;
+                tail.state.history = RotationHistory::after(&Rotated::list(path)?)?;
                 return Ok(tail);
             }
         };
@@ -168,7 +170,7 @@ impl<'a> Tail<'a> {
         Ok(tail)
     }
 
-    fn look(&mut self) -> io::Result<Look> {
+    fn poll(&mut self) -> io::Result<Poll> {
         let Some((file, role)) = self.locate()? else { return self.leave(None) };
         let stamp = Stamp::of(&file)?;
         let mut batch = self.read(&file, stamp, End::Open)?;
@@ -182,7 +184,7 @@ impl<'a> Tail<'a> {
         if role == Role::Live {
             // At the start of a file no fingerprint shows that it was rotated before this read.
             if self.position.at == 0 && self.next_rotated(None)?.is_some() {
-                return Ok(Look::Moved);
+                return Ok(Poll::Moved);
             }
             self.state.live = Some(stamp.id);
             self.follow_clock()?;
@@ -191,16 +193,16 @@ impl<'a> Tail<'a> {
         if !batch.records.is_empty() {
             self.leaving = None;
             self.deliver(batch)?;
-            return Ok(Look::Moved);
+            return Ok(Poll::Moved);
         }
         if role == Role::Live {
             self.leaving = None;
             self.report_late_writes()?;
-            return Ok(Look::AtEnd(batch.unfinished));
+            return Ok(Poll::AtEnd(batch.unfinished));
         }
         Ok(match self.leave(Some((&file, role)))? {
-            Look::AtEnd(_) => Look::AtEnd(batch.unfinished),
-            look => look,
+            Poll::AtEnd(_) => Poll::AtEnd(batch.unfinished),
+            poll => poll,
         })
     }
 
@@ -258,7 +260,7 @@ impl<'a> Tail<'a> {
         deliver(self.inputs, Input::Fresh(batch.records, Box::new(span)))
     }
 
-    /// Has the miner save the position and the state.
+    /// Tells the miner to save the position and the state.
     fn save(&self) -> io::Result<()> {
         deliver(self.inputs, Input::Fresh(Vec::new(), Box::new(self.span())))
     }
@@ -334,7 +336,7 @@ fn age(stamp: Stamp) -> Duration {
 fn retry<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match attempt() {
-            Err(error) if is_race(&error) => sleep(LOOK),
+            Err(error) if is_race(&error) => sleep(POLL_INTERVAL),
             result => return result,
         }
     }
@@ -347,7 +349,7 @@ fn is_race(error: &io::Error) -> bool {
 const UNFINISHED: &str = "was not sent because it lacks a final newline or a closing quote";
 /// A span ends with the first record that passes this many bytes.
 const BATCH_BYTES: u64 = 1024 * 1024;
-/// Between two looks at the end of a file.
-const LOOK: Duration = Duration::from_millis(200);
+/// Interval between polls at the end of a file.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this long without a write, a file counts as complete.
 const ABANDONED: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! What a node counted, out of its metrics: OpenMetrics text.
+//! A parser for the node's metrics, in the OpenMetrics text format.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ pub(crate) struct Samples<'a>(Vec<Sample<'a>>);
 #[derive(Debug)]
 struct Sample<'a> {
     name: &'a str,
-    /// As they are spelled: `key="value",…`.
+    /// The unparsed labels: `key="value",…`.
     labels: &'a str,
     value: f64,
 }
 
 impl<'a> Samples<'a> {
-    /// What is no sample is passed over.
+    /// Parses a scrape, skipping lines that are not samples.
     pub(crate) fn read(text: &'a str) -> Self {
         let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
             let (series, value) = line.rsplit_once(' ')?;
@@ -25,27 +25,27 @@ impl<'a> Samples<'a> {
         Self(samples.collect())
     }
 
-    /// The one sample of a metric without labels.
+    /// Returns the value of a metric without labels.
     pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.0.iter().find(|sample| sample.name == name).map(|sample| sample.value)
     }
 
-    /// The same where it counts something.
+    /// Returns the value of a metric without labels, as an integer.
     pub(crate) fn count(&self, name: &str) -> Option<u64> {
-        self.value(name).map(whole)
+        self.value(name).map(to_count)
     }
 
-    /// The values of a metric, those with the same value of this label together.
+    /// Sums the samples of a metric by the value of `label`.
     pub(crate) fn by(&self, name: &str, label: &str) -> BTreeMap<String, u64> {
         let mut sums = BTreeMap::new();
         for sample in self.0.iter().filter(|sample| sample.name == name) {
             let value = sample.label(label).unwrap_or_default().to_owned();
-            *sums.entry(value).or_default() += whole(sample.value);
+            *sums.entry(value).or_default() += to_count(sample.value);
         }
         sums
     }
 
-    /// The time within which this share of what a histogram saw took place, as Prometheus' `histogram_quantile` has it.
+    /// Estimates a quantile of a histogram, like Prometheus' `histogram_quantile`.
     pub(crate) fn quantile(&self, name: &str, share: f64) -> Option<f64> {
         let name = format!("{name}_bucket");
         let buckets = self.0.iter().filter(|sample| sample.name == name);
@@ -82,8 +82,8 @@ impl Sample<'_> {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it counts something")]
-fn whole(value: f64) -> u64 {
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is a count")]
+fn to_count(value: f64) -> u64 {
     value as u64
 }
 
@@ -120,7 +120,7 @@ t_bucket{le=\"+Inf\"} 100
         };
         near(0.25, 0.05);
         near(0.7, 0.15);
-        // Nobody knows how far the last one goes.
+        // The last bucket has no upper bound.
         near(0.99, 0.2);
         assert_eq!(Samples::read("t_bucket{le=\"+Inf\"} 0").quantile("t", 0.5), None);
     }

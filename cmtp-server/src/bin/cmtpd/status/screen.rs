@@ -1,31 +1,31 @@
-//! A reading for people: one screen, 80 columns.
+//! The text output of `cmtpd status`, which fits one 80-column screen.
 
 use std::time::Duration;
 
-use crate::amounts::{bytes, span, time, wait};
-use crate::status::snapshot::{Bus, Disk, Keys, Log, Reading, Requests};
+use crate::amounts::{bytes, latency, span, time};
+use crate::status::snapshot::{Bus, Disk, KeyStatus, LogStatus, Requests, Snapshot};
 
-/// Each row has a name, and text that goes on below itself where it is long.
-pub(crate) fn text(reading: &Reading) -> String {
-    let Reading { did, address, version, started, now, journal, .. } = reading;
+/// Formats a snapshot as rows of a name and a value. Long values wrap within their column.
+pub(crate) fn text(snapshot: &Snapshot) -> String {
+    let Snapshot { did, address, version, started, now, journal, .. } = snapshot;
     let up = span(now.saturating_sub(*started));
     let mut rows = vec![
         ("node", did.clone()),
         ("address", format!("{address}, cmtpd {version}")),
         ("up", format!("{up}, since {}", time(*started))),
-        ("health", reading.trouble.clone().unwrap_or_else(|| "ok".to_owned())),
+        ("health", snapshot.trouble.clone().unwrap_or_else(|| "ok".to_owned())),
     ];
-    rows.extend(reading.warnings.iter().map(|warning| ("warning", warning.clone())));
-    rows.push(("connections", reading.connections.to_string()));
-    rows.extend(requests(&reading.requests));
+    rows.extend(snapshot.warnings.iter().map(|warning| ("warning", warning.clone())));
+    rows.push(("connections", snapshot.connections.to_string()));
+    rows.extend(requests(&snapshot.requests));
     rows.push((
         "journal",
         format!("{} entries, {} with room set aside", journal.entries, bytes(journal.size)),
     ));
-    rows.push(("disk", reading.disk.as_ref().map_or_else(|| "does not answer".to_owned(), disk)));
-    rows.extend(log(&reading.log));
-    rows.push(("keys", keys(&reading.keys, *now)));
-    rows.push(("bus", reading.bus.as_ref().map_or_else(|| "none".to_owned(), bus)));
+    rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "does not answer".to_owned(), disk)));
+    rows.extend(log(&snapshot.log));
+    rows.push(("keys", keys(&snapshot.keys, *now)));
+    rows.push(("bus", snapshot.bus.as_ref().map_or_else(|| "none".to_owned(), bus)));
     let rows = rows.iter().flat_map(|(name, text)| {
         let names = [*name].into_iter().chain(std::iter::repeat(""));
         names.zip(wrapped(text)).map(|(name, line)| format!("{name:<NAME$}{line}"))
@@ -47,7 +47,7 @@ fn requests(requests: &Requests) -> Vec<(&'static str, String)> {
         ("by status", by_status.join(", ")),
     ];
     if let (Some(p50), Some(p99)) = (p50, p99) {
-        let [p50, p99] = [p50, p99].map(|it| wait(Duration::from_secs_f64(*it)));
+        let [p50, p99] = [p50, p99].map(|it| latency(Duration::from_secs_f64(*it)));
         rows.push(("latency", format!("p50 {p50}, p99 {p99}")));
     }
     rows
@@ -58,7 +58,7 @@ fn disk(disk: &Disk) -> String {
     format!("{} free of {} ({share} %)", bytes(disk.free), bytes(disk.size))
 }
 
-fn log(log: &Log) -> Vec<(&'static str, String)> {
+fn log(log: &LogStatus) -> Vec<(&'static str, String)> {
     let mut rows = vec![("log", format!("{} entries, {} behind", log.entries, log.behind))];
     if !log.witnesses.is_empty() {
         let missing = log.witnesses.iter().filter(|(_, cosigned)| !**cosigned);
@@ -73,7 +73,7 @@ fn log(log: &Log) -> Vec<(&'static str, String)> {
     rows
 }
 
-fn keys(keys: &Keys, now: u64) -> String {
+fn keys(keys: &KeyStatus, now: u64) -> String {
     let age = keys.changed.map(|changed| format!(", {} old", span(now.saturating_sub(changed))));
     format!("list {}{}", keys.list, age.unwrap_or_default())
 }
@@ -83,7 +83,7 @@ fn bus(bus: &Bus) -> String {
     if *connected { format!("connected, {connections} connections") } else { "away".to_owned() }
 }
 
-/// Lines that fit beside the names; a word that is longer than one is cut.
+/// Wraps text to the width of the value column, breaking words that are too long.
 fn wrapped(text: &str) -> Vec<String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let options =
@@ -99,8 +99,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_text_goes_on_beside_the_names() {
-        let text = format!("the bus {} is away, and {}", "nats://".repeat(20), "so on ".repeat(20));
+    fn long_text_wraps_beside_the_names() {
+        let text = format!("can't reach {}: {}", "nats://".repeat(20), "and so on ".repeat(12));
         let lines = wrapped(&text);
         assert!(lines.iter().all(|line| line.chars().count() <= WIDTH - NAME), "{lines:?}");
         let without_spaces = |text: &str| text.replace(' ', "");

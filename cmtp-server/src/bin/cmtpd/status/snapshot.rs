@@ -1,4 +1,4 @@
-//! How a node is, taken together: what it says, what it counted, and what its data directory shows.
+//! A node's status, combined from its health report, its metrics and its data directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,10 +12,12 @@ use crate::address_file;
 use crate::operator::KEYS;
 use crate::status::samples::Samples;
 
-/// Times are in seconds since 1970, sizes in bytes. What the node can't say is `null`.
+/// The output of `cmtpd status --json`.
+///
+/// Times are in seconds since 1970, and sizes in bytes. Unknown values are `null`.
 #[derive(Debug, Serialize)]
-pub(crate) struct Reading {
-    /// What keeps the node from serving requests, if anything does.
+pub(crate) struct Snapshot {
+    /// The reason why the node can't serve requests, if any.
     pub(crate) trouble: Option<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) did: String,
@@ -26,24 +28,24 @@ pub(crate) struct Reading {
     pub(crate) connections: u64,
     pub(crate) requests: Requests,
     pub(crate) journal: Journal,
-    /// `None` where it does not answer.
+    /// `None` if the disk does not respond.
     pub(crate) disk: Option<Disk>,
-    pub(crate) log: Log,
-    pub(crate) keys: Keys,
-    /// `None` where the node has no bus.
+    pub(crate) log: LogStatus,
+    pub(crate) keys: KeyStatus,
+    /// `None` if the node does not use NATS.
     pub(crate) bus: Option<Bus>,
 }
 
-/// Since the node's start, and during the last second.
+/// Request statistics since the node started, and for the last second.
 #[derive(Debug, Serialize)]
 pub(crate) struct Requests {
     pub(crate) in_flight: u64,
     pub(crate) total: u64,
-    /// By the first digit of their status: `2xx`.
+    /// Counts by status class, such as `2xx`.
     pub(crate) by_status: BTreeMap<String, u64>,
     pub(crate) per_second: f64,
     pub(crate) per_second_now: f64,
-    /// Seconds that half of them took at most.
+    /// Median latency in seconds.
     pub(crate) p50: Option<f64>,
     pub(crate) p99: Option<f64>,
 }
@@ -51,7 +53,7 @@ pub(crate) struct Requests {
 #[derive(Debug, Serialize)]
 pub(crate) struct Journal {
     pub(crate) entries: u64,
-    /// Of all its files, with the room that is set aside.
+    /// Total size of its files, including preallocated space.
     pub(crate) size: u64,
 }
 
@@ -62,19 +64,19 @@ pub(crate) struct Disk {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Log {
+pub(crate) struct LogStatus {
     pub(crate) entries: u64,
-    /// Entries that no checkpoint is over yet.
+    /// Number of entries that no checkpoint covers yet.
     pub(crate) behind: u64,
-    /// Whether each cosigned the last checkpoint.
+    /// Whether each witness cosigned the latest checkpoint.
     pub(crate) witnesses: BTreeMap<String, bool>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Keys {
-    /// Of the key list.
+pub(crate) struct KeyStatus {
+    /// Number of the key list.
     pub(crate) list: u64,
-    /// When keys were replaced last, or made.
+    /// Time at which the keys were created or last rotated.
     pub(crate) changed: Option<u64>,
 }
 
@@ -84,12 +86,13 @@ pub(crate) struct Bus {
     pub(crate) connected: bool,
 }
 
-impl Reading {
-    /// `before` is what the node had counted so long ago, when it was asked first.
+impl Snapshot {
+    /// Builds a snapshot. `before` has the metrics of an earlier query, `elapsed` ago.
     pub(crate) fn new(
         data: &Path,
         status: NodeStatus,
-        before: (&Samples<'_>, Duration),
+        before: &Samples<'_>,
+        elapsed: Duration,
     ) -> anyhow::Result<Self> {
         let samples = Samples::read(&status.metrics);
         let count = |name: &str| samples.count(name).unwrap_or_default();
@@ -104,9 +107,9 @@ impl Reading {
             version: version.unwrap_or_default(),
             started,
             now,
-            // Without the one that asks.
+            // Exclude this command's own connection.
             connections: count("cmtpd_connections").saturating_sub(1),
-            requests: Requests::new(&samples, before, now.saturating_sub(started)),
+            requests: Requests::new(&samples, before, elapsed, now.saturating_sub(started)),
             journal: Journal {
                 entries: count("cmtpd_journal_length"),
                 size: size(&data.join(JOURNAL)),
@@ -114,12 +117,12 @@ impl Reading {
             disk: samples
                 .count("cmtpd_disk_free_bytes")
                 .map(|free| Disk { free, size: count("cmtpd_disk_size_bytes") }),
-            log: Log {
+            log: LogStatus {
                 entries: count("cmtpd_log_length"),
                 behind: count("cmtpd_log_lag"),
                 witnesses: cosigned.map(|(witness, value)| (witness, value == 1)).collect(),
             },
-            keys: Keys {
+            keys: KeyStatus {
                 list: keys.list().number,
                 changed: changed.ok().map(|time| seconds(time.duration_since(UNIX_EPOCH))),
             },
@@ -134,30 +137,30 @@ impl Reading {
 }
 
 impl Requests {
-    fn new(samples: &Samples<'_>, (before, took): (&Samples<'_>, Duration), up: u64) -> Self {
+    fn new(samples: &Samples<'_>, before: &Samples<'_>, elapsed: Duration, uptime: u64) -> Self {
         let by_status = samples.by("cmtpd_requests_total", "status");
         let total = by_status.values().sum();
         let counted: u64 = before.by("cmtpd_requests_total", "status").values().sum();
-        // The first of the two questions was counted before the second.
+        // The second query's counters include the first query.
         let new = u64::saturating_sub(total, counted + 1);
         Self {
-            // Without the question.
+            // Exclude the query itself.
             in_flight: samples
                 .count("cmtpd_requests_in_flight")
                 .map_or(0, |all| all.saturating_sub(1)),
             total,
             by_status,
-            per_second: rate(total, Duration::from_secs(up)),
-            per_second_now: rate(new, took),
+            per_second: rate(total, Duration::from_secs(uptime)),
+            per_second_now: rate(new, elapsed),
             p50: samples.quantile("cmtpd_request_seconds", 0.5),
             p99: samples.quantile("cmtpd_request_seconds", 0.99),
         }
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "nobody reads 16 digits of a rate")]
+#[expect(clippy::cast_precision_loss, reason = "a rate does not need 16 digits")]
 fn rate(count: u64, time: Duration) -> f64 {
-    // Within its first second it is as if a second was over.
+    // Round the time up to one second for a node that has just started.
     count as f64 / time.as_secs_f64().max(1.0)
 }
 
@@ -165,8 +168,8 @@ fn seconds<E>(since: Result<Duration, E>) -> u64 {
     since.map_or(0, |since| since.as_secs())
 }
 
-/// Bytes of a folder's files; one that was moved meanwhile is not counted.
-fn size(folder: &Path) -> u64 {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+/// Returns the total size of a directory's files. Skips files that disappear meanwhile.
+fn size(directory: &Path) -> u64 {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }

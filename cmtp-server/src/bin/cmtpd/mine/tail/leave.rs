@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::mine::cursor::{self, Fingerprint, Samples, tail_hash};
 use crate::mine::records::End;
-use crate::mine::rotation::{History, Rotated, Stamp, has_writer};
-use crate::mine::source::{Input, Position, deliver};
+use crate::mine::rotation::{Rotated, RotationHistory, Stamp, has_writer};
+use crate::mine::source::{Input, QueuePosition, deliver};
 use crate::mine::tail::locate::Role;
-use crate::mine::tail::{ABANDONED, Look, Tail, age};
+use crate::mine::tail::{ABANDONED, Poll, Tail, age};
 
 /// The state of the files while the miner waits for a rotation or a rewrite to finish.
 pub(super) struct Leaving {
@@ -20,37 +20,37 @@ pub(super) struct Leaving {
 
 impl Tail<'_> {
     /// Leaves `current`, which has no more complete records, or is `None` because it was not found.
-    pub(super) fn leave(&mut self, current: Option<(&File, Role)>) -> io::Result<Look> {
+    pub(super) fn leave(&mut self, current: Option<(&File, Role)>) -> io::Result<Poll> {
         let (file, role) = current.unzip();
         let stamp = file.map(Stamp::of).transpose()?;
         let live = self.open_live()?;
         if file.is_none() && self.position.at == 0 {
-            return Ok(Look::AtEnd(None));
+            return Ok(Poll::AtEnd(None));
         }
         self.skip_copies(file)?;
         let next = match self.next_rotated(stamp)? {
             Some(rotated) => rotated.open()?,
             None => match live {
                 Some(live) => live,
-                None => return Ok(Look::AtEnd(None)),
+                None => return Ok(Poll::AtEnd(None)),
             },
         };
         let next_stamp = Stamp::of(&next)?;
         // The producer writes to the old file until it opens the new one.
         if file.is_some() && next_stamp.length == 0 {
-            return Ok(Look::AtEnd(None));
+            return Ok(Poll::AtEnd(None));
         }
         if !self.has_settled(stamp, next_stamp) {
-            return Ok(Look::Waiting);
+            return Ok(Poll::Waiting);
         }
         if file.zip(stamp).is_some_and(|(file, stamp)| age(stamp) < ABANDONED && has_writer(file)) {
             self.leaving = None;
-            return Ok(Look::Waiting);
+            return Ok(Poll::Waiting);
         }
         if let Some((file, stamp)) = file.zip(stamp)
             && !self.read(file, stamp, End::Open)?.records.is_empty()
         {
-            return Ok(Look::Moved);
+            return Ok(Poll::Moved);
         }
         // The miner read a backup while the live file was being saved.
         if role != Some(Role::Renamed) && self.position.at > 0 && self.is_current(&next)? {
@@ -59,7 +59,7 @@ impl Tail<'_> {
                 self.state.history.finish(stamp, file)?;
             }
             self.held = Some((next, next_stamp));
-            return Ok(Look::Moved);
+            return Ok(Poll::Moved);
         }
         self.check_is_new(&next, role)?;
         match file.zip(stamp) {
@@ -68,7 +68,7 @@ impl Tail<'_> {
                 let rest = self.read(file, stamp, end)?;
                 if !rest.records.is_empty() {
                     self.deliver(rest)?;
-                    return Ok(Look::Moved);
+                    return Ok(Poll::Moved);
                 }
                 self.state.history.finish(stamp, Some(file))?;
             }
@@ -81,12 +81,12 @@ impl Tail<'_> {
                 deliver(self.inputs, Input::Gap(message))?;
             }
         }
-        self.position = Position { file: self.position.file + 1, ..Position::default() };
+        self.position = QueuePosition { file: self.position.file + 1, ..QueuePosition::default() };
         (self.fingerprint, self.digest) = (Fingerprint::default(), cursor::new_digest());
         (self.state.live, self.state.samples) = (None, Samples::default());
         (self.held, self.leaving) = (None, None);
         self.save()?;
-        Ok(Look::Moved)
+        Ok(Poll::Moved)
     }
 
     /// Fails if the current file is missing because it was edited.
@@ -128,14 +128,15 @@ impl Tail<'_> {
         Ok(None)
     }
 
-    /// Starts the history again if the clock was set back. Call it only while the live file is the current one.
+    /// Resets the history if the clock was set back. Call it only while the live file is the
+    /// current one.
     pub(super) fn follow_clock(&mut self) -> io::Result<()> {
         if !self.state.history.is_ahead() {
             return Ok(());
         }
         let rotated = Rotated::list(self.path)?;
-        let history = History::after(&rotated)?;
-        // Inside the live file, no rotation can have come since the last look.
+        let history = RotationHistory::after(&rotated)?;
+        // Inside the live file, no rotation can have happened since the last poll.
         if self.position.at == 0 && !rotated.is_empty() {
             let message = "the clock was set back, so files that were rotated since then may have been skipped; \
                            check that their lines have outcomes";
@@ -188,7 +189,8 @@ impl Tail<'_> {
         Ok(())
     }
 
-    /// Whether the files have been in this state long enough for a rotation or a rewrite to be over.
+    /// Returns whether the files have been unchanged long enough for a rotation or a rewrite to be
+    /// over.
     fn has_settled(&mut self, current: Option<Stamp>, next: Stamp) -> bool {
         // An editor empties a file before it writes it again.
         let is_next_empty = next.length == 0;
@@ -212,5 +214,5 @@ impl Tail<'_> {
     }
 }
 
-/// How long a rotation or a rewrite may pause.
+/// The longest expected pause within a rotation or a rewrite.
 const SETTLE: Duration = Duration::from_secs(1);

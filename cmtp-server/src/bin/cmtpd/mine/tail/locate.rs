@@ -8,7 +8,7 @@ use crate::mine::cursor::{Fingerprint, Match};
 use crate::mine::rotation::{Rotated, Stamp};
 use crate::mine::tail::Tail;
 
-/// What has become of the current file.
+/// The relation of the current file to the queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// It has the queue's name.
@@ -104,7 +104,8 @@ impl Tail<'_> {
         Ok(None)
     }
 
-    /// Whether `file` has the bytes before the position. Fails if it is an edited version of the current file.
+    /// Returns whether `file` has the bytes before the position. Fails if it is an edited version
+    /// of the current file.
     pub(super) fn is_current(&mut self, file: &File) -> io::Result<bool> {
         let stamp = Stamp::of(file)?;
         let has_only_grown = self.held.as_ref().is_some_and(|(_, seen)| {

@@ -1,0 +1,227 @@
+//! `--json` on every `cmtpd` command that prints a result, and the older spellings of `revoke` and
+//! `--concurrency`.
+
+use std::fs;
+use std::process::{Command, Output, Stdio};
+use std::time::UNIX_EPOCH;
+
+use cmtp_tests::load::entries;
+use cmtp_tests::{Home, Node, binary};
+use data_encoding::{BASE64, BASE64URL_NOPAD};
+use serde_json::{Value, json};
+
+/// The commands without `--json`, each with the reason.
+const EXEMPT: [(&str, &str); 4] = [
+    ("completions", "prints a shell script"),
+    ("demo", "narrates for a reader"),
+    ("man", "prints a manual page"),
+    ("serve", "is a server; its log has --log json"),
+];
+
+/// Runs a command that takes no node's data directory.
+fn cmtpd(arguments: &[&str]) -> Output {
+    Command::new(binary("cmtpd")).args(arguments).stdin(Stdio::null()).output().unwrap()
+}
+
+/// Returns the standard output of a command that must exit with `code`.
+#[track_caller]
+fn stdout(output: &Output, code: i32) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout.clone()).unwrap()
+}
+
+/// Parses standard output, which must be exactly one line of JSON.
+#[track_caller]
+fn document(output: &Output, code: i32) -> Value {
+    let text = stdout(output, code);
+    assert_eq!(text.lines().count(), 1, "{text}");
+    serde_json::from_str(&text).unwrap()
+}
+
+/// Runs a command on the node with `--json`. It must succeed.
+#[track_caller]
+fn json_of(node: &Node, arguments: &[&str]) -> Value {
+    document(&node.cmtpd(&[arguments, &["--json"]].concat()), 0)
+}
+
+/// Returns the claims of a JWT.
+fn claims(token: &str) -> Value {
+    let payload = token.split('.').nth(1).unwrap();
+    serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap()).unwrap()
+}
+
+/// Opens a session and returns its ID.
+fn log_in(node: &Node, home: &Home) -> String {
+    stdout(&home.cmtp(["login", &node.url(""), "--pin", &node.did, "--yes"]), 0);
+    session_of(node, home).unwrap()
+}
+
+fn session_of(node: &Node, home: &Home) -> Option<String> {
+    let lines = stdout(&node.cmtpd(&["sessions", "--json"]), 0);
+    let mut sessions = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let session = sessions.find(|session| session["persona"] == *home.did)?;
+    Some(session["grant"].as_str().unwrap().to_owned())
+}
+
+/// Returns the subcommands that a help text lists.
+fn subcommands(help: &str) -> Vec<&str> {
+    let list = help.split("\nCommands:\n").nth(1).unwrap_or_default();
+    list.lines()
+        .take_while(|line| !line.is_empty())
+        // The continuation of a description is indented further.
+        .filter(|line| !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next())
+        .filter(|name| *name != "help")
+        .collect()
+}
+
+#[test]
+fn every_command_has_json_or_is_exempt() {
+    let (mut pending, mut without_json, mut with_json) = (vec![String::new()], Vec::new(), 0);
+    while let Some(command) = pending.pop() {
+        let arguments: Vec<_> = command.split_whitespace().chain(["--help"]).collect();
+        let help = stdout(&cmtpd(&arguments), 0);
+        let names = subcommands(&help);
+        let options = help.split("\nOptions:\n").nth(1).unwrap();
+        if !names.is_empty() {
+            pending.extend(names.iter().map(|name| format!("{command} {name}")));
+        } else if options.lines().any(|line| line.split_whitespace().next() == Some("--json")) {
+            with_json += 1;
+        } else {
+            without_json.push(command.trim().to_owned());
+        }
+    }
+    without_json.sort();
+    assert_eq!(without_json, EXEMPT.map(|(command, _reason)| command), "add --json, or exempt it");
+    assert!(with_json >= 20, "only {with_json} commands were found");
+}
+
+#[test]
+fn init_and_witness_print_json() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("cmtpd.toml");
+    let file = file.to_str().unwrap();
+    assert_eq!(document(&cmtpd(&["init", file, "--json"]), 0), json!({ "file": file }));
+    let text = fs::read_to_string(file).unwrap();
+    assert_eq!(
+        document(&cmtpd(&["init", "-", "--json"]), 0),
+        json!({ "file": null, "text": text })
+    );
+    // An error goes to standard error, with the usual exit code.
+    assert_eq!(stdout(&cmtpd(&["init", file, "--json"]), 1), "");
+
+    let data = directory.path().to_str().unwrap();
+    let key = stdout(&cmtpd(&["witness", "--data", data, "--vkey"]), 0);
+    let printed = document(&cmtpd(&["witness", "--data", data, "--vkey", "--json"]), 0);
+    assert_eq!(printed, json!({ "key": key.trim() }));
+    // A running witness has no result.
+    assert_eq!(stdout(&cmtpd(&["witness", "--data", data, "--policy", file, "--json"]), 2), "");
+}
+
+#[test]
+fn did_and_keys_print_json() {
+    let (node, directory) = (Node::start(""), tempfile::tempdir().unwrap());
+    assert_eq!(json_of(&node, &["did"]), json!({ "did": node.did }));
+    let line = stdout(&node.cmtpd(&["did", "--log", "0"]), 0);
+    let key = line.trim().strip_prefix("log ").unwrap();
+    let expected = json!({ "did": node.did, "log": 0, "key": key });
+    assert_eq!(json_of(&node, &["did", "--log", "0"]), expected);
+
+    let set = json_of(&node, &["keys", "jwks"]);
+    assert_eq!(set["keys"][0]["crv"], "Ed25519");
+    assert_eq!(set, document(&node.cmtpd(&["keys", "jwks"]), 0));
+
+    // `--now` also warns that the root key is in the data directory.
+    let rotated = json_of(&node, &["keys", "rotate", "--use", "token", "--now"]);
+    assert_eq!(rotated, json!({ "number": 2, "did": node.did, "rotated": ["token"] }));
+    assert_eq!(json_of(&node, &["keys", "list"])["number"], 2);
+
+    let file = directory.path().join("root.key");
+    let exported =
+        json_of(&node, &["keys", "export-root", file.to_str().unwrap(), "--no-passphrase"]);
+    assert_eq!(exported, json!({ "did": node.did, "file": file, "encrypted": false }));
+    assert!(file.is_file());
+}
+
+#[test]
+fn grant_and_revoke_print_json() {
+    let (node, home) = (Node::start(""), Home::new());
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let before = now();
+    let granted = json_of(&node, &["grant", "--to", &home.did, "--scope", "0xS:**", "--ttl", "5m"]);
+    let token = granted["token"].as_str().unwrap();
+    let claims = claims(token);
+    assert_eq!(granted, json!({ "token": token, "to": home.did, "expires": claims["exp"] }));
+    assert!((before..=now()).contains(&(granted["expires"].as_u64().unwrap() - 300)));
+
+    let call = || home.cmtp(["call", &node.url("0xS:echo"), "--pin", &node.did, "--token", token]);
+    stdout(&call(), 0);
+    let jti = claims["jti"].as_str().unwrap();
+    assert_eq!(json_of(&node, &["revoke", jti]), json!({ "revoked": jti, "kind": "token" }));
+    assert!(!call().status.success());
+
+    // An ID may start with a hyphen, and the flag is still recognized before it.
+    let session = log_in(&node, &home);
+    let revoked = document(&node.cmtpd(&["revoke", "--json", &session]), 0);
+    assert_eq!(revoked, json!({ "revoked": session, "kind": "session" }));
+    assert_eq!(session_of(&node, &home), None);
+
+    let other = Home::new();
+    log_in(&node, &other);
+    let revoked = json_of(&node, &["revoke", &other.did]);
+    assert_eq!(revoked, json!({ "revoked": other.did, "kind": "persona" }));
+    assert_eq!(session_of(&node, &other), None);
+}
+
+#[test]
+fn mine_export_and_backup_print_json() {
+    let (mut node, directory) = (Node::start(""), tempfile::tempdir().unwrap());
+    let queue = directory.path().join("queue");
+    fs::write(&queue, "1;0xSW:0x001:color;blue\n2;0xS:echo\n3;0xS:0x001:missing\n4\n").unwrap();
+    let mine = ["mine", queue.to_str().unwrap(), "--write", "0xS:**", "--strict", "--json"];
+    let summary =
+        json!({ "succeeded": 2, "failed": 1, "invalid": 1, "already_done": 0, "warned": true });
+    assert_eq!(document(&node.cmtpd(&mine), 4), summary);
+
+    let entries = entries(&node);
+    let write = entries.iter().find(|it| it["executed_write"] == true && it["status"] == 201);
+    let write = write.unwrap();
+    let export = ["journal", "export", &write["index"].to_string()];
+    let message = BASE64.encode(&node.cmtpd(&export).stdout);
+    let expected =
+        json!({ "index": write["index"], "seal": write["seal"], "message_base64": message });
+    assert_eq!(json_of(&node, &export), expected);
+
+    let copy = directory.path().join("copy");
+    let backup = json_of(&node, &["backup", copy.to_str().unwrap()]);
+    assert_eq!((&backup["directory"], &backup["did"]), (&json!(copy), &json!(node.did)));
+    assert_eq!(backup["running"], true);
+    assert_eq!((&backup["not_copied"], &backup["external_policies"]), (&json!([]), &Value::Null));
+    let count = |field: &str| backup[field].as_u64().unwrap();
+    assert!(count("entries") >= entries.len() as u64 && count("bytes") > 0, "{backup}");
+    assert!(count("logged") <= count("entries"), "{backup}");
+
+    node.kill();
+    assert_eq!(stdout(&node.cmtpd(&mine), 3), "");
+}
+
+#[test]
+fn older_spellings_work_but_are_not_documented() {
+    let (node, home) = (Node::start(""), Home::new());
+    let session = log_in(&node, &home);
+    assert_eq!(json_of(&node, &["hangup", &session])["revoked"], session);
+    assert_eq!(session_of(&node, &home), None);
+
+    for flag in ["--concurrency", "--at-once"] {
+        let queue = home.file(&format!("queue{flag}"));
+        fs::write(&queue, "1;0xS:echo\n").unwrap();
+        let queue = queue.to_str().unwrap();
+        assert_eq!(json_of(&node, &["mine", queue, flag, "1"])["succeeded"], 1, "{flag}");
+        assert_eq!(stdout(&node.cmtpd(&["mine", queue, flag, "0"]), 2), "", "{flag}");
+    }
+
+    let help = stdout(&cmtpd(&["--help"]), 0);
+    assert!(subcommands(&help).contains(&"revoke") && !help.contains("hangup"), "{help}");
+    let help = stdout(&cmtpd(&["mine", "--help"]), 0);
+    assert!(help.contains("--concurrency") && !help.contains("--at-once"), "{help}");
+}
