@@ -5,7 +5,7 @@
 #     - job_name: cmtpd
 #       static_configs: [{targets: ["127.0.0.1:9433"]}]   # cmtpd serve --http 127.0.0.1:9433
 #
-# What each metric is stands beside it in /metrics, and what is wrong now in /healthz and in `cmtpd status`.
+# /metrics describes each metric. /healthz and `cmtpd status` report the current problems.
 
 groups:
   - name: cmtpd
@@ -15,31 +15,31 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: It does not run, or not where it is asked. A node whose journal fails ends; its log says why.
+          summary: "{{ $labels.instance }} is not responding"
+          description: The node is not running, or not at the scraped address. A node exits if its journal fails; check its log.
 
       - alert: CmtpdRefusesRequests
         expr: cmtpd_healthy == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests"
-          description: "`cmtpd status` says why."
+          summary: "{{ $labels.instance }} is rejecting requests"
+          description: "Run `cmtpd status` to see the cause."
 
       - alert: CmtpdWarns
         expr: cmtpd_warnings > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} warns of {{ $value }} things"
-          description: "`cmtpd status` names them. A new start mends none."
+          summary: "{{ $labels.instance }} has warnings ({{ $value }})"
+          description: "Run `cmtpd status` to list them. A restart does not fix them."
 
       - alert: CmtpdJournalFailing
         expr: cmtpd_journal_writable == 0
         labels: {severity: critical}
         annotations:
-          summary: The journal of {{ $labels.instance }} takes nothing
-          description: Its disk is full or hangs, or too few files may be open. Nothing is answered that can't be journalled.
+          summary: The journal of {{ $labels.instance }} is not writable
+          description: The disk is full or unresponsive, or the limit on open files is too low. The node rejects every request that it can't journal.
 
       - alert: CmtpdDiskNearlyFull
         expr: cmtpd_disk_free_bytes / cmtpd_disk_size_bytes < 0.1
@@ -47,9 +47,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
-          description: Once it is full requests are refused.
+          description: The node rejects requests once the disk is full.
 
-      # What a service behind the node answers counts, too.
+      # This includes errors from the services that the node routes to.
       - alert: CmtpdErrorRate
         expr: |
           sum by (instance) (rate(cmtpd_requests_total{status="5xx"}[5m]))
@@ -57,34 +57,34 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the answers of {{ $labels.instance }} are errors"
-          description: "`cmtpd serve --access-log` has a line for each answer."
+          summary: "{{ $value | humanizePercentage }} of the responses of {{ $labels.instance }} are server errors"
+          description: "Start the node with `cmtpd serve --access-log` to log each response."
 
       - alert: CmtpdBusAway
         expr: cmtpd_bus_connected == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost the bus"
-          description: What leads to services on NATS is refused. docs/bus.md says what to look at.
+          summary: "{{ $labels.instance }} has lost its connection to NATS"
+          description: Requests to NATS services are rejected. See docs/operations/nats.md.
 
       - alert: CmtpdLogStands
         expr: cmtpd_log_lag > 0 and changes(cmtpd_log_length[10m]) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The transparency log of {{ $labels.instance }} does not grow
-          description: "{{ $value }} entries are under no checkpoint. The node's log says why."
+          summary: The transparency log of {{ $labels.instance }} has stopped growing
+          description: "Entries not covered by a checkpoint: {{ $value }}. Check the node's log for the cause."
 
       - alert: CmtpdLogNotCosigned
         expr: max_over_time(cmtpd_log_cosigned[10m]) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.witness }} does not cosign the log of {{ $labels.instance }}"
-          description: The witness is away, or knows another log. The node's log says which.
+          summary: "{{ $labels.witness }} is not cosigning the log of {{ $labels.instance }}"
+          description: The witness is unreachable, or has seen a different version of the log. Check the node's log for the cause.
 
-      # Tokens that are only too old come from clients that sleep.
+      # Expired tokens are excluded, because clients send them after waking from sleep.
       - alert: CmtpdBadTokens
         expr: |
           sum by (instance) (
@@ -93,5 +93,5 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is shown {{ $value | humanize }} bad tokens a second"
-          description: Somebody guesses, or keys were replaced and clients kept old tokens. docs/security.md says what to do.
+          summary: "{{ $labels.instance }} receives {{ $value | humanize }} invalid tokens per second"
+          description: An attacker may be guessing tokens, or clients still use tokens from before a key rotation. See docs/operations/incidents.md.
