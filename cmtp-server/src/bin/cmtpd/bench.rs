@@ -197,7 +197,8 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have exited already. Its data is discarded, so it needs no graceful shutdown.
+        // The node may have exited already. Its data is discarded, so it needs no graceful
+        // shutdown.
         let _exited = self.child.kill();
         let _exited = self.child.wait();
     }

@@ -82,7 +82,8 @@ pub(crate) struct Erase {
     /// Erase all messages of a person (did:key:z6Mk…) or of a target (0xS:0x001:color).
     #[arg(long, value_name = "DID|TARGET", conflicts_with = "message")]
     of: Option<Subject>,
-    /// With --of, also erase other messages that contain the DID, or the target without its opcode, as text.
+    /// With --of, also erase other messages that contain the DID, or the target without its opcode,
+    /// as text.
     #[arg(long, conflicts_with = "message")]
     mentions: bool,
     /// With --of, print what would be erased and change nothing.

@@ -84,7 +84,8 @@ pub(crate) struct Mine {
     /// Maximum number of requests in flight, 1 to 1024.
     #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
-    /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a timeout.
+    /// Seconds to wait for the response to a read, 1 to 3000. After that the line's outcome is a
+    /// timeout.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3000))]
     timeout: u64,
     /// Wait for more input at the end of a file or named pipe.
@@ -100,7 +101,8 @@ pub(crate) struct Mine {
     /// overwrite a later one.
     #[arg(long)]
     unordered: bool,
-    /// Copy up to 16 KiB of each response body into its outcome. Every reader of the outcomes can then read it.
+    /// Copy up to 16 KiB of each response body into its outcome. Every reader of the outcomes can
+    /// then read it.
     #[arg(long)]
     bodies: bool,
     /// Exit 4 after a warning: a line was invalid, ambiguous or unfinished, or lines may be lost.

@@ -107,7 +107,8 @@ impl FromStr for Subject {
 /// Returns whether a person acted in the exchange, or is named in an argument or in JSON that the
 /// node reads or writes.
 ///
-/// Values of State, events and the bodies of services are opaque, so a DID in them is only a mention.
+/// Values of State, events and the bodies of services are opaque, so a DID in them is only a
+/// mention.
 fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bool {
     // A redacted layer still names its actor.
     if exchange.message.links.iter().any(|link| link.actor() == *persona) {

@@ -31,7 +31,8 @@ pub(super) enum Match {
     Other,
 }
 
-/// Hashes of the first and the latest records that were read from a file. They survive most edits and any change of encoding.
+/// Hashes of the first and the latest records that were read from a file. They survive most edits
+/// and any change of encoding.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Samples(Vec<u64>);
 
@@ -58,7 +59,7 @@ impl Fingerprint {
             Some(whole) if *whole == hex(&digest) => Match::Same(digest),
             None => Match::Same(digest),
             Some(_) if self.has_tail(file)? => Match::Edited,
-            // It was truncated meanwhile.
+            // The file was truncated meanwhile.
             Some(_) => Match::Other,
         })
     }

@@ -26,7 +26,8 @@ pub(super) struct Drain {
     is_ordered: bool,
     schedule: Schedule<Job>,
     in_flight: FuturesUnordered<LocalBoxFuture<'static, Finished>>,
-    /// The gap that is being published. Input waits for it, so that the position does not pass an unreported gap.
+    /// The gap that is being published. Input waits for it, so that the position does not pass an
+    /// unreported gap.
     gap: FuturesUnordered<LocalBoxFuture<'static, anyhow::Result<()>>>,
 }
 

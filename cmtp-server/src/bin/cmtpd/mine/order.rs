@@ -61,7 +61,8 @@ impl<T> Schedule<T> {
         self.release(resource);
     }
 
-    /// Takes the earliest job that may start. Pass its claim to [`finish`](Self::finish) afterwards.
+    /// Takes the earliest job that may start. Pass its claim to [`finish`](Self::finish)
+    /// afterwards.
     pub(super) fn pop(&mut self) -> Option<(Option<Claim>, T)> {
         self.ready.pop_first().map(|(_, job)| job)
     }

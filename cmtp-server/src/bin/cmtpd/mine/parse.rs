@@ -50,7 +50,8 @@ pub(super) enum Invalid {
 }
 
 impl Layout {
-    /// The layout that `line` announces, if it is a header: a line with a column `target` or `fqmn`.
+    /// The layout that `line` announces, if it is a header: a line with a column `target` or
+    /// `fqmn`.
     pub(super) fn of_header(line: &str) -> Option<Self> {
         let separator = line.bytes().find(|byte| SEPARATORS.contains(byte)).unwrap_or(b';');
         let mut names = fields(line, separator).ok()?;
@@ -181,7 +182,8 @@ fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
     let separator = char::from(line.as_bytes()[index]);
     let (id, (target, body)) = (line[..index].trim(), split_target(&line[index + 1..], separator));
     let (target, body) = (target.trim(), body.map(str::trim));
-    // A tab at the end of a line is only white space, except where a missing body would delete a key.
+    // A tab at the end of a line is only white space, except where a missing body would delete a
+    // key.
     let is_put = target.trim_start_matches('"').starts_with("0xSW:") && !target.contains('[');
     let body = body.filter(|body| is_put || separator != '\t' || !body.is_empty());
     let doubt = match body {
@@ -194,7 +196,8 @@ fn parse_positional(line: &str, is_csv: bool) -> Result<Command, Invalid> {
         Some(body) if body.ends_with(separator) => Some(TRAILING_SEPARATOR),
         _ => None,
     };
-    // Without a sign of CSV, quotes that CSV would not need belong to the body, as those of a JSON string do.
+    // Without a sign of CSV, quotes that CSV would not need belong to the body, as those of a JSON
+    // string do.
     let is_csv = is_csv || target.starts_with('"') || id.starts_with('"');
     let needs_quotes = |text: &String| {
         // Excel also quotes commas in tab-separated files.
@@ -253,7 +256,8 @@ fn fields(line: &str, separator: u8) -> Result<Vec<String>, Invalid> {
         .from_reader(line.as_bytes());
     let mut record = csv::StringRecord::new();
     reader.read_record(&mut record).map_err(|error| Invalid::Other(error.to_string()))?;
-    // The crate accepts malformed quoting and changes the text, so compare each field with its source.
+    // The crate accepts malformed quoting and changes the text, so compare each field with its
+    // source.
     let (mut rest, mut fields) = (line, Vec::new());
     for field in &record {
         let is_quoted = rest.starts_with('"');

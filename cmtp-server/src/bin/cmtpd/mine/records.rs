@@ -151,7 +151,8 @@ impl<R: Read> Records<R> {
         self.layout.as_ref().unwrap_or(&Layout::Plain).parse(text)
     }
 
-    /// Settles the layout if `line` is the header or the first request. Returns whether the line only describes the file.
+    /// Settles the layout if `line` is the header or the first request. Returns whether the line
+    /// only describes the file.
     fn take_header(&mut self, line: &Line) -> bool {
         if self.layout.is_some() {
             return false;
@@ -213,7 +214,8 @@ impl<R: Read> Records<R> {
 }
 
 impl<R: Read + Seek> Records<R> {
-    /// Reads the header, if there is one, and then continues at `position`. `header` is that of the previous file.
+    /// Reads the header, if there is one, and then continues at `position`. `header` is that of the
+    /// previous file.
     pub(super) fn resume(
         input: R,
         end: End,

@@ -21,7 +21,8 @@ pub(super) struct Stamp {
     pub(super) modified: u64,
 }
 
-/// Identifies a file across renames. Inode numbers are reused, and device numbers may change with a reboot.
+/// Identifies a file across renames. Inode numbers are reused, and device numbers may change with a
+/// reboot.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub(super) struct FileId {
     inode: u64,

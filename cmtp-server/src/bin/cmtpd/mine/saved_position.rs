@@ -75,7 +75,8 @@ pub(super) struct StartedSpan {
 }
 
 impl SavedPosition {
-    /// Locks a queue against other miners, and loads the latest position that was saved under any of its `names`.
+    /// Locks a queue against other miners, and loads the latest position that was saved under any
+    /// of its `names`.
     pub(super) fn open(data: &Path, names: &[String]) -> anyhow::Result<Self> {
         let directory = data.join(cmtp_server::MINED);
         let context = || directory.display().to_string();
@@ -178,12 +179,14 @@ impl SavedPosition {
         }
     }
 
-    /// Notes that no request is in flight, so that the pending records of this miner's spans are known to be unsent.
+    /// Notes that no request is in flight, so that the pending records of this miner's spans are
+    /// known to be unsent.
     pub(super) fn pause(&mut self) {
         self.spans.iter_mut().for_each(|span| span.is_paused |= span.is_own);
     }
 
-    /// Saves the position if a span was finished. Otherwise a miner that is killed while idle would need that span's file.
+    /// Saves the position if a span was finished. Otherwise a miner that is killed while idle would
+    /// need that span's file.
     pub(super) fn save_if_done(&mut self) -> anyhow::Result<()> {
         if self.has_finished_span { self.save() } else { Ok(()) }
     }

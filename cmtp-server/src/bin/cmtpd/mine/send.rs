@@ -33,9 +33,11 @@ impl Sender {
         Self { access, timeout, keeps_bodies }
     }
 
-    /// Sends a request, and retries it while that is safe. Returns `None` if a read gets no response in time.
+    /// Sends a request, and retries it while that is safe. Returns `None` if a read gets no
+    /// response in time.
     ///
-    /// A write needs no timeout: its response can't be a stream, so the node ends it by its route's deadline.
+    /// A write needs no timeout: its response can't be a stream, so the node ends it by its route's
+    /// deadline.
     pub(super) async fn send(
         &self,
         request: Request,
@@ -59,7 +61,8 @@ impl Sender {
         })
     }
 
-    /// The timeout applies to each attempt, so that a restart of the node or of a service fails no line.
+    /// The timeout applies to each attempt, so that a restart of the node or of a service fails no
+    /// line.
     async fn read(&self, request: &Request) -> Result<Option<Response>, ChannelError> {
         let (mut token_retry, mut backoff) = (TokenRetry::default(), FIRST_PAUSE);
         let until = Instant::now() + REPLAY_WINDOW;
@@ -87,7 +90,8 @@ impl Sender {
         }
     }
 
-    /// Reads a response up to its first seal. If its status asks for a retry, also returns the time to wait.
+    /// Reads a response up to its first seal. If its status asks for a retry, also returns the time
+    /// to wait.
     async fn read_once(
         &self,
         request: &Request,

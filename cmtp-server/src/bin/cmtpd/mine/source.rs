@@ -113,7 +113,8 @@ impl Source {
 
     /// The names under which the position is saved.
     ///
-    /// The canonical path is the same for every spelling. The given path stays the same if a link in it is redirected.
+    /// The canonical path is the same for every spelling. The given path stays the same if a link
+    /// in it is redirected.
     pub(super) fn saved_names(&self) -> Vec<String> {
         let mut names = match self {
             Self::File(path) => {

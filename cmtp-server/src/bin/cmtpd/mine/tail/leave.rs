@@ -97,7 +97,8 @@ impl Tail<'_> {
         }
     }
 
-    /// The oldest rotated file that is unread, apart from `current`. Reports compressed ones before it as gaps.
+    /// The oldest rotated file that is unread, apart from `current`. Reports compressed ones before
+    /// it as gaps.
     pub(super) fn next_rotated(&mut self, current: Option<Stamp>) -> io::Result<Option<Rotated>> {
         let mut files = Rotated::list(self.path)?;
         let is_current = |file: &Rotated| current.is_some_and(|stamp| stamp.id == file.stamp.id);
@@ -179,7 +180,8 @@ impl Tail<'_> {
             let file = rotated.open()?;
             let is_copy = match current {
                 Some(current) => tail_hash(current, length)? == tail_hash(&file, length)?,
-                // With `copytruncate`, the miner may have read lines that were appended after the copy was made.
+                // With `copytruncate`, the miner may have read lines that were appended after the
+                // copy was made.
                 None => length < self.position.at && self.state.samples.start(&file)?,
             };
             if is_copy {
@@ -201,7 +203,8 @@ impl Tail<'_> {
         since.elapsed() >= SETTLE || current.is_none_or(is_old) && is_old(next)
     }
 
-    /// Fails if `next` repeats records of the current file, so that it is an edited version rather than a new file.
+    /// Fails if `next` repeats records of the current file, so that it is an edited version rather
+    /// than a new file.
     fn check_is_new(&self, next: &File, role: Option<Role>) -> io::Result<()> {
         let samples = &self.state.samples;
         // After a rotation a producer may well repeat a line.

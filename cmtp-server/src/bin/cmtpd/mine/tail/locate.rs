@@ -11,13 +11,14 @@ use crate::mine::tail::Tail;
 /// The relation of the current file to the queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It has the queue's name.
+    /// The file that has the queue's name.
     Live,
-    /// It was renamed, as by logrotate's `create`.
+    /// A file that was renamed, as by logrotate's `create`.
     Renamed,
-    /// It is a rotated file that never was seen under the queue's name, as after logrotate's `copytruncate`.
+    /// A rotated file that was never seen under the queue's name, as after logrotate's
+    /// `copytruncate`.
     Copied,
-    /// It was deleted, replaced or moved elsewhere, and is only still open.
+    /// A file that was deleted, replaced or moved elsewhere, but is still open.
     Removed,
 }
 
