@@ -1,4 +1,4 @@
-//! What this crate's tests share: keys, and whole messages as a node seals them.
+//! Test fixtures: keys, sealed messages and a fake node.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod streamed;
@@ -31,16 +31,17 @@ pub(crate) fn signing_key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()
 }
 
-/// Seed of the node's key, which stands for every use.
+/// Seed of the node's key, which serves every key use.
 pub(crate) const NODE: u8 = 1;
 /// Seed of the caller's key.
 pub(crate) const CALLER: u8 = 2;
 pub(crate) const NOW: u64 = 1_790_000_000_000_000;
-/// The exporter's and the token's digests that admit layers name.
+/// The exporter and token digests in sample admit layers.
 pub(crate) const EXPORTER: Digest = Digest([0xe0; 32]);
 pub(crate) const TOKEN: Digest = Digest([0x70; 32]);
 
-/// What a node sends back: layers, interim seals with the number of layers that each covers, the final seal.
+/// A node's response: layers, interim seals with the number of layers that each covers, and the
+/// final seal.
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) links: Vec<Link>,
@@ -48,12 +49,12 @@ pub(crate) struct Received {
     pub(crate) seal: Seal,
 }
 
-/// An exchange: a read of `0xS:echo`, and what the node makes of it.
+/// The parameters of a sample response to a read of `0xS:echo`.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
-    /// The status of the last layer: admit's where it refuses, else serve's.
+    /// The status of the last layer: admit if the request is rejected, else serve.
     pub(crate) status: Status,
-    /// Admit refuses.
+    /// Whether the admit layer rejects the request.
     pub(crate) refused: bool,
     pub(crate) remedy: &'static str,
     pub(crate) body: Vec<u8>,
@@ -62,12 +63,12 @@ pub(crate) struct Sample {
     pub(crate) recorded: bool,
     pub(crate) unread: bool,
     pub(crate) retry_after: Option<u64>,
-    /// Without an R0.
+    /// Whether the seal omits the receipt (R0).
     pub(crate) unlogged: bool,
 }
 
 impl Sample {
-    /// A node's good answer.
+    /// Returns a successful response.
     pub(crate) fn answer() -> Self {
         Self {
             status: Status::OK,
@@ -97,7 +98,7 @@ impl Sample {
             .unwrap()
     }
 
-    /// What the node sends for the origin `request`.
+    /// Builds the node's response to the origin `request`.
     pub(crate) fn received(&self, request: &Layer) -> Received {
         let node = signing_key(NODE);
         let mut origin = request.clone();
@@ -119,7 +120,8 @@ impl Sample {
             seal.receipt = Some(receipt(
                 &node,
                 request,
-                (EntryType::EXCHANGE, status),
+                EntryType::EXCHANGE,
+                status,
                 chain.length(),
                 seal.hash,
             ));
@@ -128,7 +130,7 @@ impl Sample {
         Received { links, interims: Vec::new(), seal }
     }
 
-    /// The whole message as it is saved.
+    /// Builds the whole message in its saved form.
     pub(crate) fn message(&self) -> Message {
         let request = Self::request();
         let Received { links, interims, mut seal } = self.received(request.origin());
@@ -171,11 +173,12 @@ fn admit(node: &SigningKey, exporter: Digest, token: Digest) -> Layer {
         .with_public(Field::digest(FieldIndex::POLICY_DIGEST, Digest::of(b"")))
 }
 
-/// R0 of a commit of one, in mode `none`.
+/// Builds the receipt (R0) for a single-entry commit in journal mode `none`.
 fn receipt(
     node: &SigningKey,
     request: &Layer,
-    (entry_type, status): (EntryType, Status),
+    entry_type: EntryType,
+    status: Status,
     layers: u32,
     seal: Digest,
 ) -> Receipt {
@@ -206,7 +209,7 @@ fn receipt(
     }
 }
 
-/// A node that does what a test says, on a real connection.
+/// A scripted node on a real QUIC connection.
 pub(crate) struct FakeNode {
     endpoint: Endpoint,
 }
@@ -235,7 +238,7 @@ impl FakeNode {
         self.endpoint.local_addr().unwrap()
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     pub(crate) async fn accept(&self) -> FakeConnection {
         let quic = self.endpoint.accept().await.unwrap().await.unwrap();
         let mut exporter = [0; 32];
@@ -244,12 +247,12 @@ impl FakeNode {
         FakeConnection { quic, exporter }
     }
 
-    /// The next connection, whose handshake fails.
+    /// Expects the next handshake to fail.
     pub(crate) async fn fail(&self) {
         self.endpoint.accept().await.unwrap().await.unwrap_err();
     }
 
-    /// The next connection, on which a control stream begins as it must.
+    /// Accepts the next connection and sends SETTINGS and KEYS.
     pub(crate) async fn greet(&self) -> (FakeConnection, SendStream) {
         let connection = self.accept().await;
         let control = connection.control(&[settings(), keys()]).await;
@@ -270,7 +273,7 @@ pub(crate) struct FakeConnection {
     pub(crate) exporter: [u8; 32],
 }
 
-/// A request as the node read it, and the stream for its answer.
+/// A received request and the stream for its response.
 pub(crate) struct FakeRequest {
     pub(crate) auth: Option<Auth>,
     pub(crate) origin: Layer,
@@ -278,12 +281,12 @@ pub(crate) struct FakeRequest {
 }
 
 impl FakeRequest {
-    /// The stream's number, as GOAWAY counts.
+    /// Returns the stream id, as GOAWAY uses it.
     pub(crate) fn id(&self) -> u64 {
         quinn::VarInt::from(self.send.id()).into_inner()
     }
 
-    /// Answers, and ends the stream.
+    /// Sends the response and finishes the stream.
     pub(crate) async fn answer(mut self, sample: &Sample) {
         self.send.write_all(&sample.frames(&self.origin)).await.unwrap();
         self.send.finish().unwrap();
@@ -308,12 +311,12 @@ impl FakeConnection {
         stream
     }
 
-    /// The next request stream.
+    /// Accepts the next request stream.
     pub(crate) async fn streams(&self) -> (SendStream, RecvStream) {
         self.quic.accept_bi().await.unwrap()
     }
 
-    /// The next request, whole.
+    /// Reads the next request completely.
     pub(crate) async fn request(&self) -> FakeRequest {
         let (send, mut recv) = self.streams().await;
         let mut reader = FrameReader::new(0);
@@ -331,7 +334,7 @@ impl FakeConnection {
         FakeRequest { auth, origin: origin.unwrap(), send }
     }
 
-    /// The code with which the client ended the connection.
+    /// Waits for the client to close the connection and returns its code.
     pub(crate) async fn close_code(&self) -> CloseCode {
         match self.quic.closed().await {
             quinn::ConnectionError::ApplicationClosed(close) => quic::received(close.error_code),
@@ -339,7 +342,7 @@ impl FakeConnection {
         }
     }
 
-    /// A good answer on this connection to a request without a token.
+    /// Returns a successful response for a request without a token on this connection.
     pub(crate) fn answer(&self) -> Sample {
         let exporter = Digest::of(&self.exporter);
         Sample { exporter, token: Digest::ZERO, ..Sample::answer() }
@@ -347,7 +350,7 @@ impl FakeConnection {
 }
 
 impl Sample {
-    /// The answer's frames.
+    /// Encodes the response.
     pub(crate) fn frames(&self, origin: &Layer) -> Bytes {
         let Received { links, seal, .. } = self.received(origin);
         let mut bytes = BytesMut::new();

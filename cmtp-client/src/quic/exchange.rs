@@ -1,4 +1,4 @@
-//! One exchange on one stream: the origin goes out, the answer comes in. `cmtp-spec/spec/09-quic.md`.
+//! One request and its response on a QUIC stream. See `cmtp-spec/spec/09-quic.md`.
 
 use bytes::Bytes;
 use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Layer, Part, Seal, Source};
@@ -10,16 +10,16 @@ use crate::message::error::CallError;
 use crate::quic;
 use crate::quic::outgoing::Outgoing;
 
-/// What may be taken into memory.
+/// Memory limits for a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AnswerLimits {
-    /// Bytes of one body.
+    /// Maximum size of one body, in bytes.
     pub(crate) body_max: u64,
-    /// Bytes of a whole answer, or of a stream's part that is not sealed yet.
+    /// Maximum size of a whole response, or of the unsealed part of a stream, in bytes.
     pub(crate) answer_max: u64,
 }
 
-/// A request stream; one that is dropped before its exchange is over tells the node so.
+/// A request stream. Dropping it before the exchange is complete cancels the request.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     outgoing: Outgoing,
@@ -29,7 +29,8 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     pub(crate) fn new(
-        (send, recv): (SendStream, RecvStream),
+        send: SendStream,
+        recv: RecvStream,
         auth: Option<Bytes>,
         origin: &Layer,
         limits: AnswerLimits,
@@ -38,17 +39,18 @@ impl Exchange {
         Self { outgoing, incoming: Incoming::new(recv, limits), over: false }
     }
 
-    /// The stream's number, as GOAWAY counts.
+    /// Returns the stream id, as GOAWAY uses it.
     pub(crate) fn id(&self) -> u64 {
         self.outgoing.id()
     }
 
-    /// Sends on, and waits for the next part of the answer meanwhile; the seal comes once the stream ended well.
+    /// Continues sending while it waits for the next part of the response. The seal is returned
+    /// only after the stream has ended cleanly.
     ///
-    /// May be dropped and called again at any time.
+    /// Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Part, CallError> {
         let part = loop {
-            // No answer comes before the request's first bytes, which most often are all.
+            // No response can precede the first write, which usually sends the whole request.
             if !self.outgoing.has_begun()
                 && let Some(Err(error)) = self.outgoing.advance().now_or_never()
             {
@@ -59,7 +61,8 @@ impl Exchange {
             }
             tokio::select! {
                 biased;
-                // [QUI-17] The client MUST accept an answer that comes so, whether or not it had sent everything.
+                // [QUI-17] The client MUST accept an early response, whether or not it has sent
+                // everything.
                 part = self.incoming.next() => break part,
                 sent = self.outgoing.advance() => {
                     if let Err(error) = sent {
@@ -76,17 +79,17 @@ impl Exchange {
         part
     }
 
-    /// Forgets what was taken so far: it is sealed, and not kept.
+    /// Restores the full byte budget, after the data so far was sealed and dropped.
     pub(crate) const fn make_room(&mut self) {
         self.incoming.room = self.incoming.answer_max;
     }
 
-    /// Ends the stream in both directions.
+    /// Resets the stream in both directions.
     pub(crate) fn reset(&mut self, code: CloseCode) {
         self.over = true;
         // [QUI-8] An error on a request stream ends that stream, in both directions, with the code that names it.
         self.outgoing.reset(code);
-        // What is over already needs no end.
+        // This fails harmlessly if the stream is already closed.
         let _over = self.incoming.stream.stop(quic::varint(code));
     }
 }
@@ -99,7 +102,7 @@ impl Drop for Exchange {
     }
 }
 
-/// The answer as it comes.
+/// The receive side of a request stream.
 #[derive(Debug)]
 struct Incoming {
     stream: RecvStream,
@@ -137,7 +140,8 @@ impl Incoming {
                 continue;
             }
             let Some(chunk) = read(&mut self.stream).await? else { return self.end() };
-            // [LIM-1] A receiver MUST check each limit before it allocates what a length promises.
+            // [LIM-1] A receiver MUST check each limit before it allocates memory for an announced
+            // length.
             self.room = self
                 .room
                 .checked_sub(chunk.len() as u64)
@@ -157,7 +161,7 @@ impl Incoming {
                 },
             }),
             Some(seal) => Ok(Part::Seal(seal)),
-            // [QUI-18] An answer that ends before SEAL MUST be treated as lost.
+            // [QUI-18] A response that ends before SEAL MUST be treated as lost.
             None => Err(CallError::Lost),
         }
     }
@@ -172,5 +176,5 @@ async fn read(stream: &mut RecvStream) -> Result<Option<Bytes>, CallError> {
     }
 }
 
-/// Bytes taken from QUIC at once, so that what waits in the reader stays below this and one frame.
+/// Read size in bytes. The reader buffers at most this much plus one frame.
 const READ_AT_ONCE: usize = 65_536;

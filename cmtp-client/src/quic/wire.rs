@@ -1,4 +1,4 @@
-//! The QUIC half of a connection: `cmtp-spec/spec/09-quic.md`.
+//! The QUIC half of a connection. See `cmtp-spec/spec/09-quic.md`.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::quic::exchange::{AnswerLimits, Exchange};
 use crate::trust::known_logs::{KnownLogs, LogSeen};
 use crate::trust::{Numbers, TrustedBy};
 
-/// A QUIC connection to a node that is trusted: opens request streams, and has what the node says on its control stream.
-/// Dropped, it is closed.
+/// A QUIC connection to an authenticated node. It opens request streams and tracks the node's
+/// control stream. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct Wire {
     pub(crate) quic: quinn::Connection,
@@ -28,14 +28,14 @@ pub(crate) struct Wire {
     /// The node's root key.
     pub(crate) node: PublicKey,
     limits: AnswerLimits,
-    /// The node's key list, as it was shown last.
+    /// The node's latest key list.
     keys: watch::Receiver<Arc<Verified<KeyList>>>,
     goaway: watch::Receiver<Option<u64>>,
     log: watch::Receiver<Option<LogSeen>>,
     watcher: JoinHandle<()>,
 }
 
-/// A connection to a node that is trusted, and what the node showed when it began.
+/// A newly authenticated connection, with the node's initial settings and keys.
 #[derive(Debug)]
 pub(crate) struct Established {
     pub(crate) quic: quinn::Connection,
@@ -46,7 +46,7 @@ pub(crate) struct Established {
 }
 
 impl Wire {
-    /// Reads the control stream from now on.
+    /// Spawns the task that reads the control stream.
     pub(crate) fn new(
         established: Established,
         limits: AnswerLimits,
@@ -62,31 +62,31 @@ impl Wire {
         Self { quic, settings, trusted_by, node, limits, keys, goaway, log, watcher }
     }
 
-    /// A value that only the two ends of this connection have: E of chapter 9, or E_s of chapter 22.
+    /// Exports a secret that only the two endpoints know: E of chapter 9, or E_s of chapter 22.
     pub(crate) fn exporter(&self, label: &str) -> Result<[u8; 32], ConnectError> {
         let mut value = [0; 32];
-        // The library's error says nothing more than that there is no value.
+        // The library's error has no details to preserve.
         self.quic
             .export_keying_material(&mut value, label.as_bytes(), b"")
             .map_err(|_no_value| ConnectError::NoExporter)?;
         Ok(value)
     }
 
-    /// The node's key list, as it was shown last.
+    /// Returns the node's latest key list.
     pub(crate) fn keys(&self) -> Arc<Verified<KeyList>> {
         Arc::clone(&self.keys.borrow())
     }
 
-    /// Waits until the list has `key` as a layer key; forever where it never does.
+    /// Waits until the key list has `key` as a layer key. May never complete.
     pub(crate) async fn keys_with(&self, key: PublicKey) {
         let mut keys = self.keys.clone();
         if keys.wait_for(|keys| keys.lists(KeyUse::LAYER, &key)).await.is_err() {
-            // The control stream is gone, and the connection with it: no other list comes.
+            // The connection is closed, so no other list can arrive.
             std::future::pending().await
         }
     }
 
-    /// Opens a request stream; nothing is sent before the exchange is asked for what comes.
+    /// Opens a request stream. Nothing is sent until the exchange is polled.
     pub(crate) async fn exchange(
         &self,
         request: &PreparedRequest,
@@ -99,15 +99,15 @@ impl Wire {
         if request.is_over() {
             return Err(CallError::TooLate);
         }
-        // Most often a stream is there, and nothing has to be watched.
+        // Fast path: a stream is usually available without waiting.
         let may_open = self.goaway.borrow().is_none();
-        let streams = match may_open.then(|| self.quic.open_bi().now_or_never()).flatten() {
+        let (send, recv) = match may_open.then(|| self.quic.open_bi().now_or_never()).flatten() {
             Some(streams) => streams.map_err(CallError::NotSent)?,
             None => Box::pin(self.wait_for_stream()).await?,
         };
         let auth = authentication.frame(whole_token);
         // [IDM-6] The same origin bytes, whether sent before or not.
-        Ok(Exchange::new(streams, auth, request.origin(), self.limits))
+        Ok(Exchange::new(send, recv, auth, request.origin(), self.limits))
     }
 
     async fn wait_for_stream(&self) -> Result<(quinn::SendStream, quinn::RecvStream), CallError> {
@@ -122,43 +122,43 @@ impl Wire {
         }
     }
 
-    /// Whether the node said that it does not process the request stream with this number.
+    /// Returns whether a GOAWAY excludes this request stream from processing.
     pub(crate) fn refuses(&self, stream: u64) -> bool {
         self.goaway.borrow().is_some_and(|first| stream >= first)
     }
 
-    /// Waits until the node says so; forever where it never does.
+    /// Waits until a GOAWAY excludes this request stream. May never complete.
     pub(crate) async fn not_processed(&self, stream: u64) {
         let mut goaway = self.goaway.clone();
         // [QUI-22] Requests on streams from that id on were not processed.
         let refused = |first: &Option<u64>| first.is_some_and(|first| stream >= first);
         if goaway.wait_for(refused).await.is_err() {
-            // The control stream is gone, and the connection with it: whoever reads the stream is told.
+            // The connection is closed, and the stream's reader gets that error.
             std::future::pending().await
         }
     }
 
-    /// What the node showed of its log, as soon as it did; `None` where the connection ended before.
+    /// Waits for the result of the log check. Returns `None` if the connection closes first.
     pub(crate) async fn log_seen(&self) -> Option<LogSeen> {
         let mut log = self.log.clone();
-        // Where the sender is gone the control stream is, and the connection with it; what it said stays.
+        // The sender is dropped when the connection closes. Its last value stays readable.
         let _over = log.wait_for(Option::is_some).await;
         self.log.borrow().clone()
     }
 
-    /// Whether requests can be sent, as far as is known here.
+    /// Returns whether the connection can still send requests, as far as the client knows.
     pub(crate) fn is_open(&self) -> bool {
         self.goaway.borrow().is_none() && self.quic.close_reason().is_none()
     }
 
-    /// Waits until the node takes no more requests, by its own word or because the connection is over.
+    /// Waits until the node sends GOAWAY or the connection closes.
     pub(crate) async fn going_away(&self) {
         let mut goaway = self.goaway.clone();
-        // Where the sender is gone the control stream is, and the connection with it.
+        // The sender is dropped when the connection closes.
         let _over = goaway.wait_for(Option::is_some).await;
     }
 
-    /// Ends the connection.
+    /// Closes the connection.
     pub(crate) fn close(&self) {
         self.watcher.abort();
         self.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
@@ -167,7 +167,7 @@ impl Wire {
 
 impl Drop for Wire {
     fn drop(&mut self) {
-        // The watcher holds the connection, too, which would keep it open.
+        // The watcher task also holds the connection and would keep it open.
         self.close();
     }
 }

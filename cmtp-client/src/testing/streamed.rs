@@ -1,4 +1,4 @@
-//! A streamed answer, sent as a test says.
+//! A scripted streamed response.
 
 use cmtp_codec::{Chain, Digest, Field, Frame, Layer, Link, Salt, Seal, SigningKey};
 use cmtp_spec::{EntryType, FieldIndex, LayerFlags, Status, Step};
@@ -6,7 +6,7 @@ use quinn::SendStream;
 
 use super::{FakeConnection, FakeRequest, NODE, NOW, admit, receipt, send, signing_key};
 
-/// A streamed answer on its way.
+/// The node's side of a streamed response.
 pub(crate) struct Streamed {
     origin: Layer,
     chain: Chain,
@@ -14,7 +14,7 @@ pub(crate) struct Streamed {
 }
 
 impl Streamed {
-    /// Admits the request and begins to serve it, on the connection that it says; nothing is sealed.
+    /// Sends unsealed admit and serve layers. The admit layer names the connection `admitted_on`.
     pub(crate) async fn begin(request: FakeRequest, admitted_on: &FakeConnection) -> Self {
         let FakeRequest { origin, send, .. } = request;
         let mut chain = Chain::default();
@@ -30,7 +30,7 @@ impl Streamed {
         streamed
     }
 
-    /// A segment, the last one with flag `complete`.
+    /// Sends a segment, with the flag `complete` if it is the last.
     pub(crate) async fn segment(&mut self, data: &'static str, last: bool) {
         let node = signing_key(NODE).public();
         let segment = Layer::new(Step::SEGMENT, node, NOW + 2, Salt([6; 16]))
@@ -39,28 +39,28 @@ impl Streamed {
         self.layer(if last { flagged } else { segment }).await;
     }
 
-    /// An interim seal over all so far, which `change` may forge.
+    /// Sends an interim seal, which `change` can tamper with.
     pub(crate) async fn interim(&mut self, change: impl FnOnce(&mut Seal)) {
         self.interim_by(&signing_key(NODE), change).await;
     }
 
-    /// An interim seal by whoever has that key.
+    /// Sends an interim seal signed by `node`.
     pub(crate) async fn interim_by(&mut self, node: &SigningKey, change: impl FnOnce(&mut Seal)) {
         let mut seal = Seal::new(node.public(), self.chain.interim_seal(&node.public()));
-        let kind = (EntryType::SEGMENT, Status::OK);
         let layers = self.chain.length();
-        seal.receipt = Some(receipt(node, &self.origin, kind, layers, seal.hash));
+        seal.receipt =
+            Some(receipt(node, &self.origin, EntryType::SEGMENT, Status::OK, layers, seal.hash));
         change(&mut seal);
         send(&mut self.send, &[Frame::Interim(Box::new(seal))]).await;
     }
 
-    /// The final seal, which `change` may forge, and the end of the stream.
+    /// Sends the final seal, which `change` can tamper with, and finishes the stream.
     pub(crate) async fn seal(mut self, change: impl FnOnce(&mut Seal)) {
         let node = signing_key(NODE);
         let mut seal = Seal::new(node.public(), self.chain.seal(&node.public()));
-        let kind = (EntryType::EXCHANGE, Status::OK);
         let layers = self.chain.length();
-        seal.receipt = Some(receipt(&node, &self.origin, kind, layers, seal.hash));
+        seal.receipt =
+            Some(receipt(&node, &self.origin, EntryType::EXCHANGE, Status::OK, layers, seal.hash));
         change(&mut seal);
         send(&mut self.send, &[Frame::Seal(Box::new(seal))]).await;
         self.send.finish().unwrap();
