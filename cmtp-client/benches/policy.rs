@@ -1,9 +1,10 @@
-//! What a decision costs: judged anew, and kept.
+//! The cost of a policy decision, uncached and cached.
 //!
 //! `cargo bench -p cmtp-client --bench policy`
 //!
-//! - `judged`: by 1, 10 and 100 policies, the last of which permits, for a subject with two groups and two attributes.
-//! - `kept`: the same question again, as a node asks it for each request of a caller.
+//! - `judged`: evaluates 1, 10 and 100 policies for a subject with two groups and two attributes.
+//!   The last policy permits the request.
+//! - `kept`: repeats the same query from the cache, as a node does for each request of a caller.
 #![expect(clippy::unwrap_used, reason = "a benchmark that panics has failed")]
 
 use std::hint::black_box;
@@ -39,7 +40,7 @@ fn decide(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// So many policies, each for a group and a place of its own; the last is for the subject.
+/// Builds `count` policies, each for its own group and address. The last one matches the subject.
 fn policies(count: usize) -> Policies {
     let other = |number: usize| {
         format!(

@@ -1,6 +1,6 @@
-//! Calls a node and keeps the verified answer in a file, which `verify_file` judges without the node.
+//! Calls a node and saves the verified response to a file, which `verify_file` can check offline.
 //!
-//!     CMTP_TOKEN=… cargo run --example call -- cmtp://127.0.0.1:4433/0xS:echo hello answer.cmtp
+//!     CMTP_TOKEN=… cargo run --example call -- cmtp://127.0.0.1:4433/0xS:echo hello response.cmtp
 
 use std::env;
 

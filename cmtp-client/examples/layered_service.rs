@@ -1,17 +1,18 @@
-//! A layered service: greets whoever the node lets in, and answers with a layer of its own.
+//! A layered service that greets each admitted caller and responds with its own signed layer.
 //!
-//! The node has a route for it, with the DID that this prints as an actor:
+//! Add a route to the node, with the DID that this example prints as an actor:
 //!
 //!     [[route]]
 //!     target = "0xS:0x001:hello_world"
 //!     to = "nats:demo.hello"
 //!     actors = ["did:key:z6Mk…"]
 //!
-//! Then, with the DID that `cmtpd` prints at its start:
+//! Then run it with the DID that `cmtpd` prints at startup:
 //!
 //!     cargo run --example layered_service -- did:key:z6Mk… [nats://127.0.0.1:4222]
 //!
-//! The service's key is that of CMTP_HOME (`cmtp id new`). Ctrl-C drains it: what it took is answered, nothing more is taken.
+//! The service uses the identity in CMTP_HOME (`cmtp id new`). Ctrl-C drains it: requests in flight
+//! finish, and no new ones are accepted.
 
 use std::env;
 

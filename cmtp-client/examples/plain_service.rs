@@ -1,7 +1,8 @@
-//! A plain service: any NATS micro service will do, it knows nothing of CMTP. Body in, body out.
+//! A plain service: an ordinary NATS micro service that receives a body and returns a body. It
+//! needs no knowledge of CMTP.
 //!
-//! Who may publish on the bus may call it, and may answer in its place; where that is too little: `layered_service.rs`.
-//! The node's route for it:
+//! Any client with NATS publish access can call or impersonate it. To prevent that, see
+//! `layered_service.rs`. Add this route to the node:
 //!
 //!     [[route]]
 //!     target = "0xS:0x001:hello_world"
@@ -16,7 +17,8 @@ use async_nats::service::ServiceExt;
 use async_nats::service::error::Error;
 use futures::StreamExt;
 
-/// The arguments are the payload where the request has no body: JSON text of an array.
+/// Greets the names in the payload. For a request without a body, the payload is the JSON array of
+/// its arguments.
 fn hello(payload: &[u8]) -> Result<String, Error> {
     let names: Vec<String> = serde_json::from_slice(payload)
         .map_err(|error| Error { status: format!("arguments: {error}"), code: 400 })?;

@@ -1,7 +1,8 @@
-//! Sends a write so that it is executed once, whatever dies meanwhile: the node, the network or this program.
+//! Sends a write that is executed only once, even if the node, the network or this program fails.
 //!
-//! The request is in a file before it is sent. Whoever finds the file sends the same bytes, which a node answers from its
-//! records if it has executed them. Run it, kill it, and run it again with the same arguments.
+//! The request is saved to a file before it is sent. A later run resends the same bytes, and the
+//! node replays its recorded response if it has already executed them. Run the example, kill it,
+//! and run it again with the same arguments.
 //!
 //!     CMTP_TOKEN=… cargo run --example safe_retry -- cmtp://127.0.0.1:4433/0xSW:orders 'one pizza' order.pending
 
@@ -25,7 +26,7 @@ async fn main() -> anyhow::Result<()> {
     let identity = Identity::load(&Home::from_env()?)?.context("make one: cmtp id new")?;
     let identity = Arc::new(identity);
     let token = env::var("CMTP_TOKEN").ok();
-    // Five seconds without a packet, and the connection is made anew.
+    // Reconnect after five seconds without a packet.
     let idle_timeout = Duration::from_secs(5);
     let config = ClientConfig { token, idle_timeout, ..ClientConfig::new(Arc::clone(&identity)) };
     let trust = url.did.map_or(Trust::FirstUse, Trust::Pinned);
@@ -40,7 +41,7 @@ async fn main() -> anyhow::Result<()> {
             Pending::keep(file, channel.prepare(request).await?)?
         }
     };
-    // Again and again for five minutes from when it was made, where that is safe.
+    // Retries when that is safe, for up to five minutes after the request was prepared.
     let answer = channel.send(pending.request()).await?;
     let recorded = if answer.is_recorded() { " (recorded earlier)" } else { "" };
     println!("{} {}{recorded}", answer.status().0, answer.status());

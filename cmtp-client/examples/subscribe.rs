@@ -1,5 +1,5 @@
-//! Subscribes to a stream and prints what comes: at once to standard error, and to standard output once the node has
-//! signed for it. Ctrl-C cancels the subscription.
+//! Subscribes to a stream. Reports unsigned chunks on standard error, and writes the data to
+//! standard output once the node has signed it. Ctrl-C cancels the subscription.
 //!
 //!     CMTP_TOKEN=… cargo run --example subscribe -- cmtp://127.0.0.1:4433/0xE:orders.created
 
@@ -25,7 +25,7 @@ async fn main() -> anyhow::Result<()> {
     let streaming = channel.open(Request::new(Fqmn::from_sugar(&url.path)?)).await?;
     tokio::select! {
         read = read(streaming) => read?,
-        // Dropping the stream cancels it; closing the channel waits until the node was told.
+        // Dropping the stream cancels it. Closing the channel waits until the close frame is sent.
         interrupted = tokio::signal::ctrl_c() => interrupted?,
     }
     channel.close().await;

@@ -1,6 +1,6 @@
-//! Judges a saved answer without the node, and shows who stands for which part of it.
+//! Verifies a saved response offline and prints the signer of each part.
 //!
-//!     cargo run --example verify_file -- answer.cmtp did:key:z6Mk…
+//!     cargo run --example verify_file -- response.cmtp did:key:z6Mk…
 
 use std::{env, fs};
 
@@ -12,11 +12,11 @@ fn main() -> anyhow::Result<()> {
     let [file, node] = &arguments[..] else { anyhow::bail!("arguments: FILE NODE'S-DID") };
     let node: PublicKey = node.parse()?;
 
-    // Fails with the first place that does not hold.
+    // Fails at the first invalid hash or signature.
     let replay = Unverified::from_stored(fs::read(file)?)?.verify(Some(&node))?;
     print!("{}", tree(&replay, Style::Plain));
     anyhow::ensure!(replay.verdict == Verdict::Authentic, "nothing ties it to that node");
-    // Every hash may be right and a step left out all the same.
+    // A required step can be missing even if every hash is valid.
     anyhow::ensure!(replay.process == ProcessVerdict::Follows, "it did not go its opcode's way");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A connection to one node: `cmtp-spec/spec/09-quic.md`.
+//! A connection to one node. See `cmtp-spec/spec/09-quic.md`.
 
 pub(crate) mod channel;
 pub(crate) mod client;
@@ -25,8 +25,10 @@ use crate::trust::known_logs::LogSeen;
 use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{KnownNode, TrustedBy};
 
-/// A connection to a node that is trusted. Calls on it run side by side; it is closed when its last clone is dropped and no
-/// [`Streaming`] of it is left.
+/// A connection to an authenticated node.
+///
+/// Calls run concurrently. The connection closes when its last clone and its last [`Streaming`] are
+/// dropped. Use a [`Channel`](crate::Channel) to reconnect and retry automatically.
 ///
 /// ```no_run
 /// # async fn example(connection: cmtp_client::Connection) -> Result<(), Box<dyn std::error::Error>> {
@@ -52,53 +54,53 @@ impl Connection {
         self.authenticator.wire()
     }
 
-    /// Shows `token` from now on, in place of what was shown before. Requests that are under way keep theirs.
+    /// Sends `token` with all further requests. Requests in flight are not affected.
     pub fn show(&self, token: &Token) {
         self.authenticator.show(token);
     }
 
-    /// Who calls.
+    /// Returns the caller's identity.
     pub fn identity(&self) -> &Arc<Identity> {
         self.authenticator.identity()
     }
 
-    /// Who the node is: its root key.
+    /// Returns the node's root key, which identifies it.
     pub fn node(&self) -> PublicKey {
         self.wire().node
     }
 
-    /// The node's key list, as it was shown last: it may change while the connection lives.
+    /// Returns the node's latest key list. It can change during the connection.
     pub fn keys(&self) -> Arc<Verified<KeyList>> {
         self.wire().keys()
     }
 
-    /// What made the node trusted.
+    /// Returns the method by which the node was authenticated.
     pub fn trusted_by(&self) -> TrustedBy {
         self.wire().trusted_by
     }
 
-    /// Where it is.
+    /// Returns the node's socket address.
     pub fn remote_address(&self) -> SocketAddr {
         self.wire().quic.remote_address()
     }
 
-    /// What the node said of itself.
+    /// Returns the settings that the node announced.
     pub fn settings(&self) -> &Settings {
         &self.wire().settings
     }
 
-    /// Sends a request and waits for its verified answer.
+    /// Sends a request and waits for its verified response.
     ///
-    /// A refusal by the node is an answer. To send the same bytes again after an error, use [`Connection::prepare`] and
-    /// [`Connection::send`].
+    /// A response with an error status is returned as `Ok`. To retry with identical bytes after an
+    /// error, use [`Connection::prepare`] and [`Connection::send`].
     ///
     /// # Errors
-    /// [`CallError`]; where [`CallError::is_outcome_unknown`], a write may have had its effect.
+    /// [`CallError`]. If [`CallError::is_outcome_unknown`], a write may have taken effect.
     pub async fn call(&self, request: Request) -> Result<Answer, CallError> {
         self.send(&self.prepare(request)?).await
     }
 
-    /// Makes the origin of a request to this node: from here on its bytes stand.
+    /// Builds the origin layer of a request to this node, which fixes the request's bytes.
     ///
     /// # Errors
     /// [`PrepareError`].
@@ -106,7 +108,7 @@ impl Connection {
         self.authenticator.prepare(request)
     }
 
-    /// Sends a request whose bytes stand, perhaps not for the first time, and waits for its verified answer.
+    /// Sends or resends a prepared request and waits for its verified response.
     ///
     /// # Errors
     /// As [`Connection::call`].
@@ -116,15 +118,16 @@ impl Connection {
         Ok(answer.after_unknown(request.may_have_been_sent()))
     }
 
-    /// Sends a request and reads its answer while it comes: for what has no end, or a long one.
+    /// Sends a request and returns its response as a stream. Use this for long or unbounded
+    /// responses.
     ///
     /// # Errors
-    /// [`CallError`]; a refusal by the node is none.
+    /// [`CallError`]. A response with an error status is not an error.
     pub async fn open(&self, request: Request) -> Result<Streaming, CallError> {
         self.open_prepared(&self.prepare(request)?).await
     }
 
-    /// As [`Connection::open`], for a request whose bytes stand.
+    /// Like [`Connection::open`], for a prepared request.
     ///
     /// # Errors
     /// As [`Connection::open`].
@@ -133,7 +136,7 @@ impl Connection {
         Streaming::open(&self.authenticator, request, false).await
     }
 
-    /// Asks the node for a session, and gives what `login` has.
+    /// Starts a login with the credentials in `login` and returns the node's offer.
     ///
     /// # Errors
     /// [`LoginError`].
@@ -141,7 +144,8 @@ impl Connection {
         self.authenticator.handshake().begin(login).await
     }
 
-    /// Gets another token of a grant that lasts, on whatever connection to its node.
+    /// Obtains a new token for a grant that has not expired. Any connection to the grant's node
+    /// works.
     ///
     /// # Errors
     /// [`LoginError`].
@@ -149,8 +153,10 @@ impl Connection {
         self.authenticator.handshake().renew(session).await
     }
 
-    /// Ends a session of this identity, or all: `what` is the `jti` of a token, or the identity's DID; without it the session
-    /// whose token is shown. The answer says whether it was done.
+    /// Revokes one or all sessions of this identity.
+    ///
+    /// `what` is the `jti` of a token, or the identity's DID for all sessions. `None` means the
+    /// current session. Check the status of the response for the result.
     ///
     /// # Errors
     /// [`CallError`].
@@ -158,7 +164,9 @@ impl Connection {
         self.call(session::hangup_request(what)?).await
     }
 
-    /// Shows a statement of a recovery key: the node refuses its persona from then on. Whoever shows it matters not.
+    /// Submits a revocation signed by a recovery key. The node then rejects that persona.
+    ///
+    /// Any caller can submit a revocation.
     ///
     /// # Errors
     /// [`LoginError`].
@@ -166,7 +174,7 @@ impl Connection {
         self.authenticator.handshake().revoke(statement).await
     }
 
-    /// Asks the node which sessions this identity has there; the answer's body is JSON.
+    /// Lists this identity's sessions at the node. The response body is JSON.
     ///
     /// # Errors
     /// [`CallError`].
@@ -174,7 +182,7 @@ impl Connection {
         self.call(session::list_request()?).await
     }
 
-    /// Asks the node what there is to call for this caller; the answer's body is JSON.
+    /// Lists the targets that this caller can call. The response body is JSON.
     ///
     /// # Errors
     /// [`CallError`].
@@ -182,31 +190,36 @@ impl Connection {
         self.call(session::targets_request()?).await
     }
 
-    /// What the node showed of its log on this connection, as soon as it did; `None` where the connection ended before.
+    /// Waits for the node's log checkpoint and returns the result of verifying it. Returns `None`
+    /// if the connection closes first.
     ///
-    /// A node shows it once it accepted a token, and has to: `[QUI-27]`. How long one waits for it is for the caller to say.
+    /// A node must send a checkpoint once it has accepted a token (`[QUI-27]`). This method has no
+    /// timeout.
     pub async fn log_seen(&self) -> Option<LogSeen> {
         self.wire().log_seen().await
     }
 
-    /// Whether requests can be sent, as far as is known here.
+    /// Returns whether the connection can still send requests, as far as the client knows.
     pub fn is_open(&self) -> bool {
         self.wire().is_open()
     }
 
-    /// Waits until the node takes no more requests on this connection, by its own word or because the connection is over.
+    /// Waits until the node sends GOAWAY or the connection closes.
     pub async fn going_away(&self) {
         self.wire().going_away().await;
     }
 
-    /// Ends the connection. Calls that still run end with an error.
+    /// Closes the connection. Calls in flight fail.
     pub fn close(&self) {
         self.wire().close();
     }
 }
 
 impl KnownNodes {
-    /// Remembers the node that a connection led to. One that authorities vouch for is asked for again, and not kept.
+    /// Stores the node of `connection` as known at `host` and `port`.
+    ///
+    /// A node that a certificate authority attests is not stored, so the CA check runs on every
+    /// connection.
     ///
     /// # Errors
     /// [`KnownNodesError::Io`].
@@ -220,7 +233,7 @@ impl KnownNodes {
         match self.lookup(host, port) {
             _ if connection.trusted_by() == TrustedBy::Authorities => Ok(()),
             Some(before) if before == node => Ok(()),
-            // It would have been refused, had nobody named it.
+            // A different node is accepted only if the user pinned it.
             Some(before) if before.root != node.root => self.replace(host, port, node),
             _ => self.pin(host, port, node),
         }
@@ -262,7 +275,7 @@ mod tests {
         Request::new(Fqmn::parse("0xS:echo").unwrap()).body("hello")
     }
 
-    /// Answers the next request with what `bytes` makes of a good answer.
+    /// Responds to the next request with `sample`, after `bytes` has modified its encoding.
     async fn answer(
         node: &FakeConnection,
         sample: &Sample,
@@ -352,7 +365,8 @@ mod tests {
                 peer.close_code().await
             };
             let connect = async {
-                // Kept open until the node was told, so that dropping it is not what tells it.
+                // Hold the connection until it closes, so that the close code does not come from
+                // the drop.
                 let connection = connect(&client, &node).await;
                 if let Ok(connection) = &connection {
                     connection.wire().quic.closed().await;
@@ -366,12 +380,12 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_was_lost_says_how() {
         let (client, node) = (client(None), listen());
-        // Whoever reads the control stream is told, too, now here and now there.
+        // The control stream task races with this check, so repeat it.
         for _ in 0..32 {
             let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
             let (connection, (peer, _control)) = (connection.unwrap(), greeted);
             peer.quic.close(quic::varint(CloseCode::TIMEOUT), b"");
-            // Until nobody reads the control stream any more.
+            // Wait until the control stream task has exited.
             connection.going_away().await;
             let reason = connection.wire().quic.close_reason().unwrap();
             assert!(matches!(reason, quinn::ConnectionError::ApplicationClosed(_)), "{reason}");
@@ -558,7 +572,7 @@ mod tests {
         let (connection, (mut control, peer)) = tokio::join!(connect(&client, &node), script);
         let connection = connection.unwrap();
         let script = async {
-            // Sealed by a key that the client has no list of; then comes the list.
+            // Seal with a key that the client does not know yet, then send its list.
             answer(&peer, &peer.answer(), |bytes| bytes).await;
             tokio::task::yield_now().await;
             send(&mut control, &[Frame::Keys(list(2, root.public()))]).await;
@@ -567,7 +581,7 @@ mod tests {
         let saved = called.unwrap().to_saved();
         assert_eq!(saved.seal.keys.unwrap().number, 2);
         assert_eq!(connection.keys().number, 2);
-        // An older one is no newer one.
+        // An older list is rejected.
         send(&mut control, &[old]).await;
         assert_eq!(peer.close_code().await, CloseCode::UNTRUSTED);
     }

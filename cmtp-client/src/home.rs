@@ -1,4 +1,4 @@
-//! The directory that holds what a person keeps: identity and known nodes.
+//! The user's configuration directory.
 
 use std::env;
 use std::fs::{self, File, TryLockError};
@@ -7,26 +7,31 @@ use std::path::PathBuf;
 
 use cmtp_base::text::{self, BadPath};
 
-/// The directory for identity and known nodes.
+/// The directory that stores a user's identity, sessions and known nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home(PathBuf);
 
 impl Home {
-    /// A directory; it need not be there yet.
+    /// Uses `path` as the home directory. It does not have to exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
 
-    /// `CMTP_HOME`, or `cmtp` in `XDG_CONFIG_HOME`, or `~/.config/cmtp`, where releases of before kept it whatever was set.
+    /// Finds the home directory from the environment.
+    ///
+    /// This is `CMTP_HOME` if set. Otherwise it is the first of `$XDG_CONFIG_HOME/cmtp` and
+    /// `~/.config/cmtp` that exists, or the first of them if neither exists. Older versions ignored
+    /// `XDG_CONFIG_HOME`.
     ///
     /// # Errors
-    /// [`HomeError::Nowhere`] where none of them is set, [`HomeError::Path`] for a `CMTP_HOME` that only a shell could read.
+    /// [`HomeError::Nowhere`] if none of the variables is set. [`HomeError::Path`] if `CMTP_HOME`
+    /// needs shell expansion.
     pub fn from_env() -> Result<Self, HomeError> {
         let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         if let Some(home) = set("CMTP_HOME") {
             return Ok(Self::new(text::path(&home).map_err(HomeError::Path)?));
         }
-        // A relative one is to be passed over: XDG Base Directory Specification.
+        // The XDG Base Directory Specification says to ignore a relative path.
         let xdg = set("XDG_CONFIG_HOME").filter(|folder| folder.is_absolute());
         let usual = set("HOME").map(|user| user.join(".config"));
         let places: Vec<_> = [xdg, usual].into_iter().flatten().map(|it| it.join("cmtp")).collect();
@@ -34,12 +39,12 @@ impl Home {
         place.map(Self::new).ok_or(HomeError::Nowhere)
     }
 
-    /// The path of a file in it.
+    /// Returns the path of the file `name` in this directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Makes the directory, for its owner only, where it is not there.
+    /// Creates the directory if it is missing, accessible only to its owner.
     pub(crate) fn create(&self) -> io::Result<()> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true);
@@ -48,7 +53,7 @@ impl Home {
         builder.create(&self.0)
     }
 
-    /// Keeps other processes from changing the directory's files until the lock is dropped.
+    /// Locks the directory against writes by other processes until the returned file is dropped.
     pub(crate) fn lock(&self) -> io::Result<File> {
         self.create()?;
         let lock = File::create(self.file("lock"))?;
@@ -59,8 +64,10 @@ impl Home {
         }
     }
 
-    /// Removes what processes left that were killed while they wrote a file here: it may hold secrets that are encrypted since.
-    /// Who calls it holds the lock, as all do who write here.
+    /// Removes temporary files left by killed processes. They may hold plaintext copies of secrets
+    /// that are now encrypted.
+    ///
+    /// The caller must hold the lock, like every writer.
     #[cfg(feature = "keyring")]
     pub(crate) fn sweep(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.0)? {
@@ -77,14 +84,14 @@ impl Home {
     }
 }
 
-/// Why there is no directory to keep things in.
+/// An error from [`Home::from_env`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HomeError {
-    /// The environment names none.
+    /// No environment variable names a directory.
     #[error("neither CMTP_HOME nor HOME is set; set CMTP_HOME to a directory of yours")]
     Nowhere,
-    /// It names one that can't be found without a shell.
+    /// `CMTP_HOME` needs shell expansion.
     #[error("CMTP_HOME {0}")]
     Path(BadPath),
 }

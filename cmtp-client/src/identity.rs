@@ -1,4 +1,4 @@
-//! Who calls: one Ed25519 key, of a persona that is kept or made for one process.
+//! Caller identities: Ed25519 keys, stored or ephemeral.
 
 #[cfg(feature = "keyring")]
 pub(crate) mod keyring;
@@ -15,7 +15,10 @@ use cmtp_codec::{PublicKey, RecoveryCommitment, SignatureError, SigningKey};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use zeroize::Zeroizing;
 
-/// Who calls: one persona. Origins are signed with its key, and tokens are for its DID. A `Keyring` has all of a person.
+/// A caller's Ed25519 key: one persona of a user.
+///
+/// The key signs requests, and tokens are granted to its DID. A `Keyring` stores all personas of a
+/// user.
 ///
 /// ```
 /// use cmtp_client::Identity;
@@ -27,7 +30,7 @@ use zeroize::Zeroizing;
 /// ```
 pub struct Identity {
     key: SigningKey,
-    /// Names files, and seals them.
+    /// Derives file names and the file encryption key.
     names: hmac::Key,
     seals_files: bool,
     recovery: Option<RecoveryCommitment>,
@@ -35,22 +38,22 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// An identity that nobody keeps: it names a caller for as long as the process lives.
+    /// Generates a random identity that is not stored.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] where the system has no randomness.
+    /// [`IdentityError::Crypto`] if the system's random number generator fails.
     pub fn ephemeral() -> Result<Self, IdentityError> {
         let mut seed = Zeroizing::new([0; 32]);
-        // The library has one error for everything; without randomness there is no key.
+        // The library's error has no details to preserve.
         let filled = rand::fill(&mut *seed);
         filled.map_err(|Unspecified| SignatureError::Mismatch)?;
         Ok(Self { ephemeral: true, ..Self::from_seed(&seed)? })
     }
 
-    /// The identity with this 32-byte seed (RFC 8032 section 5.1.5).
+    /// Creates an identity from a 32-byte seed (RFC 8032 section 5.1.5).
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] where the crypto library refuses the seed.
+    /// [`IdentityError::Crypto`] if the crypto library rejects the seed.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, IdentityError> {
         let names = hmac::Key::new(hmac::HMAC_SHA256, seed);
         let key = SigningKey::from_seed(seed)?;
@@ -58,25 +61,26 @@ impl Identity {
         Ok(Self { key, names, seals_files, recovery, ephemeral })
     }
 
-    /// Who it is.
+    /// Returns the public key, which displays as a DID.
     pub const fn did(&self) -> PublicKey {
         self.key.public()
     }
 
-    /// Whether nobody keeps it.
+    /// Returns whether the identity came from [`Identity::ephemeral`].
     pub const fn is_ephemeral(&self) -> bool {
         self.ephemeral
     }
 
-    /// A file name for what is kept of `what` for this persona: 32 hexadecimal digits, always the same.
+    /// Derives a stable file name of 32 hexadecimal digits from this persona and `what`.
     ///
-    /// `what` begins with the purpose, so that two purposes never share a file.
+    /// Start `what` with a purpose label, so that two purposes never share a file.
     pub fn file_name(&self, what: &[&[u8]]) -> String {
-        // [IDY-8] Files that it keeps for a persona MUST have names that tell nobody whose they are.
+        // [IDY-8] File names MUST NOT reveal the persona.
         HEXLOWER.encode(&self.derive(FILE_NAMES, what))
     }
 
-    /// 16 bytes that are always the same for `purpose` and `parts`, and that nobody without the key can tell from random ones.
+    /// Derives 16 bytes from `purpose` and `parts`. Without the key they are indistinguishable from
+    /// random bytes.
     pub(crate) fn derive(&self, purpose: &[u8], parts: &[&[u8]]) -> [u8; 16] {
         let mut derived = hmac::Context::with_key(&self.names);
         derived.update(purpose);
@@ -88,13 +92,14 @@ impl Identity {
         std::array::from_fn(|at| tag.as_ref()[at])
     }
 
-    /// The same, whose files are sealed: where the identity itself is kept under a passphrase.
+    /// Sets whether this persona's files are encrypted. They are if the keyring has a passphrase.
     #[cfg(feature = "keyring")]
     pub(crate) fn sealing_files(self, seals_files: bool) -> Self {
         Self { seals_files, ..self }
     }
 
-    /// What a file of this name is to hold, so that it tells whose it is to nobody without the file of identities.
+    /// Encrypts the content of the file `name`, if encryption is on, so that it does not reveal the
+    /// persona without the keyring.
     ///
     /// # Errors
     /// [`NoEntropy`].
@@ -111,7 +116,8 @@ impl Identity {
         Ok(format!("{SEALED}{}\n", BASE64URL_NOPAD.encode(&bytes)))
     }
 
-    /// What [`Identity::seal_file`] was given for the file of this name; `None` where it is another's, or was changed.
+    /// Reverses [`Identity::seal_file`]. Returns `None` if the file belongs to another persona or
+    /// was modified.
     pub(crate) fn open_file(&self, name: &str, text: String) -> Option<String> {
         let Some(sealed) = text.strip_prefix(SEALED) else { return Some(text) };
         let mut bytes = BASE64URL_NOPAD.decode(sealed.trim_end().as_bytes()).ok()?;
@@ -127,20 +133,20 @@ impl Identity {
         RandomizedNonceKey::new(&AES_256_GCM, hmac::sign(&self.names, FILE_KEY).as_ref())
     }
 
-    /// Signs a report of an audit: a note of `lines`, under this identity's DID.
+    /// Signs `lines` as an audit report: a signed note under this identity's DID.
     ///
     /// # Errors
-    /// [`VerifierKeyError`]; an identity's key is a good one.
+    /// [`VerifierKeyError`] if the key is invalid, which an identity's key never is.
     pub fn sign_report(&self, lines: &str) -> Result<String, VerifierKeyError> {
         cmtp_codec::audit::sign_report(lines, &self.key)
     }
 
-    /// Its commitment to a recovery key, where it has one.
+    /// Returns the commitment to this identity's recovery key, if any.
     pub const fn recovery(&self) -> Option<RecoveryCommitment> {
         self.recovery
     }
 
-    /// The same with a commitment to its recovery key.
+    /// Sets the commitment to this identity's recovery key.
     #[must_use]
     pub fn committed(self, recovery: RecoveryCommitment) -> Self {
         Self { recovery: Some(recovery), ..self }
@@ -158,21 +164,21 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Why there is no identity.
+/// An error from creating an [`Identity`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// No randomness, or no key.
+    /// Random number generation or key generation failed.
     #[error("no key can be made: {0}")]
     Crypto(#[from] SignatureError),
 }
 
-/// What makes a seed name files and nothing else.
+/// Domain separator for file names.
 const FILE_NAMES: &[u8] = b"cmtp/0 file names";
-/// What makes a seed salt requests that are made twice.
+/// Domain separator for the salts of repeatable requests.
 pub(crate) const REPEATED: &[u8] = b"cmtp/0 repeated request";
 const FILE_KEY: &[u8] = b"cmtp/0 file key";
-/// First word of a file that is sealed.
+/// Prefix of an encrypted file.
 const SEALED: &str = "cmtp-sealed-v1 ";
 
 #[cfg(test)]
@@ -203,7 +209,7 @@ mod tests {
         assert_eq!(plain, text);
         let sealed = persona(1).sealing_files(true).seal_file("a", text.clone()).unwrap();
         assert!(!sealed.contains("did"), "{sealed}");
-        // Whether the identity is under a passphrase now matters not.
+        // Decryption works whether or not the keyring still has a passphrase.
         assert_eq!(persona(1).open_file("a", sealed.clone()), Some(text.clone()));
         assert_eq!(persona(1).open_file("a", plain), Some(text));
         assert_eq!(persona(2).open_file("a", sealed.clone()), None);

@@ -1,11 +1,15 @@
-//! CMTP client: calls nodes, and proves to itself what they answered.
+//! A client for CMTP, a request protocol over QUIC in which the server signs its responses.
 //!
-//! It connects to a node over QUIC, decides whether it is the node that was meant, sends requests and verifies every
-//! answer, whole or part by part, before it hands anything of it out as verified. It never executes anything, never makes
-//! a new request of one that failed (what is sent again is sent byte for byte), and never calls authentic what the node's
-//! key does not vouch for.
+//! The client connects to a server (a *node*), authenticates it, sends requests and verifies each
+//! response against the node's key. A response can be saved to a file and verified offline later.
 //!
-//! One call is one line, as the person whose personas, sessions and known nodes are in the usual folder:
+//! The client never reports data as authentic unless the node's key has signed it. It never turns a
+//! failed request into a new one: a retry sends identical bytes, so that the node does not execute
+//! a write twice.
+//!
+//! # Example
+//!
+//! Call a node with the identity, sessions and known nodes that the `cmtp` command has stored:
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,14 +21,36 @@
 //! # }
 //! ```
 //!
-//! Its parts are [`Client`] (which has an [`Identity`], one persona of a person, and a token), [`Channel`] (which connects, and
-//! again) and [`Request`]; an [`Answer`] comes back, or a [`Streaming`] one. A [`Connection`] by itself sends each request once.
+//! # Where to start
 //!
-//! Without default features this is all that the crate has; `Cargo.toml` lists the others.
+//! - [`Client`] holds the caller's [`Identity`] and token, and opens connections.
+//! - [`Channel`] sends requests to one node, and reconnects and retries when that is safe. A plain
+//!   [`Connection`] does neither.
+//! - [`Request`] builds a request to a target ([`Fqmn`]), such as `0xS:echo`.
+//! - [`Answer`] is a verified response. [`Streaming`] reads a response as it arrives.
+//! - [`State`], [`Events`] and [`Group`] are typed clients for a node's key-value store, event
+//!   channels and consumer groups.
+//! - [`Unverified`] verifies a saved response offline. [`tree`] and [`json`] display the result,
+//!   including the signer of each part.
 //!
-//! The other side of a node: `service` answers what a node sends over a bus.
+//! Network calls require a Tokio runtime.
 //!
-//! What is kept can be judged later and offline: [`tree`] and [`json`] show a message, whoever stands for which part of it.
+//! # Features
+//!
+//! The types above are always available. The default features are `cedar` and `cli`, which together
+//! enable everything. To use only the library, set `default-features = false` and choose from this
+//! list:
+//!
+//! - `keyring`: personas (the identities of one user) stored on disk, with an optional passphrase.
+//!   Adds `Keyring` and `Client::from_home`.
+//! - `bus`: the `service` and `bus` modules, for services that receive a node's requests over NATS.
+//! - `audit`: the `audit` module, which verifies a node's journal and log.
+//! - `door`: the `door` module, the local HTTP proxy of `cmtp door`.
+//! - `load`: the `load` module, a load generator.
+//! - `cedar`: Cedar policies in [`policy`]. Without it, only a token's scope decides access.
+//! - `manual`: help texts, manual pages and shell completions for command-line programs.
+//! - `program`: stop signals, progress bars and tables for command-line programs.
+//! - `cli`: the `cmtp` binary. Enables all of the above except `cedar`.
 
 mod api;
 #[cfg(feature = "audit")]
@@ -104,17 +130,17 @@ pub use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 pub use crate::trust::{KnownNode, Trust, TrustedBy, Untrusted};
 pub use crate::url::{NodeUrl, UrlError};
 
-/// What [`page`] was called before, without the file.
+/// Deprecated form of [`page`] that takes no file.
 #[deprecated(note = "it is called `page`")]
 pub fn walk_html(replay: &cmtp_codec::Replay) -> String {
     page(replay, None)
 }
 
-/// What [`Chunk`] was called before.
+/// Deprecated name of [`Chunk`].
 #[deprecated(note = "it is called `Chunk`")]
 pub type Piece = Chunk;
 
-// No type alias: variants can't be imported through one.
-/// What [`ChunkVerdict`] was called before.
+// A re-export, because variants can't be imported through a type alias.
+/// Deprecated name of [`ChunkVerdict`].
 #[deprecated(note = "it is called `ChunkVerdict`")]
 pub use crate::message::verifier::ChunkVerdict as Standing;

@@ -1,8 +1,11 @@
-//! Sessions: from an identity to a token, without anybody's doing but one's own and the node's.
-//! `cmtp-spec/spec/22-sessions.md`.
+//! Sessions: logging in to a node to obtain a token. See `cmtp-spec/spec/22-sessions.md`.
 //!
-//! [`Connection::begin_login`] asks a node what it offers; [`Offered::consent`] takes it. [`Sessions`] keeps what is open, and a
-//! [`Connection`] renews it in time. A client opens a session by itself only where [`crate::ClientConfig::login`] says so.
+//! A login involves only the client and the node. [`Connection::begin_login`] requests an offer,
+//! and [`Offered::consent`] accepts it. [`Sessions`] stores the open sessions, and a [`Connection`]
+//! renews its token before it expires.
+//!
+//! A client logs in automatically only if [`crate::ClientConfig::login`] or [`Session::again`] is
+//! set.
 //!
 //! [`Connection`]: crate::Connection
 //! [`Connection::begin_login`]: crate::Connection::begin_login

@@ -1,4 +1,4 @@
-//! Which node a client takes for the one it means: `cmtp-spec/spec/09-quic.md`, `cmtp-spec/spec/13-receipts.md`.
+//! Node authentication. See `cmtp-spec/spec/09-quic.md` and `cmtp-spec/spec/13-receipts.md`.
 
 pub(crate) mod known_keys;
 pub(crate) mod known_logs;
@@ -10,33 +10,36 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use cmtp_codec::{KeyList, PublicKey, SignatureError, Verified};
 use cmtp_spec::KeyUse;
 
-/// Whom to trust on a new connection.
+/// The policy for authenticating a node on a new connection.
 ///
-/// Except where certificate authorities decide, the certificate's key must stand in the node's own key list.
+/// Unless a certificate authority attests the node, its key list must contain the certificate's
+/// key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Trust {
-    /// The node with this root key and no other: from a URL, a command line or a configuration.
+    /// Accept only the node with this root key, for example from a URL or a configuration.
     Pinned(PublicKey),
-    /// The node that answered here before.
+    /// Accept only the node that was seen at this address before.
     Known {
-        /// Its root key.
+        /// The node's root key.
         root: PublicKey,
-        /// The number of the last key list that it showed; a lower one is refused.
+        /// The number of its last key list. A lower number is rejected.
         number: u64,
     },
-    /// Whichever node has a certificate for the name called that the system's authorities vouch for.
+    /// Accept any node whose certificate for the host name is attested by the system's certificate
+    /// authorities.
     Authorities,
-    /// Whichever node answers. Where authorities vouch for it they are asked first, but on loopback.
+    /// Accept any node (trust on first use). Certificate authorities are tried first, except on
+    /// loopback.
     FirstUse,
 }
 
 impl Trust {
-    /// Whom to trust at an address: the node that somebody `named`, else the one that answered there `before`, else whichever
-    /// answers.
+    /// Selects the policy for an address: the `named` node, else the node seen `before`, else trust
+    /// on first use.
     pub fn of(named: Option<PublicKey>, before: Option<KnownNode>) -> Self {
         match (named, before) {
-            // Who is named is known by number, too: an outdated key list is told by it.
+            // Use the known key list number even for a pinned node, to detect an outdated list.
             (Some(root), Some(known)) if known.root == root => {
                 Self::Known { root, number: known.number }
             }
@@ -50,23 +53,23 @@ impl Trust {
 /// A node that was pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownNode {
-    /// Its root key.
+    /// The node's root key.
     pub root: PublicKey,
-    /// The number of the last key list that it showed.
+    /// The number of its last key list.
     pub number: u64,
 }
 
-/// What made a node trusted.
+/// The method by which a node was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrustedBy {
-    /// Its root key is the one pinned.
+    /// Its root key matches the pin.
     Pin,
-    /// It answered here before.
+    /// It was seen at this address before.
     Known,
-    /// Certificate authorities vouch for it.
+    /// A certificate authority attests it.
     Authorities,
-    /// It answered, and nothing else speaks for it.
+    /// It was trusted on first use, without other evidence.
     FirstUse,
 }
 
@@ -79,10 +82,10 @@ impl Numbers {
         self.seen().get(root).copied()
     }
 
-    /// Notes that a node showed its list with this number.
+    /// Records the number of a key list that a node sent.
     ///
     /// # Errors
-    /// [`Untrusted::OldKeys`] where it has shown a higher one.
+    /// [`Untrusted::OldKeys`] if the node has sent a higher number before.
     pub(crate) fn raise(&self, root: &PublicKey, shown: u64) -> Result<(), Untrusted> {
         let mut numbers = self.seen();
         let seen = numbers.entry(*root).or_insert(shown);
@@ -98,19 +101,19 @@ impl Numbers {
     }
 }
 
-/// What TLS showed.
+/// The result of evaluating the peer's TLS certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Certificate {
-    /// Its key, where it is an Ed25519 key.
+    /// The certificate's key, if it is an Ed25519 key.
     pub(crate) key: Option<PublicKey>,
-    /// Whether authorities vouch for it and the name called.
+    /// Whether a certificate authority attests it for the host name.
     pub(crate) vouched: bool,
 }
 
 impl Trust {
-    /// Decides whether the node that shows `keys` and `certificate` is the one meant.
+    /// Authenticates a node by its `keys` and `certificate`.
     ///
-    /// `seen` is the highest key list number known of `keys.root`, beside the one in the trust itself.
+    /// `seen` is the highest key list number known for `keys.root`, apart from the one in `self`.
     pub(crate) fn decide(
         &self,
         keys: KeyList,
@@ -118,7 +121,7 @@ impl Trust {
         seen: Option<u64>,
         now: u64,
     ) -> Result<(Verified<KeyList>, TrustedBy), Untrusted> {
-        // [RCP-2] A receiver MUST refuse a list whose signature does not verify under its root key.
+        // [RCP-2] A receiver MUST reject a list whose signature does not verify under its root key.
         let keys = keys.verify()?;
         let by = match *self {
             Self::Pinned(_) => TrustedBy::Pin,
@@ -128,18 +131,19 @@ impl Trust {
             Self::FirstUse if certificate.vouched => TrustedBy::Authorities,
             Self::FirstUse => TrustedBy::FirstUse,
         };
-        // [RCP-2] Whose root key is not the one that it trusts.
+        // [RCP-2] It MUST reject a list whose root key is not the trusted one.
         if let Some(expected) = self.root()
             && keys.root != expected
         {
             return Err(Untrusted::OtherNode { expected, shown: keys.root });
         }
-        // [RCP-2] Or whose number is lower than one that it saw from that root key.
+        // [RCP-2] It MUST reject a number lower than one already seen for that root key.
         let seen = seen.max(self.number());
         if let Some(seen) = seen.filter(|&seen| keys.number < seen) {
             return Err(Untrusted::OldKeys { seen, shown: keys.number });
         }
-        // [QUI-3] The KEYS list of the node lists the certificate's key with use `tls`, valid now; or the authorities.
+        // [QUI-3] The key list must have the certificate's key as a currently valid `tls` key,
+        // unless an authority attests it.
         let listed = certificate.key.is_some_and(|key| keys.allows(KeyUse::TLS, &key, now));
         if !listed && by != TrustedBy::Authorities {
             let node = keys.root;
@@ -151,7 +155,7 @@ impl Trust {
         Ok((keys, by))
     }
 
-    /// The root key that is trusted, where the trust names one.
+    /// Returns the required root key, if the policy has one.
     pub(crate) const fn root(&self) -> Option<PublicKey> {
         match *self {
             Self::Pinned(root) | Self::Known { root, .. } => Some(root),
@@ -167,34 +171,34 @@ impl Trust {
     }
 }
 
-/// When a key for TLS begins to be valid, where that is later than `now`.
+/// Returns the time at which a TLS key becomes valid, if that is after `now`.
 fn begins(keys: &KeyList, key: &PublicKey, now: u64) -> Option<u64> {
     let own = keys.keys.iter().filter(|listed| (listed.key_use, listed.key) == (KeyUse::TLS, *key));
     own.map(|listed| listed.not_before).filter(|&from| from > now).min()
 }
 
-/// A time for people.
+/// Formats a time for an error message.
 fn time(micros: u64) -> String {
     let time = i64::try_from(micros).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
     time.map_or_else(|| "a time that no clock has".to_owned(), |time| format!("{time:.0}"))
 }
 
-/// Why a node is not the one meant.
+/// The reason that a node failed authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Untrusted {
     /// The key list is not signed by its root key.
     #[error("the node's key list is not signed by its root key: {0}")]
     KeyList(#[from] SignatureError),
-    /// Another node answers.
+    /// The peer is a different node.
     #[error("expected the node {expected}, and {shown} answers")]
     OtherNode {
-        /// The root key that was trusted.
+        /// The trusted root key.
         expected: PublicKey,
-        /// The root key that was shown.
+        /// The root key that the peer presented.
         shown: PublicKey,
     },
-    /// An outdated key list, perhaps with a key that was taken back.
+    /// The key list is outdated and may contain a revoked key.
     #[error(
         "the node shows key list {shown} and has shown {seen} before; if it was restored from a backup, its operator has to replace its \
          keys again (cmtpd keys rotate)"
@@ -202,30 +206,31 @@ pub enum Untrusted {
     OldKeys {
         /// The highest number seen.
         seen: u64,
-        /// The number shown now.
+        /// The number that the node presented.
         shown: u64,
     },
-    /// Somebody shows a certificate that is not the node's.
+    /// The certificate does not belong to the node. The connection may be intercepted.
     #[error("the certificate's key is not a valid TLS key of {node}: somebody may stand between")]
     ForeignCertificate {
-        /// The node whose key list was shown.
+        /// The node whose key list was presented.
         node: PublicKey,
     },
-    /// The certificate is the node's, and its key is not valid yet: a clock is off, here or where the key was made.
+    /// The node's TLS key is not valid yet. Either the local clock is wrong, or the node's was when
+    /// it generated the key.
     #[error(
         "this machine's clock says {}, and the keys of {node} are valid from {} on: set the clock that is wrong; if it was the \
          node's when its keys were made, its operator replaces them: cmtpd keys rotate",
         time(*now), time(*from)
     )]
     NotYetValid {
-        /// The node whose key list was shown.
+        /// The node whose key list was presented.
         node: PublicKey,
-        /// When the key begins, microseconds since 1970.
+        /// The start of the key's validity, in microseconds since 1970.
         from: u64,
-        /// What the clock says here.
+        /// The local time, in microseconds since 1970.
         now: u64,
     },
-    /// No authority vouches for the certificate.
+    /// No certificate authority attests the certificate.
     #[error("no certificate authority vouches for the node")]
     NotVouched,
 }

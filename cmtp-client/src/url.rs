@@ -1,4 +1,4 @@
-//! The URL form of a target: `cmtp-spec/spec/06-fqmn.md`.
+//! Node URLs. See `cmtp-spec/spec/06-fqmn.md`.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -8,7 +8,7 @@ use cmtp_base::text::{self, BadDid};
 use cmtp_codec::{DidError, PublicKey};
 use cmtp_spec::binding;
 
-/// Where a node is and what is wanted of it: `cmtp://[did@]host[:port]/fqmn-or-name`.
+/// A node's address and a target: `cmtp://[did@]host[:port]/fqmn-or-name`.
 ///
 /// ```
 /// use cmtp_client::NodeUrl;
@@ -20,36 +20,38 @@ use cmtp_spec::binding;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeUrl {
-    /// The node's DID, where the URL pins it.
+    /// The node's DID, if the URL pins it.
     pub did: Option<PublicKey>,
-    /// A host name in lower case, or an address; an IPv6 address stands here without its brackets.
+    /// A lowercase host name or an IP address. An IPv6 address has no brackets.
     pub host: String,
     /// The UDP port.
     pub port: u16,
-    /// The FQMN or name, byte for byte as it was typed, but for white space around the whole URL.
+    /// The FQMN or name, verbatim. Only white space around the whole URL is trimmed.
     pub path: String,
 }
 
 impl NodeUrl {
-    /// `host:port`, with brackets around an IPv6 address: the name under which a node is known.
+    /// Returns `host:port`, with brackets around an IPv6 address. Known nodes are stored under this
+    /// name.
     pub fn authority(&self) -> String {
         authority(&self.host, self.port)
     }
 
-    /// Reads the URL of a node, of which nothing is called: a target behind it is kept and need not be there.
+    /// Parses a URL whose target is optional. A target that is present is retained.
     ///
     /// # Errors
     /// [`UrlError`].
     pub fn of_node(text: &str) -> Result<Self, UrlError> {
         let text = text::value(text);
         match text.split_once("://") {
-            // RFC 3986 section 3.1: schemes have no case.
+            // RFC 3986 section 3.1: schemes are case-insensitive.
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case(binding::URL_SCHEME) => {
                 Self::without_scheme(rest)
             }
-            // In an argument of the target it is no scheme.
+            // After a slash, `://` is part of the target's arguments and not a scheme.
             Some((scheme, _)) if !scheme.contains('/') => Err(UrlError::Scheme),
-            // People leave it out, as they do for a browser. What has no host either is no URL at all.
+            // The scheme is optional, as in a browser. Text without a valid host is not a URL at
+            // all.
             _ => Self::without_scheme(text).map_err(|error| match error {
                 UrlError::Host | UrlError::Brackets | UrlError::Port => UrlError::Scheme,
                 other => other,
@@ -58,14 +60,15 @@ impl NodeUrl {
     }
 
     fn without_scheme(rest: &str) -> Result<Self, UrlError> {
-        // Chapter 6: all after the first `/` that follows the authority is the FQMN, taken as it is.
+        // Chapter 6: everything after the first `/` that follows the authority is the FQMN,
+        // verbatim.
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (did, address) = match authority.rsplit_once('@') {
             Some((did, address)) => (Some(read_did(did)?), address),
             None => (None, authority),
         };
         let (host, port) = split_port(address)?;
-        // Whoever typed one behind a colon wants no name with a blank in it. Arguments may have any.
+        // White space next to a colon is treated as a typo. Arguments may contain any white space.
         let target = path.split(":[").next().unwrap_or_default();
         if target.split(':').any(|element| element != element.trim()) {
             return Err(UrlError::Blank);
@@ -74,7 +77,7 @@ impl NodeUrl {
     }
 }
 
-/// `host:port`, with brackets around an IPv6 address.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -98,36 +101,36 @@ impl fmt::Display for NodeUrl {
     }
 }
 
-/// Why a text is no URL of a node.
+/// An error from parsing a [`NodeUrl`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UrlError {
-    /// Another scheme, or none.
+    /// The scheme is not `cmtp`, or the text is not a URL.
     #[error("a node's URL begins with cmtp://, such as cmtp://127.0.0.1:4433/0xS:echo")]
     Scheme,
-    /// Nothing to call.
+    /// The URL has no target.
     #[error("the URL names no target: add one after the host, such as /0xS:echo")]
     NoTarget,
-    /// A blank before or behind a colon.
+    /// The target has white space next to a colon.
     #[error(
         "the URL has a blank beside a colon: leave it out (a name that begins or ends with one has %20 there)"
     )]
     Blank,
-    /// A DID with dots in place of its middle.
+    /// The DID is abbreviated with an ellipsis.
     #[error(
         "before @ stands the node's DID, and this one was shortened: take all of it, as `cmtpd did` prints it"
     )]
     ShortDid,
-    /// Something else than a DID before `@`.
+    /// The text before `@` is not a DID.
     #[error("before @ stands the node's DID: {0}")]
     Did(DidError),
-    /// No host, or one with a character that no host has.
+    /// The host is empty or has an invalid character.
     #[error("the URL's host is empty, or has a character that no host name has")]
     Host,
-    /// Colons outside of brackets.
+    /// An IPv6 address is malformed or not in brackets.
     #[error("an IPv6 address stands in brackets, such as cmtp://[::1]:4433/0xS:echo")]
     Brackets,
-    /// No port number.
+    /// The port is not a number from 1 to 65535.
     #[error("the port is a number from 1 to 65535")]
     Port,
 }

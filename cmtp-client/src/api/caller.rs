@@ -1,4 +1,4 @@
-//! One call in one line, as the person whose things a home keeps.
+//! Calls by URL, with the identity and sessions of a home directory.
 
 use std::collections::HashMap;
 use std::env;
@@ -23,7 +23,9 @@ use crate::trust::known_nodes::{KnownNodes, KnownNodesError};
 use crate::trust::{Trust, TrustedBy};
 use crate::url::{NodeUrl, UrlError};
 
-/// Calls nodes by URL, as `cmtp call` does: as a persona that is kept, with its sessions, and with the nodes that are known.
+/// A client that calls nodes by URL, like `cmtp call`.
+///
+/// It uses the stored persona, sessions and known nodes. Create one with [`Client::from_home`].
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -36,15 +38,18 @@ use crate::url::{NodeUrl, UrlError};
 pub struct Caller {
     home: Home,
     client: Arc<Client>,
-    /// One for each node that was called, by the DID that was named and its address.
+    /// One channel per node, keyed by the URL's DID and address.
     channels: Mutex<HashMap<(Option<PublicKey>, String), Channel>>,
 }
 
 impl Client {
-    /// The default persona of [`Home::from_env`], with the token in `CMTP_TOKEN`, or the sessions that `cmtp login` opened.
+    /// Creates a [`Caller`] for the default persona of [`Home::from_env`].
+    ///
+    /// The caller sends the token in `CMTP_TOKEN` if that is set. Otherwise it uses the sessions
+    /// that `cmtp login` opened.
     ///
     /// # Errors
-    /// [`FromHomeError`] says what is missing, and what makes it.
+    /// [`FromHomeError`] if the home directory, the identity or the token can't be loaded.
     pub fn from_home() -> Result<Caller, FromHomeError> {
         let home = Home::from_env()?;
         let identity = Arc::new(Identity::load(&home)?.ok_or(FromHomeError::NoIdentity)?);
@@ -61,10 +66,13 @@ impl Client {
 }
 
 impl Caller {
-    /// Calls what a URL names, and gives the verified answer; an empty body is none. Later calls to the node share a connection.
+    /// Calls the target of `url` and returns the verified response.
     ///
-    /// The node is the one whose DID stands in the URL, or that answered at this address before. One that is new is taken, and
-    /// remembered, on this machine or where authorities vouch for it.
+    /// An empty `body` sends no body. Calls to the same node share a connection.
+    ///
+    /// The node must match the DID in the URL, or else the node known at this address. An unknown
+    /// node is accepted only on a loopback address, where it is then remembered, or if a
+    /// certificate authority attests it.
     ///
     /// # Errors
     /// [`CallUrlError`].
@@ -75,7 +83,7 @@ impl Caller {
         Ok(self.channel(&url).await?.call(request).await?)
     }
 
-    /// Ends all connections, and waits until their nodes were told: call it before the process ends.
+    /// Closes all connections and waits until the close frames are sent. Call this before exiting.
     pub async fn close(&self) {
         self.client.close().await;
     }
@@ -97,7 +105,7 @@ impl Caller {
         }
         let is_known = url.did.is_some() || before.is_some();
         match known.remember(&url.host, url.port, &connection) {
-            // Who names the node, or knew it before, needs no note.
+            // The failure is harmless if the URL pins the node or the node was already known.
             Err(error) if is_known && error.is_retryable() => {
                 tracing::warn!(%error, "the node is not noted");
             }
@@ -110,51 +118,51 @@ impl Caller {
     }
 }
 
-/// Why nobody can call from a home.
+/// An error from [`Client::from_home`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FromHomeError {
-    /// There is none.
+    /// The home directory can't be determined.
     #[error(transparent)]
     Home(#[from] HomeError),
-    /// Its personas can't be read.
+    /// The keyring can't be loaded.
     #[error(transparent)]
     Keyring(#[from] KeyringError),
-    /// It has no persona.
+    /// The home directory has no identity.
     #[error("no identity yet; make one: cmtp id new")]
     NoIdentity,
     /// `CMTP_TOKEN` names a file that can't be read.
     #[error("CMTP_TOKEN: {0}")]
     TokenFile(#[from] TextError),
-    /// `CMTP_TOKEN` holds something else.
+    /// `CMTP_TOKEN` is not a valid token.
     #[error("CMTP_TOKEN: {0}")]
     Token(#[from] TokenError),
 }
 
-/// Why a URL was not called, or has no answer.
+/// An error from [`Caller::call`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallUrlError {
-    /// The URL.
+    /// The URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
-    /// The target in it.
+    /// The URL's target is invalid.
     #[error("the URL's target: {0}")]
     Target(#[from] FqmnError),
-    /// The nodes that are known can't be read or written.
+    /// The known nodes can't be read or written.
     #[error(transparent)]
     Known(#[from] KnownNodesError),
-    /// Nothing says that this is the node that was meant; it was not called.
+    /// The node is unknown and could not be authenticated. The request was not sent.
     #[error(
         "nothing vouches for the node at {place}; if its operator says that {node} is its DID, put it before the host: cmtp://{node}@{place}/…"
     )]
     Unknown {
-        /// Where.
+        /// The node's `host:port`.
         place: String,
-        /// Who it says it is.
+        /// The DID that the node presented.
         node: PublicKey,
     },
-    /// No connection, no answer, or none that verifies.
+    /// The call produced no verified response.
     #[error(transparent)]
     Channel(#[from] ChannelError),
 }

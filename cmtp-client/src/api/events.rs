@@ -1,4 +1,4 @@
-//! Events of a node, followed alone or shared in a group. `cmtp-spec/spec/29-events.md`.
+//! Event subscriptions, individual or in a consumer group. See `cmtp-spec/spec/29-events.md`.
 
 mod outage;
 mod position;
@@ -21,7 +21,7 @@ use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::Request;
 
-/// The events of a channel, or the changes of what a node keeps.
+/// A subscription to an event channel or to a change feed.
 ///
 /// A stream that breaks is resumed after the last event. If the node has lost that event, because it was restored from a
 /// backup, [`Events::next`] fails with [`EventsError::Diverged`].
@@ -30,7 +30,7 @@ use crate::message::request::Request;
 /// # async fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
 /// use cmtp_client::{Events, Fqmn, Group};
 ///
-/// // Each event goes to one member of the group billing, and again where nobody says that it is done.
+/// // Each event goes to one member of the group, and is redelivered unless it is acknowledged.
 /// let orders = Fqmn::parse("0xE:orders")?;
 /// let billing = Group::new(channel.clone(), &orders, "billing")?;
 /// let mut events = Events::shared(channel, orders, "billing", 10);
@@ -46,10 +46,10 @@ pub struct Events {
     channel: Channel,
     target: Fqmn,
     from: Beginning,
-    /// The last event before `from`, by which the node recognises another history.
+    /// The last event before `from`. The node uses it to detect a diverged history.
     previous: Option<Position>,
     kind: Kind,
-    /// Further fields of each request.
+    /// Extra fields for each request.
     fields: Vec<(&'static str, String)>,
     lines: Option<Lines>,
     /// Whether the serve layer of `lines` was read.
@@ -57,30 +57,30 @@ pub struct Events {
     outage: Outage,
 }
 
-/// Who keeps track of the position.
+/// The kind of subscription, which determines the side that tracks the position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// The client.
+    /// The client tracks the position.
     Follower,
-    /// The node.
+    /// The node tracks the position.
     Member,
-    /// The client, by number only.
+    /// The client tracks the position, by number only.
     DeadLetters,
 }
 
-/// Where to begin.
+/// The start position of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Beginning {
-    /// With what comes from now on.
+    /// Only new events.
     Now,
-    /// With the event that has this number; 1 is the first of a channel.
+    /// The event with this number. A channel's first event is 1.
     Event(u64),
-    /// With what came at this time or later.
+    /// The first event at or after this time.
     Since(SystemTime),
 }
 
-/// Something that happened.
+/// A published event or a change, received from [`Events`].
 #[derive(Clone, Debug)]
 pub struct Event {
     sequence: u64,
@@ -88,14 +88,14 @@ pub struct Event {
     expired_before: Option<RangeInclusive<u64>>,
 }
 
-/// Why no more events come.
+/// An error that ends a subscription.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EventsError {
-    /// The node can't be reached, or its answer does not verify.
+    /// The node is unreachable, or its response failed verification.
     #[error(transparent)]
     Channel(#[from] ChannelError),
-    /// The node refuses.
+    /// The node rejected the subscription.
     #[error("{}", .0.detail().unwrap_or("the node refuses"))]
     Refused(Box<Ending>),
     /// The position is not in the node's history (412), usually because the node was restored from a backup.
@@ -107,13 +107,13 @@ pub enum EventsError {
     /// A [`Watch`](crate::Watch) could not read a key.
     #[error(transparent)]
     State(#[from] StateError),
-    /// What came is no event.
+    /// The node sent a malformed event.
     #[error("an event can't be read: {0}")]
     Malformed(String),
 }
 
 impl Events {
-    /// Follows a target.
+    /// Subscribes to `target`, starting at `from`.
     pub const fn new(channel: Channel, target: Fqmn, from: Beginning) -> Self {
         Self {
             channel,
@@ -128,7 +128,8 @@ impl Events {
         }
     }
 
-    /// Follows a target from after an event that was received earlier, given its [`Event::sequence`] and [`Event::time`].
+    /// Resumes a subscription after an earlier event, given its [`Event::sequence`] and
+    /// [`Event::time`].
     ///
     /// Store both with the result of each event. With the time, the node detects that a restore has given the number to
     /// another event. Without it, the node only checks that the number exists. Older nodes check neither.
@@ -137,20 +138,21 @@ impl Events {
         Self { previous: Some(Position::new(sequence, time)), ..Self::new(channel, target, from) }
     }
 
-    /// Shares the events of a channel with the other members of a group, and takes so many at once. What became of each is to be
-    /// said by [`Group`](crate::Group).
+    /// Subscribes as a member of `group`, with up to `at_once` events in flight.
+    ///
+    /// Report the outcome of each event with [`Group`](crate::Group).
     pub fn shared(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
         let fields = vec![("group", group.to_owned()), ("at-once", at_once.to_string())];
         Self { kind: Kind::Member, fields, ..Self::new(channel, target, Beginning::Now) }
     }
 
-    /// The dead letters of a group, up to the last that there is; each has a `reason`.
+    /// Reads the current dead letters of `group`, then ends. Each has a `reason`.
     pub fn dead_letters(channel: Channel, target: Fqmn, group: &str) -> Self {
         let fields = vec![("group", group.to_owned()), ("verb", "dead".to_owned())];
         Self { kind: Kind::DeadLetters, fields, ..Self::new(channel, target, Beginning::Now) }
     }
 
-    /// [EVT-8] Asks a change feed for erasure notices.
+    /// [EVT-8] Requests erasure notices on a change feed.
     pub(crate) fn with_erasures(mut self) -> Self {
         self.fields.push(("notify", "erasures".to_owned()));
         self
@@ -158,8 +160,8 @@ impl Events {
 
     /// Waits until the node has confirmed the subscription. [`Events::next`] does this too, if needed.
     ///
-    /// Call it to be sure that [`Beginning::Now`] is before an event that you are about to cause. Older nodes confirm only
-    /// with the first event. May be dropped and called again.
+    /// Call it to be sure that [`Beginning::Now`] is before an event that you are about to cause.
+    /// Older nodes confirm only with the first event. This method is cancel safe.
     ///
     /// # Errors
     /// [`EventsError`].
@@ -187,7 +189,9 @@ impl Events {
         Ok(())
     }
 
-    /// Waits for the next event; `None` where the node has no more, ever. May be dropped and called again.
+    /// Waits for the next event. Returns `None` if the stream has ended permanently.
+    ///
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// [`EventsError`].
@@ -206,13 +210,16 @@ impl Events {
         }
     }
 
-    /// Whether the next event is there already.
+    /// Returns whether the next event is already buffered.
     pub fn is_at_hand(&self) -> bool {
         self.lines.as_ref().is_some_and(Lines::is_at_hand)
     }
 
-    /// The number of the last event before the next one: the last that was received, or else the one that the node named when
-    /// it [confirmed](Events::subscribe) the subscription. `None` if it is not known, and in a group.
+    /// Returns the number of the event that precedes the next one.
+    ///
+    /// This is the last event received, or else the one that the node named when it
+    /// [confirmed](Events::subscribe) the subscription. Returns `None` if it is unknown, and in a
+    /// group.
     ///
     /// It is 0 on an empty channel. If [`Beginning::Event`] is in the future, it is the number of the newest event.
     pub fn previous(&self) -> Option<u64> {
@@ -226,7 +233,8 @@ impl Events {
         Request::new(self.target.clone()).saying(fields).map_err(ChannelError::Prepare)
     }
 
-    /// [EVT-4] Notes where the stream begins. If it breaks before its first event it must resume there, not at a later "now".
+    /// [EVT-4] Records where the stream starts. If it breaks before its first event, it must resume
+    /// there and not at a later "now".
     fn confirm(&mut self) {
         self.is_confirmed = true;
         let Some(head) = self.lines.as_mut().and_then(|it| it.streaming().head()) else { return };
@@ -285,12 +293,12 @@ impl Events {
 }
 
 impl Beginning {
-    /// As a field has it.
+    /// Returns the value of the `from` or `to` field.
     pub(crate) fn text(self) -> Option<String> {
         match self {
             Self::Now => None,
             Self::Event(number) => Some(number.to_string()),
-            // What no calendar has is before all.
+            // A time that is out of range counts as before all events.
             Self::Since(time) => {
                 Some(Timestamp::try_from(time).unwrap_or(Timestamp::UNIX_EPOCH).to_string())
             }
@@ -307,53 +315,56 @@ impl Event {
         Ok(Self { sequence, json, expired_before: None })
     }
 
-    /// Its number. Those of a channel have no gaps; changes have the numbers of the journal's entries.
+    /// Returns the sequence number. A channel's numbers have no gaps. A change has the number of
+    /// its journal entry.
     pub const fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// When the node recorded it.
+    /// Returns the time at which the node recorded the event.
     pub fn time(&self) -> Option<SystemTime> {
         self.json["time"].as_str()?.parse::<Timestamp>().ok()?.try_into().ok()
     }
 
-    /// The events that the follower missed just before this one, because the node's retention had removed them.
+    /// Returns the events just before this one that were missed because retention had removed them.
     ///
     /// Always `None` for changes, whose numbers have gaps anyway, and in a group.
     pub fn expired_before(&self) -> Option<RangeInclusive<u64>> {
         self.expired_before.clone()
     }
 
-    /// What was published; empty where that was erased, and for changes.
+    /// Returns the payload. It is empty for an erased event and for a change.
     pub fn data(&self) -> Vec<u8> {
         let text = |name: &str| self.json[name].as_str();
         let bytes = || BASE64.decode(text("base64")?.as_bytes()).ok();
         text("data").map(|it| it.as_bytes().to_vec()).or_else(bytes).unwrap_or_default()
     }
 
-    /// In a group: 1, and how often it was handed back before.
+    /// In a group, returns 1 plus the number of times that the event was handed back.
     pub fn tries(&self) -> u64 {
         self.json["tries"].as_u64().unwrap_or_default()
     }
 
-    /// In a group: how often it was given to members that left without a word of it, as far as the node knows. They may have had
-    /// many at once, and not begun with it.
+    /// In a group, returns the number of deliveries to members that left without reporting an
+    /// outcome, as far as the node knows.
+    ///
+    /// Such a member may have had many events in flight and never started this one.
     pub fn lost(&self) -> u64 {
         self.json["lost"].as_u64().unwrap_or_default()
     }
 
-    /// Whether its publisher's words were erased.
+    /// Returns whether the payload was erased.
     pub fn is_erased(&self) -> bool {
         self.json["erased"].as_bool().unwrap_or_default()
     }
 
-    /// All that the node says of it.
+    /// Returns the whole event as the node sent it.
     pub const fn json(&self) -> &Value {
         &self.json
     }
 }
 
-/// Before a stream that was cut is asked for again.
+/// Delay before resubscribing after a stream was cut.
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What members of a group say of its events. `cmtp-spec/spec/29-events.md`, section Groups.
+//! Consumer groups. See `cmtp-spec/spec/29-events.md`, section Groups.
 
 mod member;
 
@@ -15,8 +15,11 @@ use crate::connection::channel::{Channel, ChannelError};
 use crate::message::answer::Answer;
 use crate::message::request::Request;
 
-/// A group that shares the events of a channel, for who says what became of them: [`Events::shared`](crate::Events::shared) has
-/// them. Each answer may be a refusal.
+/// A consumer group, whose members share the events of a channel.
+///
+/// Receive events with [`Group::join`] or [`Events::shared`](crate::Events::shared), and report
+/// their outcome with the methods of this type. The node may reject any request, so check
+/// [`Answer::is_success`].
 #[derive(Clone, Debug)]
 pub struct Group {
     channel: Channel,
@@ -26,10 +29,10 @@ pub struct Group {
 }
 
 impl Group {
-    /// The group with this name of the channel that `events` follows.
+    /// Creates a handle for the group `name` on the event channel `events`.
     ///
     /// # Errors
-    /// [`FqmnError`] where that is no name.
+    /// [`FqmnError`] if `name` is invalid.
     pub fn new(channel: Channel, events: &Fqmn, name: &str) -> Result<Self, FqmnError> {
         let target = events.target();
         let followed = target.split_once(':').map_or(target, |(_, channel)| channel);
@@ -37,25 +40,26 @@ impl Group {
         Ok(Self { channel, target, events: events.clone(), name: name.to_owned() })
     }
 
-    /// A member that holds up to `at_once` events, 1 to 1,000. It joins when it is first read.
+    /// Creates a member with up to `at_once` events in flight (1 to 1,000). It joins on the first
+    /// call of [`Member::next`].
     pub fn join(&self, at_once: u16) -> Member {
         Member::new(self.channel.clone(), self.events.clone(), &self.name, at_once)
     }
 
-    /// Where what is said of its events is written.
+    /// Returns the target that acknowledgements and other group commands are sent to.
     pub const fn target(&self) -> &Fqmn {
         &self.target
     }
 
-    /// These events are done. Of dead letters it says that nobody needs them any more.
+    /// Acknowledges events as processed. For dead letters, this discards them.
     ///
     /// # Errors
-    /// [`ChannelError`]; it may be said again.
+    /// [`ChannelError`]. The call is safe to repeat.
     pub async fn ack(&self, events: &[u64]) -> Result<Answer, ChannelError> {
         self.say("ack", vec![("events", ranges(events))]).await
     }
 
-    /// These events are to be given again, not before `delay` is over. Dead letters, too.
+    /// Requests redelivery of events or dead letters, no sooner than after `delay`.
     ///
     /// # Errors
     /// As [`Group::ack`].
@@ -64,7 +68,7 @@ impl Group {
         self.say("nack", fields).await
     }
 
-    /// Nobody can do these events: they become dead letters.
+    /// Turns events that can't be processed into dead letters.
     ///
     /// # Errors
     /// As [`Group::ack`].
@@ -72,10 +76,11 @@ impl Group {
         self.say("bury", vec![("events", ranges(events)), ("reason", reason.to_owned())]).await
     }
 
-    /// Tells the node that the member begins to process these events, and keeps them.
+    /// Tells the node that the member starts to process these events. The member retains its
+    /// claims.
     ///
-    /// If the member then leaves without a response, their next delivery has `abandoned` in [`Event::json`](crate::Event::json).
-    /// Older nodes reject this with 400.
+    /// If the member then leaves without reporting an outcome, the next delivery has `abandoned` in
+    /// [`Event::json`](crate::Event::json). Older nodes reject this with 400.
     ///
     /// # Errors
     /// As [`Group::ack`].
@@ -83,13 +88,15 @@ impl Group {
         self.say("start", vec![("events", ranges(events))]).await
     }
 
-    /// Has the group go on from there: [`Beginning::Event`] with 1 gives it all events once more. [`Beginning::Now`] passes
-    /// over all that there are.
+    /// Moves the group's position.
+    ///
+    /// [`Beginning::Event`] with 1 redelivers all events. [`Beginning::Now`] skips all existing
+    /// events.
     ///
     /// # Errors
     /// As [`Group::ack`].
     pub async fn seek(&self, to: Beginning) -> Result<Answer, ChannelError> {
-        // By then nothing came yet.
+        // Seeking to the current time skips every existing event.
         let now = || Beginning::Since(SystemTime::now()).text();
         self.say("seek", to.text().or_else(now).map(|to| ("to", to)).into_iter().collect()).await
     }
@@ -124,7 +131,7 @@ impl Group {
     }
 }
 
-/// Numbers as a field has them: `3,5-9`.
+/// Formats event numbers as ranges, such as `3,5-9`.
 fn ranges(events: &[u64]) -> String {
     let mut events = events.to_vec();
     events.sort_unstable();

@@ -1,4 +1,4 @@
-//! Values that a node keeps, each under a key, in versions. `cmtp-spec/spec/27-state.md`.
+//! A client for State, the node's versioned key-value store. See `cmtp-spec/spec/27-state.md`.
 
 mod pages;
 mod watching;
@@ -18,16 +18,18 @@ use crate::connection::channel::{Channel, ChannelError};
 use crate::message::answer::Answer;
 use crate::message::request::{PrepareError, Request};
 
-/// The State of a node. A key is an address and what stands behind it.
+/// A client for a node's key-value store.
+///
+/// A key is an address followed by segments, such as `0x001:color`.
 ///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
 /// use cmtp_client::{Change, State};
 ///
 /// let state = State::new(channel);
-/// let stock = state.get("0x001:stock:tea").await?.ok_or("nobody counted the tea")?;
+/// let stock = state.get("0x001:stock:tea").await?.ok_or("no stock record")?;
 /// let left: u32 = std::str::from_utf8(&stock.data)?.parse()?;
-/// // Only where nobody sold any meanwhile; the order is written with it, or neither is.
+/// // Write both keys atomically, and only if the stock has not changed.
 /// let changes = [
 ///     ("stock:tea", Change::put((left - 1).to_string()).if_version(stock.version)),
 ///     ("order:17", Change::put("tea").if_absent()),
@@ -41,29 +43,29 @@ pub struct State {
     channel: Channel,
 }
 
-/// A value that is kept.
+/// A stored value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Kept {
     /// The value.
     pub data: Bytes,
-    /// What it is, where its writer said so.
+    /// The media type, if the writer set one.
     pub content_type: Option<String>,
-    /// The version of the key that has it.
+    /// The version of the key.
     pub version: u64,
 }
 
-/// What is to become of a key.
+/// A put or removal of one key, with an optional condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Nothing removes.
+    /// `None` removes the key.
     data: Option<Bytes>,
     content_type: Option<String>,
     ttl: Option<u64>,
     expected: Option<u64>,
 }
 
-/// A version of a key, as lists have it.
+/// One version of a key, from [`State::list`] or [`State::history`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct KeptRow {
@@ -71,34 +73,34 @@ pub struct KeptRow {
     pub target: String,
     /// The version.
     pub version: u64,
-    /// When it was written, in RFC 3339.
+    /// The time of the write, in RFC 3339.
     pub time: Option<String>,
-    /// Bytes of the value; none where the key was removed.
+    /// The size of the value in bytes, or `None` if the key was removed.
     pub size: Option<u64>,
-    /// When the value goes by itself.
+    /// The time at which the value expires, if it has a TTL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
 }
 
-/// Why a node's State does not do what it was asked for.
+/// An error from a [`State`] operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {
-    /// What is called a key is none.
+    /// The key is invalid.
     #[error("{0:?} is no key, such as 0x001:color: {1}")]
     Key(String, FqmnError),
-    /// The node can't be reached, or its answer does not verify.
+    /// The node is unreachable, or its response failed verification.
     #[error(transparent)]
     Channel(#[from] ChannelError),
-    /// The node refuses. Where a condition does not hold the status is 412.
+    /// The node rejected the request. The status is 412 if a condition failed.
     #[error("{}", .0.detail().unwrap_or("the node refuses"))]
     Refused(Box<Answer>),
-    /// What the node says makes no sense.
+    /// The response is malformed.
     #[error("the node's answer can't be read: {0}")]
     Malformed(String),
 }
 
-/// What a batch made.
+/// The response body of a batch write.
 #[derive(Deserialize)]
 struct Written {
     keys: Vec<New>,
@@ -110,12 +112,12 @@ struct New {
 }
 
 impl State {
-    /// The State of the node that a channel leads to.
+    /// Creates a client for the State of the node at `channel`.
     pub const fn new(channel: Channel) -> Self {
         Self { channel }
     }
 
-    /// What is kept under a key; `None` where that is nothing.
+    /// Returns the value of `key`, or `None` if it has none.
     ///
     /// # Errors
     /// [`StateError`].
@@ -123,7 +125,7 @@ impl State {
         self.read(key, None).await
     }
 
-    /// What a version of a key was; `None` where that is not kept.
+    /// Returns the value of `key` at `version`, or `None` if the node does not have it.
     ///
     /// # Errors
     /// [`StateError`].
@@ -150,7 +152,7 @@ impl State {
         }))
     }
 
-    /// Writes a key, or removes what it has; its new version is given back.
+    /// Writes or removes `key` and returns its new version.
     ///
     /// # Errors
     /// [`StateError`].
@@ -159,8 +161,9 @@ impl State {
         version_of(&self.ask(request).await?)
     }
 
-    /// Writes all of these keys or none; their new versions are given back, in the same order. Each is named as it stands below
-    /// `above`.
+    /// Applies all changes atomically and returns the new versions in the same order.
+    ///
+    /// Each key is relative to the prefix `above`.
     ///
     /// # Errors
     /// [`StateError`].
@@ -178,7 +181,7 @@ impl State {
         Ok(keys.into_iter().map(|New { version }| version).collect())
     }
 
-    /// The keys below an address, or below a key.
+    /// Lists the keys under an address or under another key.
     ///
     /// # Errors
     /// [`StateError`].
@@ -186,7 +189,7 @@ impl State {
         self.rows(above, "list").await
     }
 
-    /// The versions of a key, the newest first.
+    /// Lists the versions of `key`, newest first.
     ///
     /// # Errors
     /// [`StateError`].
@@ -205,35 +208,35 @@ impl State {
 }
 
 impl Change {
-    /// Keeps a value.
+    /// Stores a value.
     pub fn put(data: impl Into<Bytes>) -> Self {
         Self { data: Some(data.into()), ..Self::remove() }
     }
 
-    /// Removes what is kept; earlier versions stay readable.
+    /// Removes the value. Earlier versions stay readable.
     pub const fn remove() -> Self {
         Self { data: None, content_type: None, ttl: None, expected: None }
     }
 
-    /// Says what the value is, such as `image/png`.
+    /// Sets the media type, such as `image/png`.
     #[must_use]
     pub fn content_type(self, name: impl Into<String>) -> Self {
         Self { content_type: Some(name.into()), ..self }
     }
 
-    /// Has the value go by itself, after a second at least.
+    /// Sets a TTL. It is rounded down to whole seconds, with a minimum of one second.
     #[must_use]
     pub fn expires_after(self, time: Duration) -> Self {
         Self { ttl: Some(time.as_secs().max(1)), ..self }
     }
 
-    /// Only where the key has this version.
+    /// Applies the change only if the key has this version.
     #[must_use]
     pub fn if_version(self, version: u64) -> Self {
         Self { expected: Some(version), ..self }
     }
 
-    /// Only where nothing is kept.
+    /// Applies the change only if the key has no value.
     #[must_use]
     pub fn if_absent(self) -> Self {
         self.if_version(0)
@@ -249,7 +252,7 @@ impl Change {
         Ok(data.into_iter().fold(request, Request::body))
     }
 
-    /// As a batch has it.
+    /// Encodes the change as an item of a batch.
     fn item(self, key: &str) -> Value {
         let Self { data, content_type, ttl, expected } = self;
         let mut item = json!({ "key": key });
@@ -275,7 +278,7 @@ fn target(opcode: Opcode, key: &str) -> Result<Fqmn, StateError> {
     target.map_err(|error| StateError::Key(key.to_owned(), error))
 }
 
-/// [STT-11] A write is marked, so that a service with a route for its key does not get it.
+/// [STT-11] Builds a write that is marked for State, so that it is not routed to a service.
 fn write_request(key: &str) -> Result<Result<Request, PrepareError>, StateError> {
     let mark = [(binding::EXPECTED_SERVICE, "state".to_owned())];
     Ok(Request::new(target(Opcode::SW, key)?).saying(mark))

@@ -1,9 +1,9 @@
-//! The warning for a write that State stored although a service may have been meant.
+//! The warning for a write that State stored but that may have been meant for a service.
 
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::Opcode;
 
-/// The first element of a State write, unless it is an address.
+/// Returns the first element of a State write's key, unless it is an address.
 pub(crate) fn prefix(target: &Fqmn) -> Option<&str> {
     match target.elements().nth(1)? {
         Element::Segment(word) if target.opcode() == Opcode::SW && !word.starts_with("0x") => {
@@ -13,7 +13,7 @@ pub(crate) fn prefix(target: &Fqmn) -> Option<&str> {
     }
 }
 
-/// The warning for a key that State has created, unless it starts with an address.
+/// Returns the warning for a key that State has created, unless the key starts with an address.
 pub fn unrouted_warning(target: &Fqmn) -> Option<String> {
     prefix(target)?;
     let (target, (_, key)) = (target.target(), target.target().split_once(':')?);

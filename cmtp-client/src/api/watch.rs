@@ -1,4 +1,4 @@
-//! What a node keeps below a key, and then each change of it. `cmtp-spec/spec/27-state.md`, `29-events.md`.
+//! Watches on State keys. See `cmtp-spec/spec/27-state.md` and `29-events.md`.
 
 mod live_keys;
 
@@ -18,7 +18,9 @@ use crate::api::state::{KeptRow, Presence, State, StateError};
 use crate::api::watch::live_keys::LiveKeys;
 use crate::clock;
 
-/// The keys that are there, a mark, and from then on each change, once and in its order: [`State::watch`](crate::State::watch).
+/// A watch on a key and the keys under it, from [`State::watch`](crate::State::watch).
+///
+/// It yields the existing keys, then [`Watched::CaughtUp`], then each change once and in order.
 ///
 /// A key that is erased or reaches the end of its `ttl` is reported as [`Watched::Delete`], once the node confirms that it is
 /// gone. Older nodes report no erasures, and a `ttl` only for the keys of the first list. If the node is restored from a
@@ -45,33 +47,34 @@ pub struct Watch {
     changes: Events,
     with_values: bool,
     ready: VecDeque<Update>,
-    /// Versions of the keys that were there: changes begin before they were listed.
+    /// Versions of the initially listed keys. The feed starts before the list and may repeat them.
     listed: HashMap<String, u64>,
     live: LiveKeys,
     /// Whether an erasure notice has arrived since the keys were last listed.
     must_list: bool,
-    /// When the next keys may be checked.
+    /// Earliest time for the next round of checks.
     checks_resume: Instant,
 }
 
-/// What a watch tells. Closed: a key has a value or none.
+/// An item from [`Watch::next`]. The enum is exhaustive, because a key either has a value or not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watched {
     /// A key has a value.
     Put {
-        /// Such as `0x001:color`.
+        /// The key, such as `0x001:color`.
         key: String,
-        /// The value's.
+        /// The version of the value.
         version: u64,
     },
     /// A key was deleted or erased, or its `ttl` ended.
     Delete {
-        /// Such as `0x001:color`.
+        /// The key, such as `0x001:color`.
         key: String,
-        /// The deletion's. An erasure or expiry has none, and repeats the version of the last [`Watched::Put`].
+        /// The version of the deletion. An erasure or expiry repeats the version of the last
+        /// [`Watched::Put`].
         version: u64,
     },
-    /// All keys were told that were there; changes follow.
+    /// All existing keys were reported. Only changes follow.
     CaughtUp,
 }
 
@@ -79,7 +82,7 @@ pub enum Watched {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Update {
-    /// What happened.
+    /// The change.
     pub watched: Watched,
     /// The value of a [`Watched::Put`], if the watch is from [`State::watch_with_values`] and the node still has it.
     pub value: Option<Bytes>,
@@ -87,7 +90,7 @@ pub struct Update {
     pub cause: Option<RemovalCause>,
 }
 
-/// Why a value is gone although nobody deleted it.
+/// The reason that a value is gone without a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RemovalCause {
@@ -119,7 +122,7 @@ impl Watch {
         }
     }
 
-    /// Reports these keys first. They were read after the start of the changes.
+    /// Queues the existing keys. They must have been read after the start of the change feed.
     pub(crate) fn after(mut self, listed: Vec<Listed>) -> Self {
         for Listed { row, value } in listed {
             let (key, version) = (key_of(&row.target), row.version);
@@ -132,7 +135,9 @@ impl Watch {
         self
     }
 
-    /// Waits for what comes next; `None` where the node has no more, ever. May be dropped and called again.
+    /// Waits for the next item. Returns `None` if the feed has ended permanently.
+    ///
+    /// This method is cancel safe.
     ///
     /// # Errors
     /// [`EventsError`].
@@ -207,7 +212,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Asks the node about keys that may be gone. Only its clock decides that a `ttl` has ended.
+    /// Queries the node for keys that may be gone. Only the node's clock decides whether a `ttl`
+    /// has ended.
     async fn check_due(&mut self) -> Result<(), StateError> {
         let keys: Vec<_> = self.live.due(clock::now()).take(CHECKS).cloned().collect();
         let found = try_join_all(keys.iter().map(|key| self.state.presence(key))).await?;
@@ -265,7 +271,8 @@ impl Update {
     }
 }
 
-/// Waits until the wall clock reaches `time`, or for ever. Looks again and again, because that clock can jump.
+/// Waits until the wall clock reaches `time`, or forever if it is `None`. Polls, because the wall
+/// clock can jump.
 async fn wait_until(time: Option<u64>) {
     let Some(time) = time else { return std::future::pending().await };
     while let Some(left) = time.checked_sub(clock::now()) {
@@ -273,19 +280,19 @@ async fn wait_until(time: Option<u64>) {
     }
 }
 
-/// A time in RFC 3339 as microseconds since 1970.
+/// Parses an RFC 3339 time into microseconds since 1970.
 fn micros(text: &str) -> Option<u64> {
     text.parse::<Timestamp>().ok()?.as_microsecond().try_into().ok()
 }
 
-/// What stands behind a target's opcode.
+/// Strips the opcode from a target.
 fn key_of(target: &str) -> String {
     target.split_once(':').map_or(target, |(_, key)| key).to_owned()
 }
 
-/// Keys that are checked concurrently.
+/// Maximum number of keys that are checked concurrently.
 const CHECKS: usize = 16;
-/// The pause after checks that found no key gone.
+/// Delay after a round of checks that found no key gone.
 const FEED_TURN: Duration = Duration::from_millis(50);
-/// The pause before a key is checked again.
+/// Delay before a key is checked again.
 const RECHECK: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! A connection that comes back: `cmtp-spec/spec/09-quic.md`, `cmtp-spec/spec/14-idempotency.md`.
+//! A connection that reconnects and retries. See `cmtp-spec/spec/09-quic.md` and
+//! `cmtp-spec/spec/14-idempotency.md`.
 
 use std::error::Error;
 use std::fmt;
@@ -21,11 +22,14 @@ use crate::quic::error::ConnectError;
 use crate::trust::known_logs::LogSeen;
 use crate::trust::{Trust, TrustedBy, Untrusted};
 
-/// A virtual connection to one node: one [`Connection`] that all calls share, and a new one when it was lost or the node
-/// takes no more requests on it. Clones are the same channel.
+/// A connection to one node that reconnects and retries automatically.
 ///
-/// A call is repeated where that is safe, always with the same origin bytes, so that a write is not executed twice, and
-/// never after the request's not-after. The first connection settles who the node is; another node is refused from then on.
+/// All calls and all clones share one [`Connection`]. The channel replaces it when it is lost or
+/// when the node stops accepting requests on it.
+///
+/// A call is retried only when that is safe, and never after the request's deadline (`not-after`).
+/// A retry sends identical bytes, so a write is not executed twice. The first connection pins the
+/// node, and any other node is rejected afterwards.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -51,7 +55,7 @@ struct Shared {
     client: Arc<Client>,
     host: String,
     port: u16,
-    /// Locked while a connection is made, so that all who wait for one share it.
+    /// Locked while connecting, so that concurrent callers share the new connection.
     line: Mutex<Line>,
     connections: AtomicU64,
     resent: AtomicU64,
@@ -60,13 +64,14 @@ struct Shared {
 #[derive(Debug)]
 struct Line {
     trust: Trust,
-    /// Who answered first, or is pinned.
+    /// The pinned node, or the first one that the channel connected to.
     node: Option<PublicKey>,
     connection: Option<Connection>,
 }
 
 impl Channel {
-    /// A channel to `host`; it connects when first needed. The name is looked up each time.
+    /// Creates a channel to `host`. It connects on first use, and resolves the name for each
+    /// connection.
     pub fn new(
         client: impl Into<Arc<Client>>,
         host: impl Into<String>,
@@ -86,7 +91,7 @@ impl Channel {
         }
     }
 
-    /// The connection that requests go out on now, made where there is none; no second attempt.
+    /// Returns the current connection, or makes one attempt to connect.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -96,9 +101,10 @@ impl Channel {
         if let Some(connection) = line.open() {
             return Ok(connection);
         }
-        // [QUI-22] Those below go on to their end, and the client MUST keep the connection for them: they hold it.
+        // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
+        // connection open.
         line.connection = None;
-        // Boxed: each call carries this future, and few connect.
+        // Boxed, because every call contains this future and few calls connect.
         let connection = Box::pin(client.connect_to(host, *port, line.trust)).await?;
         line.settle(&connection)?;
         line.connection = Some(connection.clone());
@@ -106,19 +112,20 @@ impl Channel {
         Ok(connection)
     }
 
-    /// Who the node is: the one that is pinned, or that answered first; `None` before.
+    /// Returns the node's root key, or `None` if it is not pinned and the channel has not connected
+    /// yet.
     pub async fn node(&self) -> Option<PublicKey> {
         self.shared.line.lock().await.node
     }
 
-    /// What the node showed of its log on the connection that requests go out on now: as [`Connection::log_seen`]. `None`
-    /// where there is no connection.
+    /// Calls [`Connection::log_seen`] on the current connection. Returns `None` if there is no
+    /// connection.
     pub async fn log_seen(&self) -> Option<LogSeen> {
         let connection = self.shared.line.lock().await.connection.clone();
         connection?.log_seen().await
     }
 
-    /// As [`Channel::connect`], again and again for up to `patience`.
+    /// Like [`Channel::connect`], but retries for up to `timeout`.
     ///
     /// # Errors
     /// [`ChannelError`] of the last attempt.
@@ -126,7 +133,7 @@ impl Channel {
         self.connect_by(clock::now().saturating_add(clock::micros(patience))).await
     }
 
-    /// Calls the node, again where that is safe, until it has an answer that sending the request again would not change.
+    /// Sends a request, retries it when that is safe, and returns the verified response.
     ///
     /// # Errors
     /// As [`Channel::send`].
@@ -134,11 +141,12 @@ impl Channel {
         self.send(&self.prepare(request).await?).await
     }
 
-    /// Makes the origin of a request to this node: from here on its bytes stand. Connects where it is not known yet who the
-    /// node is.
+    /// Builds the origin layer of a request to this node, which fixes the request's bytes.
+    ///
+    /// Connects first if the node's root key is not known yet.
     ///
     /// # Errors
-    /// [`ChannelError`]; nothing was sent.
+    /// [`ChannelError`]. The request was not sent.
     pub async fn prepare(&self, request: Request) -> Result<PreparedRequest, ChannelError> {
         let known = self.shared.line.lock().await.node;
         let node = match known {
@@ -150,17 +158,20 @@ impl Channel {
         Ok(request.prepare_at(client.identity(), node, now, node_now)?)
     }
 
-    /// Sends a request whose bytes stand, again where that is safe: where the answer's status says so, and where no answer
-    /// came. Until the request's not-after, which ends it with what came last.
+    /// Sends a prepared request, and retries it if the status allows that or no response arrived.
+    ///
+    /// Retries stop at the request's deadline, and the last result is returned.
     ///
     /// # Errors
-    /// [`ChannelError`], which says whether a write may have had its effect.
+    /// [`ChannelError`]. If [`ChannelError::is_outcome_unknown`], a write may have taken effect.
     pub async fn send(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
         self.repeat(request, request.not_after(), Pause::after_answer).await
     }
 
-    /// Sends a request whose bytes stand, again where no answer came, for up to `patience`. The first answer is the answer,
-    /// whatever it says: for who speaks for another, who decides what comes next.
+    /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
+    ///
+    /// The first response is returned whatever its status. This suits a proxy, whose own client
+    /// decides whether to retry.
     ///
     /// # Errors
     /// As [`Channel::send`].
@@ -172,7 +183,7 @@ impl Channel {
         let until = clock::now().saturating_add(clock::micros(patience)).min(request.not_after());
         let sent = self.repeat(request, until, |_, _| None);
         let sent = tokio::time::timeout(patience.saturating_add(ANSWER_WAY), sent).await;
-        // What was sent by then may have had its effect.
+        // An attempt before the timeout may have taken effect.
         sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut)))
     }
 
@@ -200,17 +211,17 @@ impl Channel {
                 Ok(answer) => Ok(answer.after_unknown(unknown)),
                 Err(error) => Err(ChannelError::from(error).after(unknown)),
             };
-            // A request isn't sent again after its not-after: no node would dispatch it.
+            // No node dispatches a request after its not-after, so stop retrying then.
             let Some(wait) = wait.filter(|&wait| fits(wait, until)) else {
                 return last();
             };
             tokio::time::sleep(wait).await;
-            // [IDM-6] The same origin bytes, on whatever connection.
+            // [IDM-6] A retry sends the same origin bytes, on any connection.
             self.shared.resent.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Sends a request whose bytes stand, once.
+    /// Sends a prepared request without retrying.
     ///
     /// # Errors
     /// As [`Channel::send`].
@@ -222,7 +233,8 @@ impl Channel {
         sent.map_err(|error| error.after(sent_before))
     }
 
-    /// Sends a request and reads its answer while it comes. It is sent once: a stream that broke is not resumed.
+    /// Sends a request and returns its response as a stream. A broken stream is not retried or
+    /// resumed.
     ///
     /// # Errors
     /// [`ChannelError`].
@@ -231,24 +243,25 @@ impl Channel {
         Ok(connection.open(request).await?)
     }
 
-    /// How often a connection was made after the first one.
+    /// Returns the number of connections made after the first.
     pub fn reconnects(&self) -> u64 {
         self.shared.connections.load(Ordering::Relaxed).saturating_sub(1)
     }
 
-    /// How often a request was sent again.
+    /// Returns the number of retries.
     pub fn resent(&self) -> u64 {
         self.shared.resent.load(Ordering::Relaxed)
     }
 
-    /// Ends the channel's connections, and waits until the node was told; calls that still run end with an error.
+    /// Closes all connections of the channel's [`Client`] and waits until the close frames are
+    /// sent. Calls in flight fail.
     pub async fn close(&self) {
         let connection = self.shared.line.lock().await.connection.take();
         self.shared.client.close().await;
         drop(connection);
     }
 
-    /// Connects, again and again until `deadline`, microseconds since 1970.
+    /// Connects, with retries until `deadline` (microseconds since 1970).
     async fn connect_by(&self, deadline: u64) -> Result<Connection, ChannelError> {
         let mut pause = Pause::new();
         let mut last = None;
@@ -284,7 +297,7 @@ impl Line {
         self.connection.as_ref().filter(|open| open.is_open()).cloned()
     }
 
-    /// From now on it is this node or none.
+    /// Pins the node of `connection`, or fails if another node is pinned.
     fn settle(&mut self, connection: &Connection) -> Result<(), ConnectError> {
         let shown = connection.node();
         match self.node {
@@ -293,7 +306,8 @@ impl Line {
             }
             _ => self.node = Some(shown),
         }
-        // Where authorities decide they decide each time: the certificate's key need not be in the node's list.
+        // A CA check must run on every connection, because the certificate's key need not be in the
+        // node's key list.
         if connection.trusted_by() != TrustedBy::Authorities {
             self.trust = Trust::Known { root: shown, number: connection.keys().number };
         }
@@ -301,30 +315,31 @@ impl Line {
     }
 }
 
-/// Why a channel has no answer.
+/// An error from a [`Channel`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ChannelError {
-    /// The request can't be made.
+    /// The request could not be built.
     Prepare(PrepareError),
-    /// There is no connection.
+    /// The channel could not connect.
     Connect {
-        /// Why the last attempt failed.
+        /// The error of the last attempt.
         source: ConnectError,
-        /// Whether a write may have had its effect: the request was sent before.
+        /// Whether a write may have taken effect because the request was sent earlier.
         outcome_unknown: bool,
     },
-    /// There is no answer.
+    /// No verified response arrived.
     Call {
-        /// Why the last attempt failed.
+        /// The error of the last attempt.
         source: CallError,
-        /// Whether a write may have had its effect, by this attempt or one before.
+        /// Whether a write may have taken effect, in this attempt or an earlier one.
         outcome_unknown: bool,
     },
 }
 
 impl ChannelError {
-    /// Whether the same prepared request may be sent again: the channel gave up only because of its not-after.
+    /// Returns whether the same prepared request may be sent again. If so, the channel only ran out
+    /// of time or attempts.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::Prepare(error) => error.is_retryable(),
@@ -333,7 +348,7 @@ impl ChannelError {
         }
     }
 
-    /// Whether a write may have had its effect although there is no answer.
+    /// Returns whether a write may have taken effect although no response arrived.
     pub const fn is_outcome_unknown(&self) -> bool {
         match self {
             Self::Prepare(_) => false,
@@ -354,7 +369,7 @@ impl ChannelError {
     }
 }
 
-/// Says what the error within says, and stands in its place.
+/// Transparent: the message and the source are those of the inner error.
 impl Error for ChannelError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
@@ -398,7 +413,7 @@ fn deadline(request: &Request) -> u64 {
     clock::now().saturating_add(clock::micros(request.span()))
 }
 
-/// For the node's own word that the time is over, on its way.
+/// Extra time for the node's own timeout response to arrive.
 const ANSWER_WAY: Duration = Duration::from_millis(500);
 
 fn fits(wait: Duration, deadline: u64) -> bool {
@@ -431,7 +446,7 @@ mod tests {
         Request::new(Fqmn::parse("0xS:echo").unwrap()).body("hello")
     }
 
-    /// Ends the request's stream without an answer.
+    /// Resets the request's stream without a response.
     fn lose(mut request: FakeRequest) -> Layer {
         request.send.reset(quic::varint(CloseCode::INTERNAL)).unwrap();
         request.origin
@@ -447,7 +462,7 @@ mod tests {
             for _ in 0..3 {
                 peer.request().await.answer(&sample).await;
             }
-            // A connection that is dropped is closed, whatever was still to be sent.
+            // Return the connection, because dropping it would discard unsent data.
             (peer, control)
         };
         let calls = async {
@@ -468,17 +483,18 @@ mod tests {
             let (old, mut control) = node.greet().await;
             let below = old.request().await;
             let above = old.request().await;
-            // Streams of requests are 0, 4, …
+            // Request streams have the ids 0, 4, …
             assert_eq!((below.id(), above.id()), (0, 4));
             send(&mut control, &[Frame::Goaway(above.id())]).await;
-            // The one above comes again elsewhere, byte for byte, while the one below still runs.
+            // The request at the GOAWAY id is resent on a new connection while the earlier one is
+            // in flight.
             let (new, new_control) = node.greet().await;
             let moved = new.request().await;
             assert_eq!(moved.origin, above.origin);
             moved.answer(&new.answer()).await;
             assert!(old.quic.close_reason().is_none());
             below.answer(&old.answer()).await;
-            // The last call has ended, so the client lets go of the old connection, and only of that.
+            // The last call has finished, so the client closes only the old connection.
             assert_eq!(old.close_code().await, CloseCode::NO_ERROR);
             assert!(new.quic.close_reason().is_none());
             new.request().await.answer(&new.answer()).await;
@@ -538,7 +554,7 @@ mod tests {
                 let refusal = Sample { status, refused: true, ..good.clone() };
                 peer.request().await.answer(&refusal).await;
             }
-            // What is recorded comes the same each time.
+            // A recorded response never changes, so it is not retried.
             let status = Status::INTERNAL_ERROR;
             let recorded = Sample { status, refused: true, recorded: true, ..good };
             peer.request().await.answer(&recorded).await;
@@ -564,11 +580,12 @@ mod tests {
         let channel = channel(&node);
         let script = async {
             let (peer, control) = node.greet().await;
-            // `retry-after` is beyond the not-after: the refusal is what the caller gets.
+            // `retry-after` exceeds the not-after, so the caller gets the error response.
             let wait = Sample { retry_after: Some(60), ..Sample::refusal(Status::UNAVAILABLE) };
             let Sample { exporter, token, .. } = peer.answer();
             peer.request().await.answer(&Sample { exporter, token, ..wait.clone() }).await;
-            // The first attempt is lost, and the second one refused for good: whether the first had its effect is open.
+            // The first attempt is lost and the second is rejected, so the outcome of the first is
+            // unknown.
             let first = lose(peer.request().await);
             let second = peer.request().await;
             assert_eq!(second.origin, first);
@@ -597,7 +614,7 @@ mod tests {
         let script = async {
             let (peer, _control) = node.greet().await;
             let mut origins = Vec::new();
-            // Until the client gives up, which ends its connection.
+            // Run until the client gives up and closes its connection.
             loop {
                 tokio::select! {
                     biased;
@@ -625,7 +642,7 @@ mod tests {
         drop(first.unwrap());
         peer.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
         peer.quic.closed().await;
-        // Another node has taken its place.
+        // Replace the node with another one.
         let other = FakeNode::listen(9, binding::ALPN);
         Arc::get_mut(&mut channel.shared).unwrap().port = other.address().port();
         let script = async {
@@ -635,7 +652,7 @@ mod tests {
             peer.close_code().await
         };
         let connected = async {
-            // The channel may not have heard yet that the connection is over.
+            // The channel may not have noticed yet that the connection is closed.
             loop {
                 match channel.connect().await {
                     Ok(connection) => connection.going_away().await,

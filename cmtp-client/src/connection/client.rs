@@ -1,4 +1,4 @@
-//! Where connections begin.
+//! The client and its configuration.
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -24,33 +24,37 @@ use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
 use crate::trust::{Numbers, Trust, Untrusted};
 
-/// How a [`Client`] calls.
+/// Configuration for a [`Client`].
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// Who calls.
+    /// The caller's identity.
     pub identity: Arc<Identity>,
-    /// What the caller shows, granted to that identity; without one a node answers 511.
+    /// A token granted to that identity. Without a token or a session, a node responds with 511.
     pub token: Option<String>,
-    /// Bytes that one body of an answer may have.
+    /// Maximum size of one body in a response, in bytes.
     pub body_max: u64,
-    /// Bytes that a whole answer may have, or a stream's part that is not sealed yet; all of it is held in memory.
+    /// Maximum size of a whole response, or of the unsealed part of a stream, in bytes. This much
+    /// is buffered in memory.
     pub answer_max: u64,
-    /// After how long without a packet a connection counts as lost; up to 30 seconds, which is the default. A node that
-    /// ended without a word is noticed no sooner.
+    /// Time without a packet after which a connection counts as lost. The default and maximum is 30
+    /// seconds. A node that disappears silently is detected no sooner.
     pub idle_timeout: Duration,
-    /// What the logs of nodes were when this identity last saw them; by default only for as long as this process runs.
-    /// Not to be shared by two identities, which a node could then tell to be one person's.
+    /// The last log checkpoint that this identity saw of each node. In memory by default.
+    ///
+    /// Do not share it between identities: a node could then link them to one user.
     pub logs: Arc<KnownLogs>,
-    /// The sessions that this identity has open, used where there is no `token`; by default only for as long as this process
-    /// runs. Not to be shared by two identities.
+    /// This identity's open sessions, used if `token` is `None`. In memory by default.
+    ///
+    /// Do not share it between identities.
     pub sessions: Arc<Sessions>,
-    /// What to open a session with where a node asks for one, and then to repeat the call; without this none is opened by
-    /// itself.
+    /// Credentials for automatic login. If set, the client opens a session when a node requires
+    /// one, and then repeats the call.
     pub login: Option<Login>,
 }
 
 impl ClientConfig {
-    /// Calls as `identity`, without a token, with room for the protocol's largest body and some layers more.
+    /// Creates a configuration for `identity` without a token. The limits admit the protocol's
+    /// largest body plus additional layers.
     pub fn new(identity: Arc<Identity>) -> Self {
         Self {
             identity,
@@ -80,7 +84,9 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// A caller: opens connections to nodes. Two callers share nothing by which a node could tell that they are one person's.
+/// A client that opens connections to nodes under one identity.
+///
+/// Two clients share no state that would let a node link them to the same user.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -107,16 +113,17 @@ pub struct Client {
     logs: Arc<KnownLogs>,
     sessions: Arc<Sessions>,
     login: Option<Login>,
-    /// [IDY-7] One client is one persona: its connections, sockets, tickets and address tokens are its own.
+    /// [IDY-7] A client is one persona, with its own connections, sockets, tickets and address
+    /// tokens.
     tls: TlsSessions,
     endpoints: Mutex<Endpoints>,
-    /// Those that were made and may still be open.
+    /// Connections that may still be open.
     connections: Mutex<Vec<quinn::Connection>>,
     /// The highest key list number seen of each node: `[RCP-2]`.
     numbers: Arc<Numbers>,
 }
 
-/// Sockets, one for each address family, opened when first needed.
+/// One socket per address family, opened on first use.
 #[derive(Debug, Default)]
 struct Endpoints {
     v4: Option<Endpoint>,
@@ -124,10 +131,10 @@ struct Endpoints {
 }
 
 impl Client {
-    /// A client that has no connection yet.
+    /// Creates a client. It does not connect yet.
     ///
     /// # Errors
-    /// [`TokenError`] where the token is none.
+    /// [`TokenError`] if the token is invalid.
     pub fn new(config: ClientConfig) -> Result<Self, TokenError> {
         let ClientConfig {
             identity,
@@ -154,10 +161,12 @@ impl Client {
         })
     }
 
-    /// Connects to the node at `address`, whose certificate is for `host` where authorities are asked.
+    /// Connects to the node at `address`. `host` is the server name for the certificate authority
+    /// check.
     ///
     /// # Errors
-    /// [`ConnectError`]: nobody answers, the peer does not speak CMTP, or it is not the node that `trust` means.
+    /// [`ConnectError`] if the peer is unreachable, does not speak CMTP, or does not satisfy
+    /// `trust`.
     pub async fn connect(
         &self,
         address: SocketAddr,
@@ -176,10 +185,11 @@ impl Client {
         Ok(Connection::new(authenticator))
     }
 
-    /// Connects to whichever address of `host` answers first, each called a little after the one before.
+    /// Resolves `host`, tries its addresses with staggered starts, and returns the first connection
+    /// that succeeds.
     ///
     /// # Errors
-    /// As [`Client::connect`]; that a node is not the one meant goes before that nobody answers.
+    /// As [`Client::connect`]. A trust error takes precedence over an unreachable address.
     pub async fn connect_to(
         self: &Arc<Self>,
         host: &str,
@@ -203,14 +213,14 @@ impl Client {
             match attempt {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) if failed.is_none() || !error.is_retryable() => failed = Some(error),
-                // One that ended early is one that failed.
+                // An aborted task counts as a failed attempt.
                 Ok(Err(_)) | Err(_) => {}
             }
         }
         Err(failed.unwrap_or_else(|| ConnectError::NoAddress { host: name() }))
     }
 
-    /// Who calls.
+    /// Returns the caller's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -219,10 +229,10 @@ impl Client {
         &self.sessions
     }
 
-    /// Ends all connections, and waits until their nodes were told: call it before the process ends.
+    /// Closes all connections and waits until the close frames are sent. Call this before exiting.
     ///
-    /// It does not wait for them to have heard it, nor for attempts to connect that came to nothing: a node that missed the
-    /// word keeps the connection until it was idle for `idle-timeout`.
+    /// It does not wait for acknowledgements or for unfinished connection attempts. A node that
+    /// misses the frame holds the connection until `idle-timeout`.
     pub async fn close(&self) {
         let code = quic::varint(CloseCode::NO_ERROR);
         let connections = std::mem::take(&mut *self.connections());
@@ -241,7 +251,8 @@ impl Client {
         for endpoint in endpoints.into_iter().flatten() {
             endpoint.close(code, b"");
         }
-        // Each connection has a task of its own, which sends: those that were closed a moment ago, too.
+        // Let each connection's driver task send, including those of connections that were closed
+        // just before.
         tokio::task::yield_now().await;
         let sending = async {
             for (connection, before) in told {
@@ -250,7 +261,7 @@ impl Client {
                 }
             }
         };
-        // Where the system takes no packet nobody can be told.
+        // Give up if the operating system accepts no packets.
         let _elapsed = tokio::time::timeout(SEND_TIMEOUT, sending).await;
     }
 
@@ -258,7 +269,8 @@ impl Client {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connects, and once more without a TLS session where that may be what made the node a stranger.
+    /// Connects, and retries once without resumption if a resumed TLS session may have failed the
+    /// trust check.
     async fn reach(
         &self,
         address: SocketAddr,
@@ -268,8 +280,8 @@ impl Client {
         let judges = judges(address, trust);
         let way = self.tls.way(judges)?;
         let established = self.establish(address, host, trust, &way).await;
-        // [IDY-9] Where the key list does not list that certificate's key, the client MUST forget the session and connect
-        // once without it: the node may have a new key.
+        // [IDY-9] If the key list lacks the certificate's key, the client MUST discard the session
+        // and connect once without it. The node may have a new key.
         match established {
             Err(ConnectError::Untrusted(
                 Untrusted::ForeignCertificate { .. } | Untrusted::NotVouched,
@@ -305,7 +317,8 @@ impl Client {
         let chain = chain.as_ref().map(|chain| chain.as_slice()).unwrap_or_default();
         let certificate = way.verifier.certificate(chain, host);
         let mut seen = self.numbers.of(&keys.root);
-        // The node replaced its keys while this connection was made, and other connections know: this one is told next.
+        // Another connection has seen newer keys, so the node rotated them during this handshake
+        // and sends the new list next.
         if seen.is_some_and(|seen| keys.number < seen)
             && let Ok(Ok(newer)) = tokio::time::timeout(NEWER_KEYS, control.keys()).await
         {
@@ -314,7 +327,7 @@ impl Client {
         }
         let root = keys.root;
         let decided = trust.decide(keys, certificate, seen, clock::now());
-        // Another connection may have been shown a newer list meanwhile.
+        // Another connection may have received a newer list in the meantime.
         let decided = decided.and_then(|(keys, by)| {
             self.numbers.raise(&root, keys.number)?;
             Ok((keys, by))
@@ -348,11 +361,11 @@ impl Client {
     }
 }
 
-/// Who is asked about a certificate on the way to `address`.
+/// Selects the certificate authority check for a connection to `address`.
 const fn judges(address: SocketAddr, trust: Trust) -> Judges {
     match trust {
         Trust::Authorities => Judges::AuthoritiesAlone,
-        // No authority vouches for a loopback address.
+        // No authority attests a loopback address.
         Trust::FirstUse if !address.ip().is_loopback() => Judges::Authorities,
         Trust::FirstUse | Trust::Pinned(_) | Trust::Known { .. } => Judges::Nobody,
     }
@@ -365,22 +378,24 @@ fn transport(idle_timeout: Duration) -> TransportConfig {
     transport.max_concurrent_uni_streams(VarInt::from_u32(NODE_STREAMS));
     let millis = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
     transport.max_idle_timeout(Some(VarInt::from_u32(millis).into()));
-    // A node answers a slow service for up to `service-deadline` seconds, in which nothing else may be said. Two lost PINGs
-    // leave time for a third.
+    // A slow service can leave the connection silent for up to `service-deadline` seconds. This
+    // interval leaves time for a third PING after two are lost.
     transport.keep_alive_interval(Some(idle_timeout / 4));
     transport
 }
 
-/// To look whether a packet was sent, and until when: a busy system takes it within some milliseconds.
+/// Poll interval and timeout for sending the close frames. Even a busy system sends within
+/// milliseconds.
 const SEND_LOOK: Duration = Duration::from_millis(1);
 const SEND_TIMEOUT: Duration = Duration::from_millis(250);
-/// Four of the largest bodies: layers and several bodies of an answer fit, and a client's memory stays bounded.
+/// Four maximum-size bodies: enough for a response with several bodies, while memory stays bounded.
 const ANSWER_MAX: u64 = 4 * limits::BODY_MAX;
-/// A node tells its connections of new keys at once.
+/// Timeout for a newer key list. A node announces new keys immediately.
 const NEWER_KEYS: Duration = Duration::from_secs(1);
-/// With quinn's first guess of 333 ms for a round trip, lost first packets are sent again after about 1 and 3 seconds.
+/// With quinn's initial RTT of 333 ms, lost initial packets are retransmitted after about 1 and 3
+/// seconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The control stream, and some of types that are not known yet.
+/// The control stream, plus some streams of future types.
 const NODE_STREAMS: u32 = 8;
 /// `idle-timeout` of chapter 15.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(limits::IDLE_TIMEOUT);

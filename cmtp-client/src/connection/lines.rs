@@ -1,4 +1,4 @@
-//! Streamed answers that are read line by line.
+//! Line-by-line reading of a streamed response.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,23 +6,24 @@ use crate::connection::streaming::Streaming;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 
-/// The lines of a streamed answer, each once the node has signed for it.
+/// A reader for the lines of a streamed response. It yields only data that the node has signed.
 #[derive(Debug)]
 pub struct Lines {
     streaming: Streaming,
-    /// What came behind the last line that was given.
+    /// Sealed bytes after the last line returned.
     begun: BytesMut,
-    /// How many bytes of that are known to contain no line feed.
+    /// Length of the buffer's prefix that is known to contain no line feed.
     searched: usize,
 }
 
 impl Lines {
-    /// Reads a stream from its beginning.
+    /// Wraps a stream that has not been read yet.
     pub fn new(streaming: Streaming) -> Self {
         Self { streaming, begun: BytesMut::new(), searched: 0 }
     }
 
-    /// The next line, with its end; `None` where the stream has ended, whatever it began then.
+    /// Returns the next line, including its line feed, or `None` at the end of the stream. An
+    /// unterminated last line is discarded.
     ///
     /// # Errors
     /// As [`Streaming::next`].
@@ -41,12 +42,12 @@ impl Lines {
         }
     }
 
-    /// Whether the next line is there already.
+    /// Returns whether the next line is already buffered.
     pub fn is_at_hand(&self) -> bool {
         self.line_end().is_some()
     }
 
-    /// The stream that the lines come from.
+    /// Returns the underlying stream.
     pub(crate) const fn streaming(&mut self) -> &mut Streaming {
         &mut self.streaming
     }
@@ -56,7 +57,7 @@ impl Lines {
         Some(self.searched + offset)
     }
 
-    /// How the stream ended.
+    /// Waits for the end of the stream and returns its outcome.
     ///
     /// # Errors
     /// As [`Streaming::finish`].

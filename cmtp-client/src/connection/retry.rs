@@ -1,4 +1,4 @@
-//! When a request is sent again, and after how long: `cmtp-spec/spec/08-statuses.md`, `cmtp-spec/spec/09-quic.md`.
+//! Retry policy. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use cmtp_spec::Retry;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 
-/// How long to wait before the next attempt.
+/// Exponential backoff between the attempts of one request.
 #[derive(Debug)]
 pub(crate) struct Pause {
     backoff: ExponentialBackoff,
@@ -29,7 +29,7 @@ impl Pause {
         self.backoff.next()
     }
 
-    /// `None` where the answer stands.
+    /// Returns the delay before a retry, or `None` if the response is final.
     pub(crate) fn after_answer(&mut self, answer: &Answer) -> Option<Duration> {
         match answer.retry() {
             Retry::Never | Retry::New => None,
@@ -41,12 +41,13 @@ impl Pause {
         }
     }
 
-    /// `None` where the error stands.
+    /// Returns the delay before a retry, or `None` if the error is final.
     pub(crate) fn after_error(&mut self, error: &CallError) -> Option<Duration> {
         if !error.is_retryable() {
             return None;
         }
-        // [QUI-22] It may be sent again freely on another connection: at once, but not again and again.
+        // [QUI-22] The request can safely be resent on another connection. Only the first such
+        // retry is immediate.
         let at_once = matches!(error, CallError::GoingAway | CallError::NotSent(_));
         if at_once && !std::mem::replace(&mut self.hurried, true) {
             return Some(Duration::ZERO);
@@ -55,7 +56,8 @@ impl Pause {
     }
 }
 
-/// A round trip on most networks: a service that is just restarting is back soon, and one that is not loses little.
+/// About one round trip on most networks. A restarting service is back soon, and an early retry
+/// costs little.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Who waits longer than this for a node to come back waits for nothing more precise. Jitter adds up to as much again.
+/// Maximum backoff, which bounds the delay after a node is back. Jitter can double it.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Answers that are read while they come.
+//! Streamed responses.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,16 +20,17 @@ use crate::quic::authentication::Authentication;
 use crate::quic::reading::{Reading, in_time, patience};
 use crate::session::{self, Authenticator};
 
-/// An answer while it comes, such as a subscription's. Dropping it cancels the request.
+/// A response that is read as it arrives, such as a subscription. Dropping it cancels the request.
 ///
-/// Each run of bytes comes twice: at once, as [provisional](crate::ChunkVerdict::Provisional), and once more when the node has
-/// signed for it, as [sealed](crate::ChunkVerdict::Sealed). Who acts on nothing that is not proved looks at the sealed ones only.
+/// Each chunk is yielded twice: immediately as [provisional](crate::ChunkVerdict::Provisional), and
+/// again as [sealed](crate::ChunkVerdict::Sealed) once the node has signed it. To act only on
+/// verified data, ignore the provisional chunks.
 ///
-/// A session's token is renewed while the answer comes: a stream goes on as long as the session. One that was cut before its
-/// end says so at its end: [`Ending::is_cut`].
+/// A session's token is renewed while the stream runs, so the stream can last as long as the
+/// session. [`Ending::is_cut`] reports whether it ended early.
 ///
-/// In memory are the bytes that are not sealed yet, up to `answer_max` of [`crate::ClientConfig`]; layers are kept, all
-/// together up to `answer_max`, only after [`Streaming::keeping`].
+/// Unsealed bytes are buffered up to `answer_max` of [`crate::ClientConfig`]. Layers are retained
+/// only after [`Streaming::keeping`], and `answer_max` then limits the whole response.
 ///
 /// ```no_run
 /// # async fn example(connection: cmtp_client::Connection) -> Result<(), Box<dyn std::error::Error>> {
@@ -40,7 +41,7 @@ use crate::session::{self, Authenticator};
 /// let mut orders = connection.open(Request::new(target)).await?;
 /// while let Some(chunk) = orders.next().await? {
 ///     if chunk.is_sealed() {
-///         println!("{} bytes that the node stands for", chunk.data.len());
+///         println!("{} bytes signed by the node", chunk.data.len());
 ///     }
 /// }
 /// let ending = orders.finish().await?;
@@ -53,40 +54,40 @@ pub struct Streaming {
     authenticator: Arc<Authenticator>,
     reading: Reading,
     token: TokenShown,
-    /// What the node answered, as long as another session may make it another.
+    /// A token rejection, held back while a new or renewed session might resolve it.
     refused: Option<Ending>,
     ending: Option<Ending>,
-    /// Keeps the session alive while segments come.
+    /// The task that renews the session while segments arrive.
     keeper: Option<AbortOnDropHandle<()>>,
 }
 
-/// How the token was shown. Closed: AUTH has these forms.
+/// The form in which the AUTH frame carried the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TokenShown {
-    /// By its digest alone; the node may ask for the whole.
+    /// Only the digest. The node may request the whole token.
     ByDigest,
-    /// The node asked for the whole, which is not sent yet.
+    /// The node requested the whole token, which has not been sent yet.
     Asked,
-    /// Whole, or there is none.
+    /// The whole token, or no token.
     Whole,
-    /// Not at all, in a handshake, or for the second time: what the node answers is the answer.
+    /// The response is final: this is a handshake request without a token, or the second attempt.
     Settled,
 }
 
 impl Streaming {
-    /// Sends a request; with `keep` the whole answer stays in memory.
+    /// Sends a request. If `keep` is set, the whole response is retained in memory.
     pub(crate) async fn open(
         authenticator: &Arc<Authenticator>,
         request: &PreparedRequest,
         keep: bool,
     ) -> Result<Self, CallError> {
         let authentication = authenticator.current();
-        // [QUI-10] AUTH with token and proof on every request stream until the node's first answer; from then on it SHOULD
-        // send the digest alone.
+        // [QUI-10] Send token and proof on every request until the node's first response. After
+        // that a client SHOULD send only the digest.
         let by_digest = authentication.has_token() && authentication.was_answered();
         let wire = authenticator.wire();
         let mut reading = Reading::open(wire, request, &authentication, !by_digest, keep).await?;
-        // What is kept as a whole is waited for as a whole.
+        // A retained response has one timeout for all of it instead.
         if !keep {
             reading.begins_within(patience(request));
         }
@@ -100,76 +101,83 @@ impl Streaming {
         Ok(Self { authenticator, reading, token, refused: None, ending: None, keeper: None })
     }
 
-    /// Sends a request and waits for its whole answer.
+    /// Sends a request and waits for the whole response.
     pub(crate) async fn answer(
         authenticator: &Arc<Authenticator>,
         request: &PreparedRequest,
     ) -> Result<Answer, CallError> {
         let answer = pin!(async {
             let ending = Self::open(authenticator, request, true).await?.finish().await?;
-            // It was opened to be kept, so it is there.
+            // The layers were retained, so this cannot fail.
             ending.into_answer().ok_or(CallError::Lost)
         });
         in_time(request, answer).await
     }
 
-    /// Sets within what time from now the answer has to begin, in place of the request's not-after and some more.
+    /// Sets the timeout for the start of the response, counted from now. The default is the
+    /// request's deadline plus a grace period.
     #[must_use]
     pub fn begins_within(mut self, patience: Duration) -> Self {
         self.reading.begins_within(patience);
         self
     }
 
-    /// Keeps all layers, so that the end holds a whole [`Answer`]; to be called before anything is read.
+    /// Retains all layers, so that [`Ending::into_answer`] can return the whole [`Answer`]. Call
+    /// this before reading.
     #[must_use]
     pub fn keeping(mut self) -> Self {
         self.reading.keep();
         self
     }
 
-    /// Drops the layers that [`Streaming::keeping`] kept, and keeps no more: for an answer that turns out to be long.
+    /// Undoes [`Streaming::keeping`] and drops the retained layers. Use this if a response turns
+    /// out to be large.
     pub fn forget(&mut self) {
         self.reading.forget();
     }
 
-    /// The layer with the status and the fields of the answer, once the node signed for it: with the first sealed chunk it is
-    /// there. After the end [`Ending`] has them.
+    /// Returns the layer with the response's status and fields, once the node has signed it.
+    ///
+    /// It is available with the first sealed chunk. After the stream has ended, use [`Ending`].
     pub fn deciding(&self) -> Option<&Layer> {
         self.reading.deciding()
     }
 
-    /// The same layer, also after the end.
+    /// Like [`Streaming::deciding`], but also works after the stream has ended.
     pub(crate) fn head(&self) -> Option<&Layer> {
         self.ending.as_ref().map_or_else(|| self.deciding(), Ending::deciding)
     }
 
-    /// Whether the response has ended as an error, without any data.
+    /// Returns whether the response has ended as an error, without any data.
     pub(crate) fn is_rejected(&self) -> bool {
         !self.reading.has_segments()
             && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
     }
 
-    /// The targets that the node resolved the request's name to, in order. Empty if the request's target is not a name.
+    /// Returns the targets that the node resolved the request's name to, in order. Empty if the
+    /// request's target is not a name.
     ///
     /// The list is complete and verified once the first sealed chunk has arrived.
     pub fn resolved(&self) -> &[String] {
         self.reading.resolved()
     }
 
-    /// The request that is answered.
+    /// Returns the request.
     pub const fn request(&self) -> &PreparedRequest {
         self.reading.request()
     }
 
-    /// Whether all of the answer came; chunks of it may still be there to be taken.
+    /// Returns whether the whole response has arrived. Chunks may still be buffered.
     pub const fn is_over(&self) -> bool {
         self.ending.is_some()
     }
 
-    /// Waits for the next chunk; `None` once the answer ended and all of it was verified. May be dropped and called again.
+    /// Waits for the next chunk. Returns `None` once the response has ended and is fully verified.
+    ///
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// [`CallError`]; nothing comes after one.
+    /// [`CallError`]. The stream yields no more chunks after an error.
     pub async fn next(&mut self) -> Result<Option<Chunk>, CallError> {
         loop {
             if let Some(chunk) = self.reading.chunk() {
@@ -182,7 +190,7 @@ impl Streaming {
         }
     }
 
-    /// Waits until [`Streaming::head`] is final, and takes no chunk. May be dropped and called again.
+    /// Waits until [`Streaming::head`] is final, without consuming a chunk. Cancel safe.
     pub(crate) async fn wait_for_head(&mut self) -> Result<(), CallError> {
         while self.ending.is_none() && !(self.reading.has_segments() && self.deciding().is_some()) {
             self.advance().await?;
@@ -206,13 +214,13 @@ impl Streaming {
                 None if self.reading.has_segments() => self.keep_session(),
                 None => {}
             },
-            // A stream on which nothing comes for long.
+            // Renew the session even if the stream stays silent.
             () = self.authenticator.session_due(), if needs_keeper => self.keep_session(),
         }
         Ok(())
     }
 
-    /// Waits for the end, verified. Chunks that were not taken before are lost.
+    /// Waits for the verified end of the response. Unread chunks are discarded.
     ///
     /// # Errors
     /// [`CallError`].
@@ -221,9 +229,9 @@ impl Streaming {
         self.ending.take().ok_or(CallError::Lost)
     }
 
-    /// Takes the end of what was read, which may be a refusal that another token changes.
+    /// Handles the end of a response, which may be a token rejection that can be retried.
     fn end(&mut self, ending: Ending) {
-        // [QUI-11] A client sends form 1 and the same origin bytes once more then, and only once.
+        // [QUI-11] The client then resends the same origin bytes with AUTH form 1, exactly once.
         let asked = ending.is_about_token() && ending.remedy() == Some(remedies::RESEND_TOKEN.0);
         match self.token {
             TokenShown::ByDigest if asked => self.token = TokenShown::Asked,
@@ -243,12 +251,12 @@ impl Streaming {
         Ok(())
     }
 
-    /// [SES-19] Where the user allowed it, opens a session that the node asks for, and sends the request again.
+    /// [SES-19] Opens a session if the user allowed that, and resends the request.
     async fn show_another(&mut self) -> Result<(), CallError> {
-        // It stays until this is done, because whoever waits may stop and begin again.
+        // Leave the rejection in place until the end, for cancel safety.
         let Some(refused) = &self.refused else { return Ok(()) };
         let before = self.reading.authentication().token();
-        // Boxed: it is large, and seldom needed.
+        // Boxed, because the future is large and rarely needed.
         let is_opened = self.authenticator.opens_for(refused, before).boxed().await;
         self.token = TokenShown::Settled;
         if !is_opened {
@@ -261,7 +269,7 @@ impl Streaming {
         sent
     }
 
-    /// [IDM-6] Sends the same origin bytes once more.
+    /// [IDM-6] Resends the same origin bytes.
     async fn send_again(&mut self, authentication: &Arc<Authentication>) -> Result<(), CallError> {
         let (wire, request) = (self.authenticator.wire(), self.reading.request());
         let keep = self.reading.keeps();
@@ -269,12 +277,12 @@ impl Streaming {
         Ok(())
     }
 
-    /// A hangup is nothing that a session is opened for.
+    /// Returns whether the request revokes a session. Such a request never triggers a login.
     fn ends_session(&self) -> bool {
         self.request().target() == binding::SESSION_HANGUP
     }
 
-    /// Whether the stream would end with a token that nobody renews yet.
+    /// Returns whether the stream uses a session token and has no renewal task yet.
     fn needs_keeper(&self) -> bool {
         self.keeper.is_none()
             && self.reading.authentication().token() != Digest::ZERO
@@ -289,17 +297,18 @@ impl Streaming {
     }
 }
 
-/// Renews the session while a stream runs that it admitted, and shows the node each new token; never ends by itself.
+/// Renews the session of a running stream and sends each new token to the node. Runs until it is
+/// aborted.
 ///
-/// [QUI-26] A stream ends once this connection has shown no valid token any more.
+/// [QUI-26] A stream ends once its connection has no valid token.
 ///
-/// Boxed: what is sent here is read as a stream is.
+/// Boxed to break the recursion: its own requests are read by a [`Streaming`].
 fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
     let keeping = async move {
         loop {
             tokio::time::sleep(authenticator.time_left()).await;
             authenticator.renew_in_time().await;
-            // Other requests may have shown it by then.
+            // Another request may have sent the new token already.
             if !authenticator.current().was_answered()
                 && let Err(error) = show_now(&authenticator).await
             {
@@ -311,7 +320,7 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
     keeping.boxed()
 }
 
-/// [SES-5] The list needs a token and no scope.
+/// [SES-5] Sends the current token with a session list request, which needs no scope.
 async fn show_now(authenticator: &Arc<Authenticator>) -> Result<Answer, CallError> {
     let request = authenticator.prepare(session::list_request()?)?;
     Streaming::answer(authenticator, &request).await
@@ -364,7 +373,7 @@ mod tests {
         Some((String::from_utf8(chunk.data.to_vec()).unwrap(), chunk.standing))
     }
 
-    /// Opens a stream whose first segment is there, and lets the node go on with it.
+    /// Opens a stream, reads its first segment, and returns both sides.
     async fn opened(connection: &Connection, peer: &FakeConnection) -> (Streaming, Streamed) {
         let mut streaming = connection.open(ticks()).await.unwrap();
         let script = async {
@@ -393,7 +402,7 @@ mod tests {
         let ending = streaming.finish().await.unwrap();
         assert_eq!((ending.status(), ending.verdict()), (Status::OK, Verdict::Authentic));
         assert_eq!(ending.layers(), 5);
-        // Nothing was kept.
+        // No layers were retained.
         assert!(ending.into_answer().is_none());
     }
 
@@ -426,7 +435,7 @@ mod tests {
             (&node, |seal| seal.hash = Digest([1; 32]), Some(Fault::OtherSeal)),
             // A signature that is not the node's.
             (&node, |seal| seal.receipt.as_mut().unwrap().signature.0[0] ^= 1, None),
-            // A key that is not in the node's list, and all else as it must be.
+            // A valid seal by a key that is not in the node's list.
             (&stranger, |_| {}, Some(Fault::ForeignKey)),
         ];
         for (key, forge, fault) in table {
@@ -442,7 +451,7 @@ mod tests {
                 Some(fault) => assert_eq!(invalid.fault, fault),
                 None => assert!(matches!(invalid.fault, Fault::Receipt(_)), "{invalid}"),
             }
-            // The node is told, and nothing comes after.
+            // The client stops the stream and yields nothing more.
             let stopped = streamed.send.stopped().await.unwrap();
             assert_eq!(stopped, Some(quic::varint(CloseCode::BAD_CHAIN)));
             streaming.next().await.unwrap_err();
@@ -535,7 +544,7 @@ mod tests {
                 streamed.interim(|_| {}).await;
                 streamed.segment("more", false).await;
             }
-            // Twice the limit was sealed; now it is too much.
+            // Twice the limit was sealed so far. Now exceed it with unsealed data.
             for _ in 0..60 {
                 streamed.segment("more", false).await;
             }

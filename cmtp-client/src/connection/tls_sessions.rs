@@ -1,4 +1,4 @@
-//! What makes a client's next connection to a node quicker than its first, and is nobody else's:
+//! TLS session resumption and QUIC address tokens, isolated per persona. See
 //! `cmtp-spec/spec/21-identities.md`.
 
 use std::fmt;
@@ -17,10 +17,10 @@ use rustls::pki_types::ServerName;
 
 use crate::quic::tls::{self, NodeVerifier, TlsError};
 
-/// The TLS sessions and address tokens of one client, so of one persona.
+/// The TLS sessions and address tokens of one client, and therefore of one persona.
 ///
-/// Sessions are kept apart by [`Judges`] too: one that began where nobody asked authorities is never resumed where their word
-/// is wanted.
+/// Sessions are also partitioned by [`CaCheck`], so a session that started without a CA check is
+/// never resumed for a connection that needs one.
 pub(crate) struct TlsSessions {
     provider: Arc<CryptoProvider>,
     authorities: OnceLock<Option<Arc<WebPkiServerVerifier>>>,
@@ -28,18 +28,18 @@ pub(crate) struct TlsSessions {
     address_tokens: Arc<TokenMemoryCache>,
 }
 
-/// Who judges a node's certificate while TLS is under way. Closed: authorities are asked or not, and needed or not.
+/// The role of certificate authorities in a TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Judges {
-    /// Nobody: the node's key list does later.
+    /// No CA check. The node's key list authenticates the certificate later.
     Nobody,
-    /// Authorities, whose no is left to the key list.
+    /// Try the CAs, and fall back to the key list.
     Authorities,
-    /// Authorities, whose yes is needed.
+    /// The CAs must accept the certificate.
     AuthoritiesAlone,
 }
 
-/// How connections begin that the same [`Judges`] judge.
+/// The TLS configuration and session cache for one [`CaCheck`].
 pub(crate) struct Way {
     pub(crate) verifier: Arc<NodeVerifier>,
     crypto: Arc<QuicClientConfig>,
@@ -53,15 +53,16 @@ impl TlsSessions {
             provider: Arc::new(aws_lc_rs::default_provider()),
             authorities: OnceLock::new(),
             ways: Mutex::default(),
-            // [IDY-7] A client MUST NOT show a ticket or an address token of one persona on a connection of another.
+            // [IDY-7] A client MUST NOT send one persona's ticket or address token on a connection
+            // of another.
             address_tokens: Arc::new(TokenMemoryCache::new(NODES, TOKENS)),
         }
     }
 
-    /// How to begin a connection.
+    /// Returns the profile for `ca_check`, and creates it on first use.
     pub(crate) fn way(&self, judges: Judges) -> Result<Arc<Way>, TlsError> {
         let system = || tls::system_authorities(self.provider.clone());
-        // To read them all takes time.
+        // Loading the system's CAs is slow, so it is done lazily.
         let authorities = match judges {
             Judges::Nobody => None,
             _ => self.authorities.get_or_init(system).clone(),
@@ -74,7 +75,8 @@ impl TlsSessions {
         let required = judges == Judges::AuthoritiesAlone;
         let verifier = Arc::new(NodeVerifier::new(&self.provider, authorities, required));
         let tickets = Arc::new(Tickets::new());
-        // [IDY-9] It MUST NOT resume a session that began under another way to judge certificates: each has its own tickets.
+        // [IDY-9] A session MUST NOT be resumed under another certificate check, so each profile
+        // has its own tickets.
         let resumption = Resumption::store(Arc::clone(&tickets) as Arc<dyn ClientSessionStore>);
         let crypto = tls::quic_config(self.provider.clone(), verifier.clone(), resumption)?;
         let address_tokens = Arc::clone(&self.address_tokens);
@@ -82,7 +84,7 @@ impl TlsSessions {
         Ok(Arc::clone(slot.insert(Arc::new(way))))
     }
 
-    /// Forgets the sessions of `way`, and says whether one of them may have been resumed.
+    /// Discards the sessions of `profile` and returns whether one of them may have been resumed.
     pub(crate) fn forget(&self, way: &Arc<Way>) -> bool {
         for slot in self.ways().iter_mut() {
             if slot.as_ref().is_some_and(|kept| Arc::ptr_eq(kept, way)) {
@@ -93,7 +95,7 @@ impl TlsSessions {
     }
 
     fn ways(&self) -> MutexGuard<'_, [Option<Arc<Way>>; 3]> {
-        // A way is put in whole or not at all.
+        // Each slot is updated in one step, so a poisoned lock is safe to use.
         self.ways.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -105,7 +107,7 @@ impl fmt::Debug for TlsSessions {
 }
 
 impl Way {
-    /// QUIC as this client speaks it.
+    /// Builds the QUIC client configuration.
     pub(crate) fn config(&self, transport: TransportConfig) -> quinn::ClientConfig {
         let mut config = quinn::ClientConfig::new(self.crypto.clone());
         config.token_store(self.address_tokens.clone());
@@ -114,7 +116,7 @@ impl Way {
     }
 }
 
-/// TLS sessions, of which it is known whether any was ever shown.
+/// A TLS session cache that records whether it has ever handed out a ticket.
 #[derive(Debug)]
 struct Tickets {
     kept: ClientSessionMemoryCache,
@@ -140,7 +142,7 @@ impl ClientSessionStore for Tickets {
         self.kept.kx_hint(node)
     }
 
-    // CMTP speaks TLS 1.3 alone.
+    // CMTP uses only TLS 1.3.
     fn set_tls12_session(&self, _: ServerName<'static>, _: Tls12ClientSessionValue) {}
 
     fn tls12_session(&self, _: &ServerName<'_>) -> Option<Tls12ClientSessionValue> {
@@ -160,9 +162,9 @@ impl ClientSessionStore for Tickets {
     }
 }
 
-/// Nodes, by the name called, of which a client keeps address tokens; the one longest unused goes first.
+/// Maximum number of server names with cached address tokens. The least recently used is evicted.
 const NODES: u32 = 32;
-/// Address tokens of a node: for two connections side by side.
+/// Address tokens per node, enough for two concurrent connections.
 const TOKENS: usize = 2;
-/// Sessions of 32 nodes, 8 each, as the cache counts.
+/// Session cache size: 8 tickets for each of 32 nodes.
 const SESSIONS: usize = 256;

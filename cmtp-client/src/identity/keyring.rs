@@ -1,4 +1,4 @@
-//! A person's personas, and the root that they come from: `cmtp-spec/spec/21-identities.md`.
+//! A user's personas and the root secret that derives them. See `cmtp-spec/spec/21-identities.md`.
 
 mod error;
 mod file;
@@ -24,9 +24,10 @@ use zeroize::Zeroizing;
 use crate::home::Home;
 use crate::identity::Identity;
 
-/// All personas of a person, as the file `identity` of a home directory keeps them, under a passphrase or not.
+/// All personas of a user, stored in the `identity` file of a home directory with an optional
+/// passphrase.
 ///
-/// What is changed here is kept once [`Keyring::save`] is called.
+/// Changes are written only by [`Keyring::save`].
 ///
 /// ```
 /// use cmtp_client::{Existing, Home, Keyring, Passphrase};
@@ -37,10 +38,10 @@ use crate::identity::Identity;
 /// keyring.add("work".parse()?)?;
 /// keyring.save(&home)?;
 ///
-/// let keyring = Keyring::load(&home, Passphrase::from_env)?.ok_or("make one: cmtp id new")?;
+/// let keyring = Keyring::load(&home, Passphrase::from_env)?.ok_or("no identity")?;
 /// let work = keyring.identity(Some("work"))?;
 /// assert_ne!(work.did(), keyring.identity(None)?.did());
-/// // The words bring back the same personas, on any device.
+/// // The recovery words restore the same personas on any device.
 /// let again = Keyring::restore(&keyring.words()?, 2)?;
 /// assert_eq!(again.personas()[1].did(), work.did());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -48,11 +49,11 @@ use crate::identity::Identity;
 #[derive(Debug)]
 pub struct Keyring {
     root: Option<Root>,
-    /// At least one.
+    /// Never empty.
     personas: Vec<Persona>,
     default: usize,
     passphrase: Option<Passphrase>,
-    /// Of the file's bytes when it was read or written.
+    /// Digest of the file when it was last read or written.
     seen: Option<Digest>,
 }
 
@@ -66,17 +67,17 @@ pub struct Persona {
 }
 
 impl Persona {
-    /// What its person calls it.
+    /// Returns the persona's local name.
     pub const fn name(&self) -> &PersonaName {
         &self.name
     }
 
-    /// Who it is to others.
+    /// Returns the persona's public identity.
     pub const fn did(&self) -> PublicKey {
         self.did
     }
 
-    /// Its number under the root; `None` where it was imported.
+    /// Returns the persona's derivation number under the root, or `None` if it was imported.
     pub const fn number(&self) -> Option<u32> {
         match self.source {
             Source::Derived(number) => Some(number),
@@ -84,14 +85,16 @@ impl Persona {
         }
     }
 
-    /// What it shows of its recovery key; `None` where that is not known here.
+    /// Returns the commitment to the persona's recovery key, if it is known.
     pub const fn commitment(&self) -> Option<RecoveryCommitment> {
         self.commitment
     }
 }
 
 impl Identity {
-    /// The default persona that `home` keeps, `None` where there is none; an encrypted file is opened with `CMTP_PASSPHRASE`.
+    /// Loads the default persona from `home`. Returns `None` if there is no keyring.
+    ///
+    /// An encrypted file is opened with `CMTP_PASSPHRASE`.
     ///
     /// # Errors
     /// As [`Keyring::load`].
@@ -102,18 +105,20 @@ impl Identity {
 }
 
 impl Keyring {
-    /// A new root and its first persona, `main`; not kept yet.
+    /// Generates a new root and its first persona, `main`, without storing them.
     ///
     /// # Errors
     /// [`KeyringError::NoEntropy`], [`KeyringError::Crypto`].
     pub fn generate() -> Result<Self, KeyringError> {
         let mut bytes = Zeroizing::new([0; 32]);
-        // [IDY-1] A root MUST be 32 bytes that no one can guess, made by a generator fit for keys.
+        // [IDY-1] A root MUST be 32 unpredictable bytes from a cryptographic generator.
         aws_lc_rs::rand::fill(&mut *bytes).map_err(|aws_lc_rs::error::Unspecified| NoEntropy)?;
         Self::of_root(Root::new(*bytes), 1)
     }
 
-    /// The root of 24 words and its first `count` personas, at least one: `main`, `persona-1`, …; not kept yet.
+    /// Restores a root from its 24 words, without storing it.
+    ///
+    /// Derives the first `count` personas, and at least one: `main`, `persona-1` and so on.
     ///
     /// # Errors
     /// [`KeyringError::Words`], [`KeyringError::TooMany`].
@@ -121,7 +126,8 @@ impl Keyring {
         Self::of_root(Root::from_words(words)?, count)
     }
 
-    /// Makes a root and its first persona, and keeps them in `home`; with [`Existing::Replace`] what was there is lost.
+    /// Generates a keyring and stores it in `home`. [`Existing::Replace`] destroys any existing
+    /// keyring.
     ///
     /// # Errors
     /// As [`Keyring::keep`].
@@ -136,12 +142,14 @@ impl Keyring {
         Ok(made)
     }
 
-    /// Reads what `home` keeps, `None` where there is nothing; `passphrase` is asked, with the file's path, only where it is
-    /// encrypted.
+    /// Loads the keyring from `home`. Returns `None` if there is none.
+    ///
+    /// `passphrase` is called with the file's path, and only if the file is encrypted.
     ///
     /// # Errors
-    /// [`KeyringError::Exposed`] where others may read the file, [`KeyringError::WrongPassphrase`],
-    /// [`KeyringError::TooMuchWork`], [`KeyringError::Malformed`], [`KeyringError::Io`], and what `passphrase` says.
+    /// [`KeyringError::Exposed`] if other users can read the file,
+    /// [`KeyringError::WrongPassphrase`], [`KeyringError::TooMuchWork`],
+    /// [`KeyringError::Malformed`], [`KeyringError::Io`], or the error from `passphrase`.
     pub fn load(
         home: &Home,
         passphrase: impl FnOnce(&Path) -> Result<Passphrase, KeyringError>,
@@ -169,17 +177,18 @@ impl Keyring {
         Ok(Some(read))
     }
 
-    /// Keeps it in `home`, where there is none yet, or in place of the one that is there, which is lost.
+    /// Stores the keyring in `home`. [`Existing::Replace`] destroys any existing keyring.
     ///
     /// # Errors
-    /// [`KeyringError::Exists`] with [`Existing::Keep`]; [`KeyringError::Io`] names the file.
+    /// [`KeyringError::Exists`] if there is a keyring and `existing` is [`Existing::Keep`], or
+    /// [`KeyringError::Io`].
     pub fn keep(&mut self, home: &Home, existing: Existing) -> Result<(), KeyringError> {
         let path = home.file(FILE);
         let bytes = file::seal(&path, &self.to_form().to_text(), self.passphrase.as_ref())?;
         let io = |source| KeyringError::Io { path: path.clone(), source };
-        // Apart from the file: a home that is a file says that it exists, too.
+        // Done separately, because a home path that is a file also fails with `AlreadyExists`.
         home.create().map_err(io)?;
-        // Who is about to save what it read before would put it in place of this one.
+        // Without the lock, a concurrent `save` could overwrite the new keyring with the old one.
         let _lock = home.lock().map_err(io)?;
         home.sweep().map_err(io)?;
         match write_whole(&path, &bytes, existing) {
@@ -194,10 +203,11 @@ impl Keyring {
         }
     }
 
-    /// Keeps what was changed since [`Keyring::load`] or [`Keyring::keep`].
+    /// Writes the changes made since [`Keyring::load`] or [`Keyring::keep`].
     ///
     /// # Errors
-    /// [`KeyringError::Changed`] where another process changed the file since; [`KeyringError::Io`].
+    /// [`KeyringError::Changed`] if another process modified the file in the meantime, or
+    /// [`KeyringError::Io`].
     pub fn save(&mut self, home: &Home) -> Result<(), KeyringError> {
         let path = home.file(FILE);
         let bytes = file::seal(&path, &self.to_form().to_text(), self.passphrase.as_ref())?;
@@ -212,27 +222,27 @@ impl Keyring {
         Ok(())
     }
 
-    /// Has the file encrypted under this passphrase from the next time on that it is written; without one it is not.
+    /// Sets the passphrase for the next write of the file. `None` turns encryption off.
     pub fn protect(&mut self, passphrase: Option<Passphrase>) {
         self.passphrase = passphrase;
     }
 
-    /// Whether the file is encrypted, once it is written.
+    /// Returns whether the file is written encrypted.
     pub const fn is_protected(&self) -> bool {
         self.passphrase.is_some()
     }
 
-    /// Whether there is a root to derive from.
+    /// Returns whether the keyring has a root to derive personas from.
     pub const fn has_root(&self) -> bool {
         self.root.is_some()
     }
 
-    /// The personas, in the order in which they came.
+    /// Returns the personas in the order in which they were added.
     pub fn personas(&self) -> &[Persona] {
         &self.personas
     }
 
-    /// The persona of this name, or the default.
+    /// Returns the named persona, or the default persona for `None`.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
@@ -240,12 +250,12 @@ impl Keyring {
         Ok(&self.personas[self.place(name)?])
     }
 
-    /// Whether `persona` is the one that calls where none is named.
+    /// Returns whether `persona` is the default.
     pub fn is_default(&self, persona: &Persona) -> bool {
         self.personas[self.default].name == persona.name
     }
 
-    /// Makes the persona of this name the default.
+    /// Makes the named persona the default.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
@@ -267,7 +277,8 @@ impl Keyring {
         self.push(name, Source::Derived(next))
     }
 
-    /// One persona's secret for another device, under a passphrase or not: what a file is to hold.
+    /// Exports one persona's secret key for another device. Returns the file content, encrypted if
+    /// `passphrase` is set.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`], [`KeyringError::Crypto`].
@@ -282,11 +293,11 @@ impl Keyring {
         file::seal(Path::new(name), &form::exported(&persona.name, &imported), passphrase)
     }
 
-    /// Takes in a persona from the file that [`Keyring::export`] filled, under its own name or another.
+    /// Imports a persona from a file made by [`Keyring::export`]. `name` overrides its stored name.
     ///
     /// # Errors
-    /// Those of [`Keyring::load`] for that file; [`KeyringError::NameTaken`], [`KeyringError::Known`],
-    /// [`KeyringError::TooMany`].
+    /// The errors of [`Keyring::load`] for that file, [`KeyringError::NameTaken`],
+    /// [`KeyringError::Known`] or [`KeyringError::TooMany`].
     pub fn import(
         &mut self,
         path: &Path,
@@ -297,7 +308,8 @@ impl Keyring {
         self.push(name.unwrap_or(own_name), Source::Imported(imported))
     }
 
-    /// What is read as [`Keyring::import`] does, where there is nothing else yet; not kept yet.
+    /// Creates a keyring with only an imported persona, without storing it. See
+    /// [`Keyring::import`].
     ///
     /// # Errors
     /// As [`Keyring::import`].
@@ -311,7 +323,7 @@ impl Keyring {
         Ok(made)
     }
 
-    /// The persona of this name, or the default, as one who calls.
+    /// Returns the [`Identity`] of the named persona, or of the default persona for `None`.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`], [`KeyringError::Crypto`].
@@ -328,7 +340,7 @@ impl Keyring {
         }
     }
 
-    /// What calls as these personas, without the root.
+    /// Returns the personas' signing keys without the root.
     ///
     /// # Errors
     /// [`KeyringError::Crypto`].
@@ -343,10 +355,11 @@ impl Keyring {
         })
     }
 
-    /// The recovery key of a persona.
+    /// Returns the recovery key of a persona.
     ///
     /// # Errors
-    /// [`KeyringError::NoSuchPersona`]; [`KeyringError::NoRecovery`] where it was imported.
+    /// [`KeyringError::NoSuchPersona`], or [`KeyringError::NoRecovery`] if the persona was
+    /// imported.
     pub fn recovery(&self, name: &str) -> Result<SigningKey, KeyringError> {
         let persona = self.persona(Some(name))?;
         match (&self.root, persona.number()) {
@@ -355,7 +368,8 @@ impl Keyring {
         }
     }
 
-    /// States that nothing counts any more that was granted to a persona before a time, microseconds since 1970.
+    /// Signs a revocation of everything granted to a persona before `not_before`, in microseconds
+    /// since 1970.
     ///
     /// # Errors
     /// As [`Keyring::recovery`].
@@ -364,7 +378,8 @@ impl Keyring {
         Ok(Revocation::sign(persona, not_before, &self.recovery(name)?)?)
     }
 
-    /// The root as 24 words: whoever has them is the person, with all personas that there will ever be.
+    /// Returns the root as 24 recovery words. Anyone who has them controls every current and future
+    /// persona of this root.
     ///
     /// # Errors
     /// [`KeyringError::NoRoot`].
@@ -384,7 +399,7 @@ impl Keyring {
         Self { root, personas: Vec::new(), default: 0, passphrase: None, seen: None }
     }
 
-    /// Takes in a persona; a name and a key stand for one each.
+    /// Adds a persona. Names and keys must be unique.
     fn push(&mut self, name: PersonaName, source: Source) -> Result<&Persona, KeyringError> {
         if self.personas.len() >= PERSONAS_MAX as usize {
             return Err(KeyringError::TooMany { most: PERSONAS_MAX });
@@ -449,7 +464,7 @@ fn read_exported(
 }
 
 const FILE: &str = "identity";
-/// A file stays small and is read in one piece.
+/// Maximum number of personas, so that the file stays small enough to read at once.
 const PERSONAS_MAX: u32 = 1000;
 
 #[cfg(test)]

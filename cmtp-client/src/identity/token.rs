@@ -1,4 +1,4 @@
-//! Tokens, as their bearer sees them: `cmtp-spec/spec/10-admission.md`.
+//! Access tokens on the client side. See `cmtp-spec/spec/10-admission.md`.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +11,7 @@ use data_encoding::BASE64URL_NOPAD;
 
 use crate::identity::Identity;
 
-/// A token. Only the node that made it can verify it; to its bearer it is a text to show.
+/// An access token. Only the issuing node can verify it, so the client treats it as opaque.
 ///
 /// ```
 /// use cmtp_client::Token;
@@ -27,10 +27,10 @@ pub struct Token {
 }
 
 impl Token {
-    /// Takes a token as it was granted, or as it was copied: in quotes, behind `Bearer` or `CMTP_TOKEN=`, in more than one line.
+    /// Parses a token. Ignores quotes, line breaks, and a `Bearer` or `CMTP_TOKEN=` prefix.
     ///
     /// # Errors
-    /// [`TokenError`] where no token is so short or so long.
+    /// [`TokenError`] if the token is empty or too long.
     pub fn new(text: &str) -> Result<Self, TokenError> {
         let text = &text::token(text);
         // [FRM-18] A token MUST NOT be empty or longer than `token-max`.
@@ -46,10 +46,10 @@ impl Token {
         })
     }
 
-    /// What a person gave as a token: the text itself, or `@` and the file that holds it.
+    /// Resolves a token argument, which is either the token itself or `@FILE`.
     ///
     /// # Errors
-    /// [`TextError`] names the file.
+    /// [`TextError`] if the file can't be read.
     pub fn given(text: &str) -> Result<String, TextError> {
         match text.strip_prefix('@') {
             Some(path) => text::read(Path::new(path), FILE_MAX),
@@ -57,32 +57,32 @@ impl Token {
         }
     }
 
-    /// SHA-256 of the token's bytes.
+    /// Returns the SHA-256 digest of the token.
     pub const fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// The DID that the token says it is for. Nothing is verified: good for a hint to a person and nothing else.
+    /// Returns the subject's DID (`sub`). The claim is not verified, so use it only as a hint.
     pub fn unverified_subject(&self) -> Option<String> {
         self.unverified_claim("sub")?.as_str().map(str::to_owned)
     }
 
-    /// The DID of the node that the token says it is from; as little verified.
+    /// Returns the issuing node's DID (`iss`), unverified.
     pub fn unverified_issuer(&self) -> Option<String> {
         self.unverified_claim("iss")?.as_str().map(str::to_owned)
     }
 
-    /// When the token says that it ends, seconds since 1970; as little verified.
+    /// Returns the expiry (`exp`) in seconds since 1970, unverified.
     pub fn unverified_expiry(&self) -> Option<u64> {
         self.unverified_claim("exp")?.as_u64()
     }
 
-    /// When the token says that it begins, seconds since 1970; as little verified.
+    /// Returns the issue time (`iat`) in seconds since 1970, unverified.
     pub fn unverified_begin(&self) -> Option<u64> {
         self.unverified_claim("iat")?.as_u64()
     }
 
-    /// The token as it is shown.
+    /// Returns the token in its wire form.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -101,22 +101,22 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Why a text is no token.
+/// An error from parsing a [`Token`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
-    /// Nothing.
+    /// The token is empty.
     #[error("the token is empty")]
     Empty,
-    /// Too long for any node.
+    /// The token exceeds the protocol's size limit.
     #[error("the token has {length} bytes; no node takes more than {}", limits::TOKEN_MAX)]
     TooLong {
-        /// Its bytes.
+        /// The token's length in bytes.
         length: usize,
     },
 }
 
-/// What a connection sends to show its token: both forms of AUTH, encoded once.
+/// Both forms of the AUTH frame for one token and connection, encoded once.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     digest: Digest,
@@ -125,7 +125,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Proves the key of `token` on the connection with this exporter value.
+    /// Signs the proof of possession for `token` on the connection with this exporter value.
     pub(crate) fn new(
         token: &Token,
         identity: &Identity,
@@ -151,18 +151,18 @@ impl Credentials {
         self.digest
     }
 
-    /// AUTH with token and proof.
+    /// Returns the AUTH frame with token and proof.
     pub(crate) fn shown(&self) -> Bytes {
         self.shown.clone()
     }
 
-    /// AUTH with the digest alone.
+    /// Returns the AUTH frame with only the digest.
     pub(crate) fn known(&self) -> Bytes {
         self.known.clone()
     }
 }
 
-/// The longest token and white space around it.
+/// Maximum size of a token file: the longest token plus white space.
 const FILE_MAX: u64 = 2 * limits::TOKEN_MAX;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Answers: `cmtp-spec/spec/08-statuses.md`, `cmtp-spec/spec/09-quic.md`.
+//! Verified responses. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
 use bytes::{Bytes, BytesMut};
 use cmtp_codec::{
@@ -6,14 +6,16 @@ use cmtp_codec::{
 };
 use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step, remedies};
 
-/// A node's answer, verified: the chain holds, the node that was called sealed it, and it is the answer to this request
-/// on this connection.
+/// A verified response.
 ///
-/// A refusal is an answer, too; ask [`Answer::is_success`].
+/// Its hash chain is valid, the called node sealed it, and it belongs to this request and this
+/// connection.
+///
+/// A response can have an error status, so check [`Answer::is_success`].
 #[derive(Clone, Debug)]
 pub struct Answer {
     replay: Verified<Replay>,
-    /// An earlier attempt of the same request may have had its effect.
+    /// Whether an earlier attempt of the same request may have taken effect.
     unsettled: bool,
 }
 
@@ -22,56 +24,60 @@ impl Answer {
         Self { replay, unsettled: false }
     }
 
-    /// Notes that the same request was sent before, and that nobody knows what came of it.
+    /// Records that an earlier attempt of the request has an unknown outcome.
     pub(crate) const fn after_unknown(mut self, unknown: bool) -> Self {
         self.unsettled |= unknown;
         self
     }
 
-    /// The status of the message.
+    /// Returns the status.
     pub fn status(&self) -> Status {
         self.replay.message.status()
     }
 
-    /// Whether the status is below 400.
+    /// Returns whether the status is below 400.
     pub fn is_success(&self) -> bool {
         is_success(self.status())
     }
 
-    /// What was answered: the body of the layer that served it, with the segments that follow it.
+    /// Returns the body: that of the serving layer, followed by those of its segments.
     pub fn body(&self) -> Option<Bytes> {
         answer_body(&self.replay.message)
     }
 
-    /// Whether this was a stream that ended before the service had said all: as [`crate::Ending::is_cut`].
+    /// Returns whether this is a stream that ended early. See [`crate::Ending::is_cut`].
     pub fn is_cut(&self) -> bool {
         self.last().is_some_and(|last| last.flags().0 & LayerFlags::CUT.0 != 0)
     }
 
-    /// Why it was cut: as [`crate::Ending::cut_because`].
+    /// Returns the reason that the stream ended early. See [`crate::Ending::cut_because`].
     pub fn cut_because(&self) -> Option<&str> {
         let last = self.last().filter(|_| self.is_cut())?;
         last.layer()?.text(FieldIndex::DETAIL)
     }
 
-    /// The step that refused; `None` where the answer is no refusal. What a service says of tokens, access or names is not
-    /// the node's word: that stands at [`Step::ADMIT`], [`Step::RESOLVE`] and [`Step::DISPATCH`].
+    /// Returns the step that rejected the request, or `None` on success.
+    ///
+    /// The node's own errors about tokens, access and names come from [`Step::ADMIT`],
+    /// [`Step::RESOLVE`] and [`Step::DISPATCH`]. At other steps, such an error is only a service's
+    /// claim.
     pub fn refused_at(&self) -> Option<Step> {
         self.status_details().refused_at()
     }
 
-    /// The fields of the layer that decided the status.
+    /// Returns the fields of the layer that set the status.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
         self.status_details().fields()
     }
 
-    /// The number that one of these fields holds, such as a `state-version`.
+    /// Returns the value of a numeric field, such as `state-version`.
     pub fn number(&self, index: FieldIndex) -> Option<u64> {
         let field = self.fields().find(|field| field.name.index() == Some(index))?;
         field.value.as_ref().try_into().ok().map(u64::from_be_bytes)
     }
 
-    /// The word that tells a program what to do next: that of the refusal, or the status's own.
+    /// Returns the remedy, a keyword that tells a program what to do next. Defaults to the remedy
+    /// of the status.
     pub fn remedy(&self) -> Option<&str> {
         // [IDM-10] Older nodes say `new-id` even if they executed an earlier attempt.
         self.status_details().remedy().map(|remedy| {
@@ -80,19 +86,19 @@ impl Answer {
         })
     }
 
-    /// A refusal's sentence for a person.
+    /// Returns the human-readable error message.
     pub fn detail(&self) -> Option<&str> {
         self.status_details().detail()
     }
 
-    /// Seconds after which to try again, where the node said so.
+    /// Returns the seconds to wait before a retry, if the node specified them.
     pub fn retry_after(&self) -> Option<u64> {
         self.status_details().retry_after()
     }
 
-    /// Whether and how the request may be sent again.
+    /// Returns whether and how the request may be retried.
     pub fn retry(&self) -> Retry {
-        // [IDM-2] Sent again, the same bytes get the recorded answer: nothing new can come of it.
+        // [IDM-2] A retry would only get the same recorded response.
         match self.status_details().retry() {
             _ if self.is_recorded() => Retry::Never,
             // [IDM-10] A new request could execute the write twice.
@@ -101,34 +107,38 @@ impl Answer {
         }
     }
 
-    /// Whether the same bytes, sent again, could bring nothing else: the request is settled. A refusal after an attempt of
-    /// which nobody knows what came is not.
+    /// Returns whether the request is settled, so that resending it could not change the result.
+    ///
+    /// A rejection that follows an attempt with an unknown outcome is not final.
     pub fn is_final(&self) -> bool {
         matches!(self.retry(), Retry::Never | Retry::New) && !self.follows_unknown()
     }
 
-    /// Whether this is the answer recorded for an earlier attempt with the same bytes.
+    /// Returns whether the node replayed the response that it recorded for an earlier attempt.
     pub fn is_recorded(&self) -> bool {
         self.replay.message.seal.recorded
     }
 
-    /// Whether a write may have had its effect although this is a refusal: the node can't know, or an earlier attempt of
-    /// the same request ended without an answer.
+    /// Returns whether a write may have taken effect despite the error status.
+    ///
+    /// This happens if the node can't tell, or if an earlier attempt ended without a response.
     pub fn is_outcome_unknown(&self) -> bool {
         self.follows_unknown() || self.status_details().is_outcome_unknown()
     }
 
-    /// What the message proves: only a refusal before a token was accepted is not authentic.
+    /// Returns the verdict. Every response is authentic, except a rejection before the node
+    /// accepted a token.
     pub fn verdict(&self) -> Verdict {
         self.replay.verdict
     }
 
-    /// Everything: layers, hashes, seal.
+    /// Returns the whole verified message: layers, hashes and seal.
     pub const fn replay(&self) -> &Verified<Replay> {
         &self.replay
     }
 
-    /// The message as it is to be kept, key list and layer hashes in it; [`Message::to_stored`] makes a file of it.
+    /// Returns the message for storage, with its key list and layer hashes. [`Message::to_stored`]
+    /// encodes it as a file.
     pub fn to_saved(&self) -> Message {
         self.replay.to_saved()
     }
@@ -137,7 +147,8 @@ impl Answer {
         self.replay.message.links.last()
     }
 
-    /// Whether a write that was sent before was rejected at admission, which says nothing about that attempt.
+    /// Returns whether a resent write was rejected at admission, which says nothing about the
+    /// earlier attempt.
     fn hides_earlier_attempt(&self) -> bool {
         let origin = self.replay.message.links.first().and_then(Link::layer);
         let target = origin.and_then(|origin| origin.text(FieldIndex::TARGET));
@@ -155,7 +166,7 @@ impl Answer {
     }
 }
 
-/// A status, and what the layer that decided it says of it.
+/// A status and the layer that set it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StatusDetails<'a> {
     pub(crate) status: Status,
@@ -168,7 +179,7 @@ impl<'a> StatusDetails<'a> {
     }
 
     pub(crate) fn refused_at(self) -> Option<Step> {
-        // A layer that is not shown whole is not the node's own word.
+        // A withheld layer can't be attributed to the node's own steps.
         let step = || self.layer.map_or(Step::SERVE, |layer| layer.step);
         (!is_success(self.status)).then(step)
     }
@@ -195,7 +206,7 @@ impl<'a> StatusDetails<'a> {
     }
 
     pub(crate) fn retry(self) -> Retry {
-        // [IDM-2] Where the node can't know, it says the same again.
+        // [IDM-2] If the node can't tell the outcome, a retry gets the same response.
         if self.is_outcome_unknown() {
             return Retry::Never;
         }
@@ -203,13 +214,13 @@ impl<'a> StatusDetails<'a> {
     }
 }
 
-/// Whether a status is below 400.
+/// Returns whether a status is below 400.
 pub(crate) fn is_success(status: Status) -> bool {
     // [STA-4] A client MUST treat a status that it does not know as the x00 status of its class.
     known(status) < Status::BAD_REQUEST
 }
 
-/// A status of the table in place of one that is not known.
+/// Maps an unknown status to a registered one.
 fn known(status: Status) -> Status {
     match status.name() {
         Some(_) => status,
@@ -218,14 +229,15 @@ fn known(status: Status) -> Status {
     }
 }
 
-/// The layer that decided the status: the answer, or the refusal.
+/// Returns the layer that set the status.
 pub(crate) fn deciding_layer(message: &Message) -> Option<&Layer> {
     message.answer().and_then(Link::layer)
 }
 
-/// What was answered.
+/// Returns the response body.
 pub(crate) fn answer_body(message: &Message) -> Option<Bytes> {
-    // Chapter 7: the body of an answer is that of its serve or assemble layer, followed by those of its segments.
+    // Chapter 7: the body is that of the serve or assemble layer, followed by those of the
+    // segments.
     let answers =
         |layer: &&Layer| matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
     let layers = message.links.iter().skip(1).filter_map(Link::layer).filter(answers);
@@ -237,29 +249,29 @@ pub(crate) fn answer_body(message: &Message) -> Option<Bytes> {
     Some(body.freeze())
 }
 
-/// Why an answer whose bytes can be read is not accepted.
+/// The reason that a well-formed response failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadAnswer {
-    /// A hash, a signature, the seal or its receipt does not hold.
+    /// A hash, a signature, the seal or its receipt is invalid.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The layers are not those that the target's opcode demands.
+    /// The layers do not match the process of the target's opcode.
     #[error("the process: {0}")]
     Process(Deviation),
-    /// The layer after the origin is no admit layer.
+    /// The layer after the origin is not an admit layer.
     #[error("layer 1 is no admit layer")]
     NoAdmit,
-    /// The admit layer does not say what it must.
+    /// The admit layer lacks a required field.
     #[error("layer 1: the admit layer lacks the field {0}")]
     AdmitLacks(FieldIndex),
     /// The request was admitted on another connection.
     #[error("layer 1: the request was admitted on another connection than this one")]
     OtherConnection,
-    /// The request was admitted by another token.
+    /// The request was admitted with another token.
     #[error("layer 1: the request was admitted by another token than the one shown")]
     OtherToken,
-    /// The node says that it did not read a body, where it had to or there was none.
+    /// The seal marks the request body as unread, but there was no body or the node had to read it.
     #[error("seal: the node says that it did not read a body, and there was none or it had to")]
     NothingUnread,
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with a call: `cmtp-spec/spec/08-statuses.md`, `cmtp-spec/spec/09-quic.md`.
+//! Call errors. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
 use cmtp_codec::{DecodeError, PublicKey};
 use cmtp_spec::CloseCode;
@@ -7,58 +7,61 @@ use quinn::ConnectionError;
 use crate::message::answer::BadAnswer;
 use crate::message::request::PrepareError;
 
-/// Why a call has no verified answer. A refusal by the node is none of these: it is an [`crate::Answer`].
+/// An error that left a call without a verified response.
+///
+/// If the node rejects a request, the result is an [`crate::Answer`] with an error status instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The request can't be made.
+    /// The request could not be built.
     #[error(transparent)]
     Prepare(#[from] PrepareError),
-    /// The request was made for another node than the one that is connected; it was not sent.
+    /// The request was prepared for another node. It was not sent.
     #[error("the request was made for the node {0}, which is not the one connected")]
     OtherNode(PublicKey),
-    /// The request's not-after has passed, after which no node dispatches it; it was not sent then.
+    /// The request's deadline (`not-after`) has passed, so this attempt was not sent.
     #[error("the request's not-after has passed; it is not sent any more")]
     TooLate,
-    /// The node takes no more requests on this connection; this one was not sent, or not processed.
+    /// The node accepts no more requests on this connection. The request was not sent or not
+    /// processed.
     #[error("the node takes no more requests on this connection; connect again")]
     GoingAway,
-    /// The connection went away before the request was sent.
+    /// The connection was lost before the request was sent.
     #[error("the connection was lost before the request was sent: {0}")]
     NotSent(#[source] ConnectionError),
-    /// The connection went away.
+    /// The connection was lost.
     #[error("the connection was lost: {0}")]
     Connection(#[from] ConnectionError),
-    /// The node ended the stream.
+    /// The node reset the stream.
     #[error("the node ended the request: {0}")]
     Reset(CloseCode),
-    /// The answer ended before its seal.
+    /// The response ended before its seal.
     #[error("the answer ended before its seal")]
     Lost,
-    /// No answer came by the request's not-after and some more.
+    /// No response arrived by the request's deadline plus a grace period.
     #[error("no answer came in time")]
     TimedOut,
-    /// The answer's bytes break a rule.
+    /// The response could not be decoded.
     #[error("the answer can't be read, layer {layer}, {error}")]
     Malformed {
         /// The layer that was being read.
         layer: u32,
-        /// The rule, and the byte of the stream.
+        /// The violated rule and its offset in the stream.
         error: DecodeError,
     },
-    /// The answer is larger than the client takes.
+    /// The response exceeds the client's size limit.
     #[error("the answer has more than {max} bytes, which is what this client takes")]
     TooLarge {
-        /// The client's limit.
+        /// The limit in bytes.
         max: u64,
     },
-    /// The answer does not verify.
+    /// The response failed verification.
     #[error("the answer does not verify: {0}")]
     Bad(#[from] BadAnswer),
 }
 
 impl CallError {
-    /// Whether the same prepared request may be sent again, with the same bytes, on this or another connection.
+    /// Returns whether the same prepared request may be sent again, on this or another connection.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::GoingAway
@@ -78,14 +81,15 @@ impl CallError {
         }
     }
 
-    /// Whether the connection is at fault: a stream that broke off by this can be asked for again, from where it did.
+    /// Returns whether this is a transport failure, after which a stream can be requested again
+    /// from where it stopped.
     pub const fn is_of_connection(&self) -> bool {
         matches!(self, Self::Connection(_) | Self::GoingAway | Self::Reset(_) | Self::Lost)
     }
 
-    /// Whether a write may have had its effect although there is no answer.
+    /// Returns whether a write may have taken effect although no response arrived.
     pub const fn is_outcome_unknown(&self) -> bool {
-        // [QUI-23] A request that ended without SEAL otherwise is of unknown outcome.
+        // [QUI-23] Any other request that ended without SEAL has an unknown outcome.
         !matches!(
             self,
             Self::Prepare(_)
@@ -97,7 +101,7 @@ impl CallError {
         )
     }
 
-    /// The code with which the stream is ended.
+    /// Returns the code to reset the stream with.
     pub(crate) const fn close_code(&self) -> CloseCode {
         match self {
             Self::Malformed { error, .. } => error.kind.close_code(),

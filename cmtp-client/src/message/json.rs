@@ -1,4 +1,4 @@
-//! Messages as JSON, for programs: one shape for an answer, a file and an inspection.
+//! The JSON form of a message, shared by live responses, saved files and `cmtp inspect`.
 
 use bytes::Bytes;
 use cmtp_codec::{
@@ -12,10 +12,10 @@ use serde_json::{Map, Value, json};
 
 use crate::message::answer::{answer_body, deciding_layer};
 
-/// A message as JSON.
+/// Converts a message to JSON.
 ///
-/// `headers` and `body` are those of a CMesh message; `verdict`, `process`, `layers` and `seal` say what the message
-/// proves. A body that is not UTF-8 stands as `body_base64`.
+/// `headers` and `body` have the shape of a CMesh message. `verdict`, `process`, `layers` and
+/// `seal` hold the evidence. A body that is not UTF-8 is in `body_base64`.
 ///
 /// ```no_run
 /// # fn example(answer: &cmtp_client::Answer) {
@@ -53,7 +53,7 @@ pub fn json(replay: &Replay) -> Value {
     Value::Object(view)
 }
 
-/// The word for a verdict.
+/// Returns the name of a verdict.
 pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Consistent => "consistent",
@@ -160,7 +160,7 @@ fn key_list(keys: &KeyList) -> Value {
     json!({ "root": keys.root.to_string(), "number": keys.number, "keys": listed.collect::<Value>() })
 }
 
-/// All fields of a layer by name; one that stands several times has a list.
+/// Maps a layer's fields by name. A repeated field becomes an array.
 fn by_name(layer: &Layer) -> Value {
     let mut fields = Map::new();
     for field in layer.fields() {

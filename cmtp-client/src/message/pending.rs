@@ -1,4 +1,4 @@
-//! Requests that outlive the process which made them: `cmtp-spec/spec/14-idempotency.md`.
+//! Requests that survive a restart of the process. See `cmtp-spec/spec/14-idempotency.md`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -18,9 +18,10 @@ use crate::message::answer::Answer;
 use crate::message::request::PreparedRequest;
 
 impl PreparedRequest {
-    /// The request as bytes, to be sent again after this process has ended: [`PreparedRequest::from_bytes`] reads them.
+    /// Serializes the request, so that another process can resend it after
+    /// [`PreparedRequest::from_bytes`].
     ///
-    /// They hold all that is sent: arguments, private fields and the body.
+    /// The bytes include the arguments, private fields and body.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_slice(&MAGIC);
@@ -30,10 +31,10 @@ impl PreparedRequest {
         out.freeze()
     }
 
-    /// Reads a request that `identity` made and kept; it counts as one that may have been sent.
+    /// Restores a request that `identity` serialized. The request counts as possibly sent.
     ///
     /// # Errors
-    /// [`RestoreError`] where these are not, byte for byte, what was kept.
+    /// [`RestoreError`] if the bytes are not an unmodified request of `identity`.
     pub fn from_bytes(bytes: impl Into<Bytes>, identity: &Identity) -> Result<Self, RestoreError> {
         let bytes = bytes.into();
         let rest = bytes.strip_prefix(&MAGIC).ok_or(RestoreError::NoRequest)?;
@@ -48,7 +49,7 @@ impl PreparedRequest {
             return Err(RestoreError::OtherCaller { actor: origin.actor });
         }
         let mut chain = Chain::default();
-        // [LAY-9] The signature is checked, too.
+        // [LAY-9] This also verifies the signature.
         let hash = chain.push(&Link::Layer(origin.clone()))?;
         // [IDM-6] A client that sends a request again MUST send the same origin bytes.
         if hash.0 != *head {
@@ -68,9 +69,10 @@ impl PreparedRequest {
     }
 }
 
-/// A request in a file, from before it is sent until it has its final answer.
+/// A request that is stored in a file from before it is sent until it has a final response.
 ///
-/// Who finds the file after a crash sends what is in it, and nothing new: so a write is executed once.
+/// After a crash, load the file and resend its request instead of building a new one. The node then
+/// executes the write only once.
 ///
 /// The request can be sent only until its not-after. If [`PreparedRequest::is_over`], an earlier attempt may have succeeded:
 /// check the result by a read before you remove the file and make a new request.
@@ -101,10 +103,10 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// The request that `path` holds, where it is there.
+    /// Loads the request at `path`. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`PendingError`] where the file can't be read, or holds no request of `identity`.
+    /// [`PendingError`] if the file can't be read or does not hold a request of `identity`.
     pub fn load(path: &Path, identity: &Identity) -> Result<Option<Self>, PendingError> {
         let file = match File::open(path) {
             Ok(file) => file,
@@ -117,24 +119,26 @@ impl Pending {
         Ok(Some(Self { path: path.to_owned(), request }))
     }
 
-    /// Writes `request` to a new file, readable by its owner only, and durable once this returns: so it can be sent.
+    /// Writes `request` to a new file that only its owner can read. The file is durable when this
+    /// returns, so the request can then be sent.
     ///
     /// # Errors
-    /// The file system's; [`io::ErrorKind::AlreadyExists`] where the file is there.
+    /// Any I/O error, including [`io::ErrorKind::AlreadyExists`] if the file exists.
     pub fn keep(path: &Path, request: PreparedRequest) -> io::Result<Self> {
         write_whole(path, &request.to_bytes(), Existing::Keep)?;
         Ok(Self { path: path.to_owned(), request })
     }
 
-    /// The request.
+    /// Returns the request.
     pub const fn request(&self) -> &PreparedRequest {
         &self.request
     }
 
-    /// Removes the file if `answer` is final; whether it did. Else the same bytes may get a better answer.
+    /// Removes the file if `answer` is final, and returns whether it did. Otherwise a retry may get
+    /// a different response.
     ///
     /// # Errors
-    /// The file system's.
+    /// Any I/O error.
     pub fn settle(self, answer: &Answer) -> io::Result<bool> {
         if !answer.is_final() {
             return Ok(false);
@@ -145,57 +149,57 @@ impl Pending {
     }
 }
 
-/// Why a file is no pending request.
+/// An error from [`Pending::load`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PendingError {
     /// The file can't be read.
     #[error(transparent)]
     File(#[from] io::Error),
-    /// It holds something else.
+    /// The file does not hold a valid request.
     #[error(transparent)]
     Restore(#[from] RestoreError),
 }
 
-/// Why bytes are no request that was kept.
+/// An error from [`PreparedRequest::from_bytes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// Something else, or cut off before the request.
+    /// The bytes are not a serialized request, or its header is truncated.
     #[error("it holds no request that was kept")]
     NoRequest,
-    /// A later program's.
+    /// The format version is not supported.
     #[error("it was kept in version {version} of the format; this program knows {VERSION}")]
     OtherVersion {
         /// The version.
         version: u8,
     },
-    /// Bytes that break a rule.
+    /// The frames could not be decoded.
     #[error("the request that was kept is damaged: {0}")]
     Malformed(#[from] DecodeError),
-    /// Somebody else's request.
+    /// The request belongs to another identity.
     #[error("the request was made by {actor}, which is not your identity")]
     OtherCaller {
-        /// Who made it.
+        /// The identity that made the request.
         actor: PublicKey,
     },
-    /// A signature that does not hold.
+    /// The signature is invalid.
     #[error("the request that was kept is damaged: {0}")]
     Link(#[from] LinkError),
-    /// The bytes were changed.
+    /// The bytes do not match their stored hash.
     #[error("the request that was kept is damaged: its hash is another")]
     OtherHead,
-    /// A field that every origin has.
+    /// A required field is missing.
     #[error("the request that was kept is damaged: it lacks the field {0}")]
     Lacks(FieldIndex),
 }
 
-/// Reads an origin and nothing else.
+/// Decodes frames that must hold exactly one origin layer.
 fn read_origin(frames: Bytes, base: u64) -> Result<Layer, RestoreError> {
     let end = base + frames.len() as u64;
     let mut reader = FrameReader::new(base);
     reader.push_bytes(frames);
-    // A node says by itself what it takes.
+    // The node enforces its own limits.
     let mut assembler = Assembler::new(Source::Request, limits::STORED_MAX);
     let mut origin = None;
     loop {
@@ -204,7 +208,7 @@ fn read_origin(frames: Bytes, base: u64) -> Result<Layer, RestoreError> {
         let Some(frame) = reader.next_frame()? else { break };
         match assembler.take(frame).map_err(here)? {
             Some(Part::Link(link)) => origin = link.layer().cloned(),
-            // How the token is shown is no part of a request.
+            // AUTH belongs to a connection and is not part of a request.
             Some(Part::Auth(_)) => return Err(here(DecodeErrorKind::Unexpected).into()),
             _ => {}
         }
@@ -217,7 +221,7 @@ fn read_origin(frames: Bytes, base: u64) -> Result<Layer, RestoreError> {
     origin.ok_or(RestoreError::Malformed(cut))
 }
 
-/// No text, and no stored message.
+/// Distinguishes the file from text and from a stored message.
 const MAGIC: [u8; 8] = *b"\x89CMTPrq\n";
 /// Version of the format; L_0 and the origin's frames follow.
 const VERSION: u8 = 1;
@@ -300,7 +304,7 @@ mod tests {
         let fresh = write.prepare(&identity(), signing_key(NODE).public(), clock::now()).unwrap();
         let restored = PreparedRequest::from_bytes(fresh.to_bytes(), &identity()).unwrap();
         let statuses = [Status::TOO_LATE, Status::ID_OUTSIDE_WINDOW];
-        // As an older node answers.
+        // Respond like an older node.
         let script = async {
             let (peer, control) = node.greet().await;
             for status in statuses.into_iter().flat_map(|status| [status; 2]) {
@@ -331,7 +335,7 @@ mod tests {
         let path = folder.path().join("pending");
         assert!(Pending::load(&path, &identity()).unwrap().is_none());
         let node = FakeNode::listen(NODE, binding::ALPN);
-        // Each process begins anew.
+        // Each call simulates a new process.
         let process = || {
             let client = Client::new(ClientConfig::new(Arc::new(identity()))).unwrap();
             Channel::new(client, "127.0.0.1", node.address().port(), Trust::FirstUse)
@@ -345,7 +349,7 @@ mod tests {
         };
         let call = async {
             let pending = Pending::keep(&path, first.prepare(request).await.unwrap()).unwrap();
-            // The process ends while it waits: what follows never comes.
+            // The process exits while it waits, so this never completes.
             first.send(pending.request()).await
         };
         let origin = tokio::select! {
@@ -359,7 +363,7 @@ mod tests {
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         }
 
-        // Full, for longer than the second process waits; then the answer, for the third.
+        // The second process gets a `retry-after` beyond its deadline. The third gets the response.
         let full = Sample { retry_after: Some(300), ..Sample::refusal(Status::UNAVAILABLE) };
         for (sample, settled) in [(full, false), (Sample::answer(), true)] {
             let pending = Pending::load(&path, &identity()).unwrap().unwrap();

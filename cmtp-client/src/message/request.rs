@@ -1,4 +1,4 @@
-//! What is asked of a node, and the origin that is made of it: `cmtp-spec/spec/03-layers.md`.
+//! Requests and their origin layers. See `cmtp-spec/spec/03-layers.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use uuid::{Builder, Uuid};
 use crate::clock;
 use crate::identity::{Identity, REPEATED};
 
-/// What is asked of a node.
+/// A builder for a request to a node.
 ///
 /// ```
 /// use cmtp_client::Request;
@@ -36,7 +36,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request to `target`, with its arguments, without fields or body; signed, and good for 30 seconds.
+    /// Creates a request to `target`, including its arguments. By default it is signed and valid
+    /// for 30 seconds.
     pub const fn new(target: Fqmn) -> Self {
         Self {
             target,
@@ -49,22 +50,27 @@ impl Request {
         }
     }
 
-    /// Adds a field: among the public or the private ones, as the registry has it; a literal name is private, but for `http-method`.
+    /// Adds a field.
+    ///
+    /// The field registry determines whether it is public or private. Unregistered names are
+    /// private, except `http-method`.
     #[must_use]
     pub fn field(mut self, field: Field) -> Self {
         self.fields.push(field);
         self
     }
 
-    /// Sets the body. A request without this has none, which differs from an empty one: a write to a node's State
-    /// (`0xSW:ADDRESS:KEY`) removes then what is kept there.
+    /// Sets the body.
+    ///
+    /// No body differs from an empty body: a State write (`0xSW:ADDRESS:KEY`) without a body
+    /// removes the key.
     #[must_use]
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = Some(body.into());
         self
     }
 
-    /// Adds fields in words.
+    /// Adds fields with text values.
     pub(crate) fn saying(
         self,
         fields: impl IntoIterator<Item = (&'static str, String)>,
@@ -73,14 +79,15 @@ impl Request {
         fields.try_fold(self, |request, (name, value)| Ok(request.field(Field::new(name, value)?)))
     }
 
-    /// Leaves a read unsigned: its origin is then graded *vouched by node*. A write is signed all the same.
+    /// Leaves a read unsigned, so that its origin is graded `vouched by node`. A write is always
+    /// signed.
     #[must_use]
     pub const fn unsigned(mut self) -> Self {
         self.signed = false;
         self
     }
 
-    /// Sets the time after which the node is not to dispatch the request.
+    /// Sets how long the request is valid. The node does not dispatch it after that deadline.
     #[must_use]
     pub const fn valid_for(mut self, span: Duration) -> Self {
         self.valid_for = span;
@@ -91,25 +98,28 @@ impl Request {
         self.valid_for
     }
 
-    /// Asks for at least this journal mode.
+    /// Sets the minimum journal mode.
     #[must_use]
     pub const fn journal(mut self, mode: JournalMode) -> Self {
         self.journal = Some(mode);
         self
     }
 
-    /// Gives the request this id, a UUIDv7, and makes the same bytes of it each time: for who can't keep a [`PreparedRequest`]
-    /// until he sends it again. It is then of the id's time, and good from that on.
+    /// Sets the message id, a UUIDv7, and makes the request's bytes deterministic.
+    ///
+    /// Use this if you can't store a [`PreparedRequest`] until the retry. The request takes its
+    /// time from the id and is valid from that time.
     #[must_use]
     pub const fn repeatable(mut self, id: Uuid) -> Self {
         self.id = Some(id);
         self
     }
 
-    /// Makes the origin for the node with the root key `audience`, at `now` (microseconds since 1970).
+    /// Builds the origin layer for the node with the root key `audience`. `now` is in microseconds
+    /// since 1970.
     ///
     /// # Errors
-    /// [`PrepareError`] where the fields break a rule, or there is no randomness.
+    /// [`PrepareError`] if a field is invalid or the random number generator fails.
     pub fn prepare(
         self,
         identity: &Identity,
@@ -119,7 +129,7 @@ impl Request {
         self.prepare_at(identity, audience, now, now)
     }
 
-    /// The same where the node's clock is known to say `node_now`.
+    /// Like [`Request::prepare`], with `node_now` as the estimated time on the node's clock.
     pub(crate) fn prepare_at(
         self,
         identity: &Identity,
@@ -146,7 +156,7 @@ impl Request {
             origin.public.push(Field::octet(FieldIndex::JOURNAL, mode.0));
         }
         if let Some(args) = self.target.args() {
-            // [FQN-7] They are carried as they are and MUST NOT be serialised anew.
+            // [FQN-7] Arguments are sent verbatim and MUST NOT be re-serialised.
             let args = Field::bytes(FieldIndex::ARGS, args.to_owned());
             origin = origin.with_private(salts.next()?, args);
         }
@@ -160,7 +170,7 @@ impl Request {
             origin = origin.with_body(salts.next()?, body);
         }
         let mut chain = Chain::default();
-        // Chapter 7: the processes of writes begin with `origin(signed)`.
+        // Chapter 7: the process of a write starts with `origin(signed)`.
         if self.signed || self.target.is_write() {
             chain.append_signed(&mut origin, identity.key())?;
         } else {
@@ -171,14 +181,14 @@ impl Request {
     }
 }
 
-/// A request whose bytes stand: id, time, salts, signature.
+/// A request with fixed bytes, including its id, time, salts and signature.
 ///
-/// Sending it again, on whatever connection to the same node, sends the same bytes (`[IDM-6]`), so that a write is not
-/// executed twice.
+/// Every attempt sends identical bytes on any connection to the same node (`[IDM-6]`), so a write
+/// is not executed twice.
 #[derive(Clone, Debug)]
 pub struct PreparedRequest {
     pub(crate) origin: Arc<Layer>,
-    /// Of the origin alone.
+    /// The hash chain over the origin only.
     pub(crate) chain: Chain,
     pub(crate) message_id: [u8; 16],
     pub(crate) not_after: u64,
@@ -187,72 +197,72 @@ pub struct PreparedRequest {
 }
 
 impl PreparedRequest {
-    /// The origin as it travels.
+    /// Returns the origin layer.
     pub fn origin(&self) -> &Layer {
         &self.origin
     }
 
-    /// L_0, the hash of the origin.
+    /// Returns L_0, the hash of the origin.
     pub const fn head(&self) -> Digest {
         self.chain.head()
     }
 
-    /// The request's id, a UUIDv7.
+    /// Returns the message id, a UUIDv7.
     pub const fn message_id(&self) -> [u8; 16] {
         self.message_id
     }
 
-    /// The time after which the node is not to dispatch it, microseconds since 1970.
+    /// Returns the deadline for dispatch, in microseconds since 1970.
     pub const fn not_after(&self) -> u64 {
         self.not_after
     }
 
-    /// Whether that time has come: it is not sent any more.
+    /// Returns whether the deadline has passed. An expired request is not sent.
     pub fn is_over(&self) -> bool {
         clock::now() >= self.not_after
     }
 
-    /// The root key of the node that it is for.
+    /// Returns the root key of the node that the request is for.
     pub const fn audience(&self) -> PublicKey {
         self.audience
     }
 
-    /// The target, without arguments, as it travels.
+    /// Returns the target in its wire form, without arguments.
     pub fn target(&self) -> &str {
         self.origin.text(FieldIndex::TARGET).unwrap_or_default()
     }
 
-    /// The arguments, as they travel.
+    /// Returns the arguments in their wire form.
     pub fn args(&self) -> Option<&str> {
         self.origin.text(FieldIndex::ARGS)
     }
 
-    /// Whether it comes from bytes that were kept, so that it may have been sent by whoever kept them.
+    /// Returns whether the request was restored from bytes, so that it may have been sent before.
     pub const fn may_have_been_sent(&self) -> bool {
         self.sent_before
     }
 }
 
-/// Why no origin can be made of a request.
+/// An error from preparing a [`Request`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PrepareError {
-    /// A field or a count that no node would take.
+    /// A field or a count violates the protocol.
     #[error("the request can't be sent: {0}")]
     Layer(#[from] DecodeErrorKind),
-    /// There is nothing to make salts of.
+    /// The random number generator failed.
     #[error(transparent)]
     Randomness(#[from] NoEntropy),
 }
 
 impl PrepareError {
-    /// Whether the same may work later: never, the request itself is at fault or the system is.
+    /// Always returns `false`, because the cause is the request itself or the system.
     pub const fn is_retryable(&self) -> bool {
         false
     }
 }
 
-/// Where the salts of an origin come from.
+/// The source of an origin's salts.
 enum Salts<'a> {
     Drawn,
     Derived { identity: &'a Identity, request: Digest, count: u64 },
@@ -261,7 +271,7 @@ enum Salts<'a> {
 impl<'a> Salts<'a> {
     fn of(request: &Request, identity: &'a Identity) -> Self {
         let Some(id) = request.id else { return Self::Drawn };
-        // [IDM-8] The salts MUST depend on the id and on all that the request says.
+        // [IDM-8] The salts MUST depend on the id and on the whole content of the request.
         let mut said = id.as_bytes().to_vec();
         let mut say = |part: &[u8]| {
             said.extend_from_slice(&(part.len() as u64).to_be_bytes());
@@ -287,7 +297,7 @@ impl<'a> Salts<'a> {
     }
 }
 
-/// Microseconds since 1970.
+/// Returns the timestamp of `id` in microseconds since 1970.
 fn id_time(id: &Uuid) -> u64 {
     let (seconds, nanoseconds) = id.get_timestamp().map_or((0, 0), |time| time.to_unix());
     seconds.saturating_mul(1_000_000).saturating_add(u64::from(nanoseconds) / 1_000)
@@ -298,13 +308,13 @@ fn message_id(now: u64) -> Result<[u8; 16], NoEntropy> {
     let (mut random, mut drawn) = ([0; 10], [0; 8]);
     entropy::fill(&mut random)?;
     entropy::fill(&mut drawn)?;
-    // [IDY-11] Its time MUST be off by one that is drawn anew for each message.
+    // [IDY-11] The id's time MUST be shifted by a new random offset for each message.
     let shift = u64::from_be_bytes(drawn) % (2 * MOST + 1);
     let time = (now / 1_000).saturating_add(shift).saturating_sub(MOST);
     Ok(Builder::from_unix_timestamp_millis(time, &random).into_uuid().into_bytes())
 }
 
-/// As long as a node gives a service by default, so that the two deadlines agree.
+/// A node's default service deadline, so that the two deadlines agree.
 const VALID_FOR: Duration = Duration::from_secs(cmtp_spec::limits::SERVICE_DEADLINE);
 
 #[cfg(test)]
@@ -334,7 +344,7 @@ mod tests {
         };
         let shifts: BTreeSet<i64> = (0..1_000).map(shift).collect();
         assert!(shifts.iter().all(|shift| shift.abs() <= most), "{shifts:?}");
-        // Evenly: a quarter without its share comes once in more runs than there will be.
+        // The shifts are uniform. The chance that a quarter has 100 or fewer is negligible.
         for from in [-most, -most / 2, 0, most / 2] {
             assert!(shifts.range(from..from + most / 2).count() > 100, "{shifts:?}");
         }

@@ -1,10 +1,11 @@
-//! What can be read of a stored file that is broken.
+//! Partial recovery of a damaged message file.
 
 use bytes::Bytes;
 use cmtp_codec::{Assembler, FrameReader, Link, Part, Source};
 use cmtp_spec::{binding, limits};
 
-/// The layers before the place where a stored file can't be read on. For display only: nothing is checked.
+/// Returns the layers of a stored file up to the first damage. Nothing is verified, so use them
+/// only for display.
 ///
 /// ```
 /// assert!(cmtp_client::salvage(b"no message at all").is_empty());
@@ -12,7 +13,7 @@ use cmtp_spec::{binding, limits};
 pub fn salvage(file: &[u8]) -> Vec<Link> {
     let mut links = Vec::new();
     let Some(frames) = file.strip_prefix(&binding::STORED_MAGIC) else { return links };
-    // The version's one byte; of another version nothing is known.
+    // The version byte. Only version 0 is supported.
     let Some(frames) = frames.strip_prefix(&[0]) else { return links };
     let mut reader = FrameReader::new(0);
     reader.push_bytes(Bytes::copy_from_slice(frames));

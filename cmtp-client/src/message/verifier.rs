@@ -1,4 +1,5 @@
-//! What makes an answer acceptable, decided while it comes: `cmtp-spec/spec/09-quic.md`, `cmtp-spec/spec/10-admission.md`.
+//! Incremental response verification. See `cmtp-spec/spec/09-quic.md` and
+//! `cmtp-spec/spec/10-admission.md`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,65 +15,67 @@ use crate::message::answer::{BadAnswer, is_success};
 use crate::message::ending::Ending;
 use crate::message::request::PreparedRequest;
 
-/// What an answer must agree with.
+/// The values that a response must match.
 #[derive(Clone, Debug)]
 pub(crate) struct Expected {
-    /// The node that was called.
+    /// The root key of the called node.
     pub(crate) root: PublicKey,
     /// SHA-256 of the connection's exporter value.
     pub(crate) exporter: Digest,
-    /// SHA-256 of the token shown; zero where none was.
+    /// SHA-256 of the token, or zero if none was sent.
     pub(crate) token: Digest,
-    /// Statements of the node that were verified already, for whatever answer.
+    /// Cache of the node's verified statements, shared between responses.
     pub(crate) known: Arc<KnownStatements>,
 }
 
-/// A run of a streamed answer's bytes.
+/// A part of a streamed response's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The number of the layer that it is the body of.
+    /// The number of the layer that carries these bytes.
     pub layer: u32,
     /// The bytes.
     pub data: Bytes,
-    /// Whether the node signed for them yet.
+    /// Whether the node has signed the bytes yet.
     pub standing: ChunkVerdict,
 }
 
-/// Whether the node signed for a run of bytes yet. Closed: there is a seal over it or there is none.
+/// The verification state of a [`Chunk`]. The enum is exhaustive, because a chunk is either sealed
+/// or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkVerdict {
-    /// Not yet: they came over a connection to the node, which has not signed them. The same bytes come once more as
-    /// [`ChunkVerdict::Sealed`], or the answer fails.
+    /// The bytes came from the node's connection but are not signed yet. They are yielded again as
+    /// [`ChunkVerdict::Sealed`], unless the response fails.
     Provisional,
-    /// It did: an interim seal or the final one is verified, its hash, R0 with signature and path, and a key of the node's
-    /// list.
+    /// An interim or final seal covers the bytes. Its hash, its receipt (R0) with signature and
+    /// path, and its key in the node's list were verified.
     Sealed,
 }
 
 impl Chunk {
-    /// Whether the node has signed for these bytes.
+    /// Returns whether the node has signed these bytes.
     pub fn is_sealed(&self) -> bool {
         self.standing == ChunkVerdict::Sealed
     }
 }
 
-/// Verifies one answer part by part.
+/// An incremental verifier for one response.
 #[derive(Debug)]
 pub(crate) struct Judge {
     expected: Arc<Expected>,
-    /// The node's key list, as it was shown last.
+    /// The node's latest key list.
     keys: Arc<Verified<KeyList>>,
     origin: Arc<Layer>,
-    /// Of the origin alone.
+    /// The hash chain over the origin only.
     chain: Chain,
     keep: bool,
-    /// Layers that came before it was known whether the node closed layer 0 unread, which changes every hash.
+    /// Layers buffered until it is known whether the node closed layer 0 unread, which changes
+    /// every hash.
     held: Vec<Link>,
     verifier: Option<Verifier>,
     admit: Result<(), BadAnswer>,
     layers: u32,
     deciding: Option<Layer>,
-    /// Whether the node signed for the deciding layer.
+    /// Whether a seal covers the deciding layer.
     is_decided: bool,
     /// The `resolved` field of each resolve layer.
     resolved: Vec<String>,
@@ -81,7 +84,7 @@ pub(crate) struct Judge {
 }
 
 impl Judge {
-    /// Judges an answer to `request`; with `keep` all of it stays in memory.
+    /// Creates a verifier for the response to `request`. If `keep` is set, it retains all layers.
     pub(crate) fn new(
         expected: Arc<Expected>,
         keys: Arc<Verified<KeyList>>,
@@ -97,7 +100,7 @@ impl Judge {
             held: Vec::new(),
             verifier: None,
             admit: Err(BadAnswer::NoAdmit),
-            // The origin is layer 0 of the answer, too.
+            // The origin is also layer 0 of the response.
             layers: 1,
             deciding: None,
             is_decided: false,
@@ -107,7 +110,7 @@ impl Judge {
         }
     }
 
-    /// [NKY-7] Judges by the newest list from here on.
+    /// [NKY-7] Switches to the newest key list.
     pub(crate) fn renew(&mut self, keys: &Arc<Verified<KeyList>>) {
         if Arc::ptr_eq(&self.keys, keys) {
             return;
@@ -118,12 +121,12 @@ impl Judge {
         }
     }
 
-    /// Bytes to hand out.
+    /// Returns the next buffered chunk.
     pub(crate) fn chunk(&mut self) -> Option<Chunk> {
         self.ready.pop_front()
     }
 
-    /// Hands out no more: the answer is bad.
+    /// Discards the buffered chunks after a failure.
     pub(crate) fn silence(&mut self) {
         self.ready.clear();
     }
@@ -132,7 +135,7 @@ impl Judge {
         self.keep
     }
 
-    /// Drops the layers that were kept, and keeps no more.
+    /// Drops the retained layers and stops retaining.
     pub(crate) fn forget(&mut self) {
         self.keep = false;
         if let Some(verifier) = &mut self.verifier {
@@ -140,19 +143,19 @@ impl Judge {
         }
     }
 
-    /// The layer that decided the status so far, once the node signed for it.
+    /// Returns the latest layer that set the status, once a seal covers it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
         self.deciding.as_ref().filter(|_| self.is_decided)
     }
 
-    /// The targets that names resolved to so far.
+    /// Returns the targets that names have resolved to so far.
     pub(crate) fn resolved(&self) -> &[String] {
         &self.resolved
     }
 
     pub(crate) fn link(&mut self, link: Link) -> Result<(), BadAnswer> {
         if link.step() == Step::SEGMENT {
-            // [QUI-17] Only a refusal comes before the body was read.
+            // [QUI-17] Only a rejection can arrive before the request body was read.
             self.begin(false)?;
         }
         if let Some(layer) = link.layer() {
@@ -166,7 +169,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Takes an interim seal; whether the bytes before it are sealed by that.
+    /// Verifies an interim seal and returns whether it seals the preceding bytes.
     pub(crate) fn interim(&mut self, seal: Seal) -> Result<bool, BadAnswer> {
         self.begin(false)?;
         if let Some(verifier) = &mut self.verifier {
@@ -177,23 +180,24 @@ impl Judge {
                 self.release();
                 Ok(true)
             }
-            // [QUI-21] It skips this for an answer with the item `recorded`, which only the final seal has.
+            // [QUI-21] A recorded response is exempt from this check, but only the final seal has
+            // `recorded`.
             Err(BadAnswer::OtherConnection | BadAnswer::OtherToken) => Ok(false),
             Err(error) => Err(error.clone()),
         }
     }
 
-    /// Takes the final seal.
+    /// Verifies the final seal.
     ///
-    /// [QUI-20] A client MUST verify the whole answer before it hands anything of it to the application as verified.
+    /// [QUI-20] A client MUST verify the whole response before it reports any of it as verified.
     pub(crate) fn seal(&mut self, mut seal: Seal) -> Result<Ending, BadAnswer> {
         let unread = seal.body_unread;
-        // [FRM-17] The item MUST NOT come where the origin had no body.
+        // [FRM-17] The item MUST NOT appear if the origin had no body.
         if unread && (self.verifier.is_some() || self.origin.data().is_none()) {
             return Err(BadAnswer::NothingUnread);
         }
         let recorded = seal.recorded;
-        // [STO-5] The node's key list as it was shown; R0 is judged by it, now and later.
+        // [STO-5] Attach the node's key list, which verifies R0 now and offline.
         seal.keys = Some((**self.keys).clone());
         self.begin(unread)?;
         let verifier = self.verifier.take().ok_or(BadAnswer::NoAdmit)?;
@@ -203,12 +207,13 @@ impl Judge {
             ProcessVerdict::Breaks(error) => return Err(BadAnswer::Process(error.clone())),
             ProcessVerdict::NotChecked => return Err(BadAnswer::NoAdmit),
         }
-        // [QUI-17] A node MAY *refuse* an origin with a body before END came.
+        // [QUI-17] A node MAY respond before END, but only to reject the request.
         if unread && is_success(judgement.status) {
             return Err(BadAnswer::NothingUnread);
         }
         match &self.admit {
-            // [QUI-21] It skips this for an answer with the item `recorded`: it was admitted on an earlier connection.
+            // [QUI-21] A recorded response is exempt, because it was admitted on an earlier
+            // connection.
             Err(BadAnswer::OtherConnection | BadAnswer::OtherToken) if recorded => {}
             admit => admit.clone()?,
         }
@@ -216,7 +221,7 @@ impl Judge {
         Ok(Ending::new(judgement, self.deciding.take()))
     }
 
-    /// Begins the chain, once it is known whether the origin's body was read.
+    /// Starts the hash chain, once it is known whether the origin's body was read.
     fn begin(&mut self, unread: bool) -> Result<(), BadAnswer> {
         if self.verifier.is_some() {
             return Ok(());
@@ -241,7 +246,8 @@ impl Judge {
     }
 
     fn look_at(&mut self, layer: &Layer) {
-        // Chapter 7: the body of an answer is that of its serve or assemble layer, followed by those of its segments.
+        // Chapter 7: the body is that of the serve or assemble layer, followed by those of the
+        // segments.
         let answers = matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
         if let Some(data) = layer.data().filter(|data| answers && !data.is_empty()) {
             let standing = ChunkVerdict::Provisional;
@@ -256,7 +262,7 @@ impl Judge {
         }
     }
 
-    /// What came so far is under a seal that holds.
+    /// Marks everything received so far as sealed.
     fn release(&mut self) {
         self.is_decided = true;
         let sealed = self.provisional.drain(..);
@@ -284,7 +290,7 @@ impl Expected {
         {
             return Err(BadAnswer::AdmitLacks(field));
         }
-        // [QUI-21] `exporter-digest` is SHA-256 of E and `token-digest` is the digest shown here.
+        // [QUI-21] `exporter-digest` is SHA-256 of E, and `token-digest` matches the token sent.
         let direct = admit.octet(FieldIndex::CONNECTION_KIND) == Some(ConnectionKind::DIRECT.0);
         if !direct || admit.digest(FieldIndex::EXPORTER_DIGEST) != Some(self.exporter) {
             return Err(BadAnswer::OtherConnection);

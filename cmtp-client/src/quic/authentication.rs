@@ -1,4 +1,4 @@
-//! How requests authenticate on one connection: `cmtp-spec/spec/09-quic.md`.
+//! Request authentication on one connection. See `cmtp-spec/spec/09-quic.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,23 +10,24 @@ use crate::identity::Identity;
 use crate::identity::token::{Credentials, Token};
 use crate::message::verifier::Expected;
 
-/// How requests authenticate, and what their answers must then agree with.
+/// The credentials for requests, and the values that their responses must match.
 #[derive(Debug)]
 pub(crate) struct Authentication {
     credentials: Option<Credentials>,
     pub(crate) expected: Arc<Expected>,
-    /// Whether the node answered on this connection, so that it knows the token by its digest.
+    /// Whether the node has responded on this connection, and so knows the token by its digest.
     answered: AtomicBool,
 }
 
 impl Authentication {
-    /// By the connection alone.
+    /// Creates an authentication without a token.
     pub(crate) fn without_token(expected: Expected) -> Self {
         let answered = AtomicBool::new(false);
         Self { credentials: None, expected: Arc::new(expected), answered }
     }
 
-    /// By `token`, on the same connection, whose exporter value this is.
+    /// Creates an authentication with `token` for the same connection, whose exporter value is
+    /// `exporter`.
     pub(crate) fn with_token(
         &self,
         token: &Token,
@@ -42,18 +43,18 @@ impl Authentication {
         self.credentials.is_some()
     }
 
-    /// Of the token; zero where there is none.
+    /// Returns the token's digest, or zero if there is no token.
     pub(crate) fn token(&self) -> Digest {
         self.expected.token
     }
 
-    /// The frame AUTH that shows the token, whole or by its digest; `None` where there is none.
+    /// Returns the AUTH frame with the whole token or its digest, or `None` if there is no token.
     pub(crate) fn frame(&self, whole_token: bool) -> Option<Bytes> {
         let credentials = self.credentials.as_ref()?;
         Some(if whole_token { credentials.shown() } else { credentials.known() })
     }
 
-    /// The node knows the token by its digest from now on.
+    /// Records that the node now knows the token by its digest.
     pub(crate) fn answered(&self) {
         self.answered.store(true, Ordering::Relaxed);
     }

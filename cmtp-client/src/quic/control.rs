@@ -1,4 +1,4 @@
-//! The node's control stream: SETTINGS, KEYS, GOAWAY. `cmtp-spec/spec/09-quic.md`.
+//! The node's control stream: SETTINGS, KEYS and GOAWAY. See `cmtp-spec/spec/09-quic.md`.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,17 +16,18 @@ use crate::quic;
 use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogSeen};
 use crate::trust::{Numbers, Untrusted};
 
-/// What the node said of itself; what it did not say is as in `cmtp-spec/spec/15-limits.md`.
+/// The settings that a node announced. Omitted values have the defaults of
+/// `cmtp-spec/spec/15-limits.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Largest LAYER payload that the node takes, bytes.
+    /// Maximum size of a LAYER payload that the node accepts, in bytes.
     pub layer_frame_max: u64,
-    /// Largest body that the node takes, bytes.
+    /// Maximum size of a body that the node accepts, in bytes.
     pub body_max: u64,
     /// Seconds by which the time in a message id may differ from the node's clock.
     pub id_window: u64,
-    /// The journal mode that the node uses where none is asked for, if it said.
+    /// The node's default journal mode, if it announced one.
     pub journal_mode: Option<JournalMode>,
 }
 
@@ -60,7 +61,7 @@ impl Settings {
     }
 }
 
-/// Hands on what the node says on its control stream.
+/// Publishes the updates from the node's control stream.
 pub(crate) struct UpdateSender {
     keys: watch::Sender<Arc<Verified<KeyList>>>,
     numbers: Arc<Numbers>,
@@ -68,7 +69,7 @@ pub(crate) struct UpdateSender {
     log: watch::Sender<Option<LogSeen>>,
 }
 
-/// What the node said last on its control stream.
+/// The latest values from the node's control stream.
 pub(crate) struct Updates {
     pub(crate) keys: watch::Receiver<Arc<Verified<KeyList>>>,
     pub(crate) goaway: watch::Receiver<Option<u64>>,
@@ -91,29 +92,29 @@ impl UpdateSender {
         if newer.root != root {
             return Err(Untrusted::OtherNode { expected: root, shown: newer.root });
         }
-        // [RCP-2] Whose number is lower than one that it saw from that root key.
+        // [RCP-2] Reject a number lower than one already seen for this root key.
         self.numbers.raise(&root, newer.number)?;
-        // Another connection may have been shown a newer one; this one is of this connection, and as new as any.
+        // The check above shows that no other connection has seen a newer list.
         self.keys.send_replace(Arc::new(newer));
         Ok(())
     }
 }
 
-/// Asks a node to show its log, and judges what it shows.
+/// Requests and verifies the node's log checkpoints.
 pub(crate) struct LogKeeper {
     pub(crate) logs: Arc<KnownLogs>,
     pub(crate) keys: watch::Receiver<Arc<Verified<KeyList>>>,
 }
 
 impl LogKeeper {
-    /// [QUI-27] Says on a control stream of one's own how many leaves are known of the node's log.
+    /// [QUI-27] Opens the client's control stream and announces the known size of the node's log.
     ///
-    /// The stream, which has to stay open, and what is known.
+    /// Returns the stream, which must stay open, and the known checkpoint.
     async fn ask(
         &self,
         connection: &quinn::Connection,
     ) -> (Result<SendStream, WriteError>, Option<SignedCheckpoint>) {
-        // What can't be read now is said when it is to be compared.
+        // A read error is reported later, when the checkpoints are compared.
         let node = self.keys.borrow().root;
         let known = self.logs.last(&node).ok().flatten();
         let size = known.as_ref().map_or(0, |known| known.untrusted().size);
@@ -136,7 +137,7 @@ impl LogKeeper {
 
     async fn take(&self, asked: Option<SignedCheckpoint>, shown: Growth) -> LogSeen {
         let (logs, keys) = (Arc::clone(&self.logs), Arc::clone(&self.keys.borrow()));
-        // It is written to a disk, which may take its time.
+        // This writes to disk and may block.
         let taken =
             tokio::task::spawn_blocking(move || logs.take(&keys, asked.as_ref(), &shown)).await;
         taken.unwrap_or_else(|panicked| {
@@ -154,7 +155,7 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Waits for the node's control stream and what it begins with.
+    /// Accepts the node's control stream and reads its SETTINGS and KEYS.
     pub(crate) async fn open(
         connection: &quinn::Connection,
     ) -> Result<(Self, Settings, KeyList), ControlError> {
@@ -177,7 +178,7 @@ impl Control {
         }
     }
 
-    /// Waits for the next key list; nothing else may come before it.
+    /// Reads the next frame, which must be a key list.
     pub(crate) async fn keys(&mut self) -> Result<KeyList, ControlError> {
         match self.next().await? {
             Frame::Keys(keys) => Ok(keys),
@@ -185,7 +186,7 @@ impl Control {
         }
     }
 
-    /// Reads on until the connection ends, and ends it where the node breaks a rule.
+    /// Reads the stream until the connection closes. Closes the connection on a protocol violation.
     pub(crate) async fn watch(
         mut self,
         connection: quinn::Connection,
@@ -193,7 +194,7 @@ impl Control {
         sender: UpdateSender,
     ) {
         let UpdateSender { goaway, log, .. } = &sender;
-        // Kept as long as the connection: a control stream that ends is an error.
+        // Hold the stream for the life of the connection, because closing it is a protocol error.
         let (own, asked) = keeper.ask(&connection).await;
         loop {
             let broken = tokio::select! {
@@ -211,7 +212,8 @@ impl Control {
                         let broken = matches!(seen, LogSeen::Broken(_));
                         log.send_replace(Some(seen));
                         if broken {
-                            // [QUI-28] A client MUST NOT go on with a node whose log is smaller or forked.
+                            // [QUI-28] A client MUST NOT continue with a node whose log shrank or
+                            // forked.
                             connection.close(quic::varint(CloseCode::UNTRUSTED), b"");
                         }
                         continue;
@@ -219,7 +221,7 @@ impl Control {
                     // [QUI-6] A later KEYS announces a newer list.
                     Ok(Frame::Keys(newer)) => {
                         if let Err(error) = sender.take_keys(newer) {
-                            // [NKY-7] And MUST close the connection where it does not hold.
+                            // [NKY-7] The client MUST close the connection if the list is invalid.
                             let code = quic::varint(CloseCode::UNTRUSTED);
                             connection.close(code, error.to_string().as_bytes());
                         }
@@ -227,7 +229,7 @@ impl Control {
                     }
                     // [QUI-7] A second SETTINGS MUST end the connection.
                     Ok(Frame::Settings(_)) => ControlError::SecondSettings,
-                    // [FRM-5] A known frame on a stream where its row does not list it is an error.
+                    // [FRM-5] A known frame on a stream type that does not allow it is an error.
                     Ok(_) => ControlError::Unexpected,
                     Err(error) => error,
                 },
@@ -256,11 +258,11 @@ impl Control {
     }
 }
 
-/// Why a node's control stream is none.
+/// An error on the node's control stream.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// The connection went away.
+    /// The connection was lost.
     #[error("the connection was lost: {0}")]
     Connection(#[from] ConnectionError),
     /// The stream could not be read.
@@ -269,25 +271,25 @@ pub enum ControlError {
     /// The stream ended.
     #[error("the node's control stream ended")]
     Ended,
-    /// The stream's bytes are no frames.
+    /// A frame could not be decoded.
     #[error("the node's control stream, {0}")]
     Malformed(#[from] DecodeError),
-    /// The stream does not begin with SETTINGS.
+    /// The first frame is not SETTINGS.
     #[error("the node's control stream does not begin with SETTINGS")]
     NoSettings,
-    /// SETTINGS came twice.
+    /// The node sent SETTINGS twice.
     #[error("the node sent SETTINGS twice")]
     SecondSettings,
     /// KEYS is not the second frame.
     #[error("the node did not send KEYS after SETTINGS")]
     NoKeys,
-    /// A frame that has no place on a control stream.
+    /// The node sent a frame that is not allowed on a control stream.
     #[error("the node sent a frame that has no place on a control stream")]
     Unexpected,
-    /// A unidirectional stream of the node begins with bytes that are no type.
+    /// One of the node's unidirectional streams has a malformed type.
     #[error("the type of one of the node's streams: {0}")]
     StreamType(DecodeErrorKind),
-    /// GOAWAY named a later stream than the one before.
+    /// A GOAWAY has a higher stream id than an earlier one.
     #[error("the node takes back that it does not process requests")]
     GoawayRaised,
     /// The node opened two control streams.
@@ -296,14 +298,14 @@ pub enum ControlError {
 }
 
 impl ControlError {
-    /// Whether another connection may fare better: only where this one was lost.
+    /// Returns whether a new connection may succeed, which is only the case if this one was lost.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Connection(_) | Self::Read(_) | Self::Ended)
     }
 
-    /// Ends the connection with the code that names the fault.
+    /// Closes the connection with the code for this error.
     pub(crate) fn close(&self, connection: &quinn::Connection) {
-        // One that was lost would forget why: calls that wait on it are to say it.
+        // Closing a lost connection would overwrite the reason that pending calls report.
         if connection.close_reason().is_some() {
             return;
         }
@@ -325,13 +327,13 @@ impl ControlError {
     }
 }
 
-/// Reads the stream's type; a stream of another type is not read on.
+/// Reads the stream's type. A stream of any other type is stopped.
 async fn is_control(stream: &mut RecvStream) -> Result<bool, ControlError> {
     match read_stream_type(stream).await {
         Ok(StreamType::CONTROL) => Ok(true),
         // [QUI-5] A receiver of an unknown type MUST NOT treat it as an error; it stops reading it (STOP_SENDING).
         Ok(_) | Err(StreamTypeError::Ended | StreamTypeError::Read(ReadError::Reset(_))) => {
-            // Where the stream is over already there is nothing to stop.
+            // This fails harmlessly if the stream is already closed.
             let _over = stream.stop(quic::varint(CloseCode::STREAM_CREATION));
             Ok(false)
         }
@@ -340,7 +342,7 @@ async fn is_control(stream: &mut RecvStream) -> Result<bool, ControlError> {
     }
 }
 
-/// Takes care of a unidirectional stream that came after the control stream.
+/// Handles a unidirectional stream that arrives after the control stream.
 async fn refuse_control(connection: quinn::Connection, mut stream: RecvStream) {
     match is_control(&mut stream).await {
         // [QUI-7] A second control stream MUST end the connection.
@@ -350,7 +352,7 @@ async fn refuse_control(connection: quinn::Connection, mut stream: RecvStream) {
     }
 }
 
-/// Bytes of the control stream's type.
+/// Encoded length of the control stream's type, in bytes.
 const STREAM_TYPE_LENGTH: u64 = 1;
-/// Bytes taken from QUIC at once; SETTINGS and KEYS of a usual node fit.
+/// Read size in bytes. A typical node's SETTINGS and KEYS fit in one read.
 const READ_AT_ONCE: usize = 2_048;

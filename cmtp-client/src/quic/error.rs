@@ -1,4 +1,4 @@
-//! Why a node can't be connected to.
+//! Connection errors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,37 +9,37 @@ use crate::quic::control::ControlError;
 use crate::quic::tls::TlsError;
 use crate::trust::Untrusted;
 
-/// Why there is no connection.
+/// An error from connecting to a node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// No socket could be opened here.
+    /// The local UDP socket could not be opened.
     #[error("no UDP socket can be opened here: {0}")]
     Socket(#[source] io::Error),
     /// TLS can't be configured.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The name could not be looked up.
+    /// The host name could not be resolved.
     #[error("{host}: {source}")]
     Lookup {
-        /// The name.
+        /// The host name.
         host: String,
-        /// Why.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// The name has no address.
+    /// The host name has no address.
     #[error("{host} has no address")]
     NoAddress {
-        /// The name.
+        /// The host name.
         host: String,
     },
-    /// The address or the name is none that can be called.
+    /// The address or server name is invalid.
     #[error("the address can't be called: {0}")]
     Address(#[from] quinn::ConnectError),
-    /// Nobody answers, or who answers speaks something else.
+    /// The QUIC handshake failed: the peer is unreachable or speaks another protocol.
     #[error("no connection: {0}")]
     Connection(#[from] quinn::ConnectionError),
-    /// The node takes no more connections, in all or from the caller's address.
+    /// The node is at its connection limit, in total or for the caller's address.
     #[error(
         "the node takes no more connections from this address for now: all who call from behind it may have {} at a time, or \
          what the operator set (connections-per-address-max under [limits]), and none for a while after many bad tokens; end \
@@ -47,37 +47,38 @@ pub enum ConnectError {
         limits::CONNECTIONS_PER_ADDRESS_MAX
     )]
     Refused,
-    /// Nobody answers in time.
+    /// The connection attempt timed out.
     #[error(
         "nobody answers at {address}; is the node running there? Firewalls must allow UDP to that port"
     )]
     TimedOut {
-        /// The address that was called.
+        /// The remote address.
         address: SocketAddr,
     },
-    /// Nobody answered for as long as the caller waited.
+    /// The caller's deadline passed without a response from the node.
     #[error(
         "nobody answered in time on port {port} of {host}; is the node running there? Firewalls must allow UDP to that port"
     )]
     Unanswered {
-        /// The name or address that was called.
+        /// The remote host name or address.
         host: String,
         /// The UDP port.
         port: u16,
     },
-    /// The peer does not begin as a node does.
+    /// The peer's control stream failed or violated the protocol.
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// The peer is not the node that was meant.
+    /// The peer failed the trust check.
     #[error(transparent)]
     Untrusted(#[from] Untrusted),
-    /// TLS gave no exporter value.
+    /// TLS provided no exporter value.
     #[error("the connection has no TLS exporter value")]
     NoExporter,
 }
 
 impl ConnectError {
-    /// Whether the same may work later: nobody answered, or the connection was lost.
+    /// Returns whether a later attempt may succeed, for example after a timeout or a lost
+    /// connection.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::Socket(_)

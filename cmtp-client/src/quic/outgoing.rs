@@ -1,4 +1,4 @@
-//! What a client sends on a request stream: AUTH, the origin, the end. `cmtp-spec/spec/09-quic.md`.
+//! The send side of a request stream: AUTH, the origin and END. See `cmtp-spec/spec/09-quic.md`.
 
 use std::mem;
 
@@ -10,15 +10,15 @@ use quinn::{SendStream, WriteError};
 use crate::message::error::CallError;
 use crate::quic;
 
-/// A request on its way, encoded piece by piece.
+/// An outgoing request, encoded incrementally.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     stream: SendStream,
-    /// Encoded and not yet taken by QUIC.
+    /// Encoded bytes that QUIC has not accepted yet.
     ready: Bytes,
-    /// Of the body, not yet encoded.
+    /// Body bytes that are not encoded yet.
     rest: Bytes,
-    /// What follows the body.
+    /// The END frame that follows the body.
     end: Option<End>,
     begun: bool,
     done: bool,
@@ -46,27 +46,27 @@ impl Outgoing {
         outgoing
     }
 
-    /// The stream's number, as GOAWAY counts.
+    /// Returns the stream id, as GOAWAY uses it.
     pub(crate) fn id(&self) -> u64 {
         quinn::VarInt::from(self.stream.id()).into_inner()
     }
 
-    /// Whether QUIC was offered anything yet.
+    /// Returns whether a write has been attempted.
     pub(crate) const fn has_begun(&self) -> bool {
         self.begun
     }
 
-    /// Whether all was sent, or the node wants no more.
+    /// Returns whether everything was sent or the stream was stopped.
     pub(crate) const fn is_done(&self) -> bool {
         self.done
     }
 
-    /// Sends what QUIC takes now. May be dropped at any time: what was sent is accounted for.
+    /// Writes as much as QUIC accepts. Cancel safe.
     pub(crate) async fn advance(&mut self) -> Result<(), CallError> {
         self.begun = true;
         match self.stream.write_chunks(std::slice::from_mut(&mut self.ready)).await {
             Ok(_) => {}
-            // [QUI-17] The node asks the client to stop; what that means its answer says.
+            // [QUI-17] The node stopped the stream. Its response gives the reason.
             Err(WriteError::Stopped(_)) => {
                 self.done = true;
                 return Ok(());
@@ -82,7 +82,7 @@ impl Outgoing {
         if self.end.is_some() {
             self.encode(BytesMut::new());
         } else {
-            // A stream that the node stopped meanwhile has no end to send.
+            // This fails harmlessly if the node has stopped the stream.
             let _stopped = self.stream.finish();
             self.done = true;
         }
@@ -91,11 +91,11 @@ impl Outgoing {
 
     pub(crate) fn reset(&mut self, code: CloseCode) {
         self.done = true;
-        // What is over already needs no end.
+        // This fails harmlessly if the stream is already closed.
         let _over = self.stream.reset(quic::varint(code));
     }
 
-    /// Makes the next bytes ready, after those in `out`.
+    /// Appends the next frames to `out` and queues the result for sending.
     fn encode(&mut self, mut out: BytesMut) {
         while !self.rest.is_empty() && out.len() < WRITE_AT {
             let frame = self.rest.split_to(self.rest.len().min(BODY_FRAME));
@@ -110,9 +110,9 @@ impl Outgoing {
     }
 }
 
-/// Bytes of most origins, without their bodies.
+/// Typical size of an origin without its body, in bytes.
 const HEAD: usize = 320;
-/// Bytes of a full BODY frame.
+/// Maximum payload of a BODY frame, in bytes.
 const BODY_FRAME: usize = limits::BODY_FRAME_MAX as usize;
-/// Four BODY frames are handed to QUIC at once: enough to fill packets, little to hold.
+/// Write size. Four BODY frames fill packets and use little memory.
 const WRITE_AT: usize = 4 * BODY_FRAME;

@@ -1,4 +1,4 @@
-//! Reading the answer to one request as it was sent: `cmtp-spec/spec/09-quic.md`.
+//! The response reader for one attempt of a request. See `cmtp-spec/spec/09-quic.md`.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -18,26 +18,27 @@ use crate::quic::authentication::Authentication;
 use crate::quic::exchange::Exchange;
 use crate::quic::wire::Wire;
 
-/// One answer while it is read and judged. It sends nothing again, and takes a refusal for an answer as any other.
+/// Reads and verifies one response. It never retries, and treats a rejection like any other
+/// response.
 #[derive(Debug)]
 pub(crate) struct Reading {
     wire: Arc<Wire>,
     request: PreparedRequest,
     authentication: Arc<Authentication>,
-    /// Boxed, as the judge is, because a streaming answer is moved a few times.
+    /// Boxed, like the verifier, because a streamed response is moved several times.
     exchange: Box<Exchange>,
     judge: Box<Judge>,
-    /// Until when the first layer has to be there.
+    /// Deadline for the first layer.
     patience: Option<Instant>,
-    /// What came, and names a key that is waited for; until when.
+    /// A part whose key is not in the key list yet, and the deadline for a newer list.
     held: Option<(Part, Instant)>,
     has_segments: bool,
-    /// The layer that says that the stream was cut.
+    /// The layer that marks the stream as cut.
     cut: Option<Layer>,
 }
 
 impl Reading {
-    /// Opens a stream for `request`; with `keep` the whole answer stays in memory.
+    /// Opens a stream for `request`. If `keep` is set, the whole response is retained in memory.
     pub(crate) async fn open(
         wire: &Arc<Wire>,
         request: &PreparedRequest,
@@ -60,7 +61,7 @@ impl Reading {
         })
     }
 
-    /// Sends `request` once, and waits for its whole answer.
+    /// Sends `request` once and waits for the whole response.
     pub(crate) async fn answer(
         wire: &Arc<Wire>,
         request: &PreparedRequest,
@@ -70,7 +71,7 @@ impl Reading {
             let mut reading = Self::open(wire, request, authentication, true, true).await?;
             loop {
                 if let Some(ending) = reading.advance().await? {
-                    // It was opened to be kept, so it is there.
+                    // The layers were retained, so this cannot fail.
                     return ending.into_answer().ok_or(CallError::Lost);
                 }
             }
@@ -78,12 +79,12 @@ impl Reading {
         in_time(request, answer).await
     }
 
-    /// Sets within what time from now the answer has to begin.
+    /// Sets the timeout for the start of the response, counted from now.
     pub(crate) fn begins_within(&mut self, patience: Duration) {
         self.patience = Instant::now().checked_add(patience);
     }
 
-    /// Keeps all layers; to be called before anything is read.
+    /// Retains all layers. Must be called before reading.
     pub(crate) fn keep(&mut self) {
         let expected = Arc::clone(&self.authentication.expected);
         *self.judge = Judge::new(expected, self.wire.keys(), &self.request, true);
@@ -93,17 +94,17 @@ impl Reading {
         self.judge.keeps()
     }
 
-    /// Drops the layers that were kept, and keeps no more.
+    /// Drops the retained layers and stops retaining.
     pub(crate) fn forget(&mut self) {
         self.judge.forget();
     }
 
-    /// The layer that decided the status so far, once the node signed for it.
+    /// Returns the latest layer that set the status, once a seal covers it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
         self.judge.deciding()
     }
 
-    /// The targets that names resolved to so far.
+    /// Returns the targets that names have resolved to so far.
     pub(crate) fn resolved(&self) -> &[String] {
         self.judge.resolved()
     }
@@ -116,17 +117,18 @@ impl Reading {
         &self.authentication
     }
 
-    /// Whether a segment came, of which there may be more for as long as the caller is admitted.
+    /// Returns whether a segment has arrived. More can follow for as long as the caller is
+    /// admitted.
     pub(crate) const fn has_segments(&self) -> bool {
         self.has_segments
     }
 
-    /// Bytes that can be handed out.
+    /// Returns the next buffered chunk.
     pub(crate) fn chunk(&mut self) -> Option<Chunk> {
         self.judge.chunk()
     }
 
-    /// Waits for the next part of the answer, and judges it; the end, verified, is the last. May be dropped and called again.
+    /// Reads and verifies the next part. Returns the [`Ending`] after the last one. Cancel safe.
     pub(crate) async fn advance(&mut self) -> Result<Option<Ending>, CallError> {
         if self.held.is_none() {
             let part = self.part().await?;
@@ -163,12 +165,12 @@ impl Reading {
         Err(error)
     }
 
-    /// [NKY-9] Waits for a key list that has the key which the part that came names.
+    /// [NKY-9] Waits for a key list that contains the key of the held part.
     async fn await_keys(&mut self) {
         let Some((part, until)) = &self.held else { return };
         if let Some(key) = node_key(part) {
             let listed = self.wire.keys_with(key);
-            // Where none comes the part is judged by the list that is there.
+            // On timeout, the part is verified against the current list.
             let _elapsed = tokio::time::timeout_at(*until, listed).await;
         }
         self.judge.renew(&self.wire.keys());
@@ -196,38 +198,38 @@ impl Reading {
             Part::Seal(seal) => {
                 return Ok(Some(self.judge.seal(*seal)?.with_cut(self.cut.take())));
             }
-            // The assembler takes AUTH from no node.
+            // The assembler rejects AUTH from a node.
             _ => {}
         }
         Ok(None)
     }
 
-    /// Tells the node, and hands out no more.
+    /// Resets the stream and discards the buffered chunks.
     fn fail(&mut self, error: &CallError) {
         self.exchange.reset(error.close_code());
         self.judge.silence();
     }
 }
 
-/// Waits for what reads the answer to `request`, for as long as one may come.
+/// Awaits `response`, with the timeout of `request`.
 ///
-/// It is given pinned: it is large, and would be copied.
+/// The future is passed pinned, because it is large and would otherwise be copied.
 pub(crate) async fn in_time<T>(
     request: &PreparedRequest,
     answer: Pin<&mut impl Future<Output = Result<T, CallError>>>,
 ) -> Result<T, CallError> {
-    // Dropping the exchange tells the node.
+    // Dropping the exchange cancels the request at the node.
     let answered = tokio::time::timeout(patience(request), answer).await;
     answered.unwrap_or(Err(CallError::TimedOut))
 }
 
-/// How long an answer is waited for.
+/// Returns the time left to wait for the response to `request`.
 pub(crate) fn patience(request: &PreparedRequest) -> Duration {
     let left = request.not_after().saturating_sub(clock::now());
     Duration::from_micros(left).saturating_add(GRACE)
 }
 
-/// The key by which a part stands or falls, if it names one: [RCP-8] knows those of seals alone.
+/// Returns the key that signed a part. [RCP-8] Only the keys of seals are checked against the list.
 fn node_key(part: &Part) -> Option<PublicKey> {
     match part {
         Part::Interim(seal) | Part::Seal(seal) => Some(seal.key),
@@ -235,14 +237,16 @@ fn node_key(part: &Part) -> Option<PublicKey> {
     }
 }
 
-/// [QUI-10] The node's first answer other than 401 is what a token is shown whole for.
+/// Returns whether `link` rejects the token. [QUI-10] The whole token is sent until the first
+/// response other than 401.
 fn refuses_token(link: &Link) -> bool {
     link.step() == Step::ADMIT && link.status() == Status::TOKEN_INVALID
 }
 
-/// How long after a request's not-after its answer may still come: what a node gives a client for its origin, too.
+/// Grace period for a response after the request's not-after. A node allows a client the same time
+/// for its origin.
 const GRACE: Duration = Duration::from_secs(limits::HEADER_TIMEOUT);
-/// KEYS comes on another stream than the answer.
+/// Timeout for a newer key list. KEYS travels on another stream than the response.
 const KEYS_WAIT: Duration = Duration::from_secs(limits::KEYS_WAIT);
 
 #[cfg(test)]

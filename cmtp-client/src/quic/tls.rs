@@ -1,4 +1,4 @@
-//! TLS as a client of CMTP wants it: `cmtp-spec/spec/09-quic.md`.
+//! The client's TLS configuration. See `cmtp-spec/spec/09-quic.md`.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use rustls::{
 
 use crate::trust::Certificate;
 
-/// Takes a node's certificate at its own word, or at that of authorities.
+/// A verifier that accepts any Ed25519 certificate, or one that a certificate authority attests.
 ///
-/// That the key is the node's is decided later, by the key list ([`crate::Trust`]); that the peer holds the key is
-/// checked here, or was where the session began that a connection resumes.
+/// The handshake only proves that the peer holds the key. For a resumed session, the original
+/// handshake did. The key list later proves that the key is the node's ([`crate::Trust`]).
 #[derive(Debug)]
 pub(crate) struct NodeVerifier {
     authorities: Option<Arc<WebPkiServerVerifier>>,
@@ -29,7 +29,8 @@ pub(crate) struct NodeVerifier {
 }
 
 impl NodeVerifier {
-    /// Asks `authorities` where there are any; their yes is needed where `required`.
+    /// Creates a verifier that consults `authorities`, if any. If `required` is set, they must
+    /// accept the certificate.
     pub(crate) fn new(
         provider: &CryptoProvider,
         authorities: Option<Arc<WebPkiServerVerifier>>,
@@ -39,21 +40,21 @@ impl NodeVerifier {
         Self { authorities, required, algorithms }
     }
 
-    /// What TLS showed of the node called `host`, once the handshake is over. On a resumed session it is what the first
-    /// connection of the session showed, judged now.
+    /// Evaluates the certificate chain of `host` after the handshake. For a resumed session, this
+    /// is the original chain, checked at the current time.
     pub(crate) fn certificate(&self, chain: &[CertificateDer<'_>], host: &str) -> Certificate {
         let Some((end_entity, intermediates)) = chain.split_first() else {
             return Certificate { key: None, vouched: false };
         };
         let name = ServerName::try_from(host).ok();
-        // [IDY-9] A client MUST judge the node anew, at the time of the new connection.
+        // [IDY-9] A client MUST verify the node again, at the time of the new connection.
         let vouched = name.is_some_and(|name| {
             self.ask(end_entity, intermediates, &name, &[], UnixTime::now()).is_ok()
         });
         Certificate { key: ed25519_key(end_entity).ok().flatten(), vouched }
     }
 
-    /// Whether authorities vouch for a certificate.
+    /// Verifies a certificate against the certificate authorities.
     fn ask(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -85,7 +86,8 @@ impl ServerCertVerifier for NodeVerifier {
         if self.required {
             judged?;
         }
-        // [QUI-3] A node's certificate holds one of its TLS keys as an Ed25519 key, or is one that authorities vouch for.
+        // [QUI-3] A node's certificate has one of its Ed25519 TLS keys, or is attested by an
+        // authority.
         if !vouched && ed25519_key(end_entity)?.is_none() {
             return Err(CertificateError::UnknownIssuer.into());
         }
@@ -115,7 +117,7 @@ impl ServerCertVerifier for NodeVerifier {
     }
 }
 
-/// The QUIC side of the TLS configuration of connections that `verifier` judges.
+/// Builds the QUIC TLS configuration with `verifier`.
 pub(crate) fn quic_config(
     provider: Arc<CryptoProvider>,
     verifier: Arc<NodeVerifier>,
@@ -134,7 +136,7 @@ pub(crate) fn quic_config(
     Ok(QuicClientConfig::try_from(config)?)
 }
 
-/// The system's certificate authorities; `None` where it has none that can be read.
+/// Loads the system's certificate authorities. Returns `None` if there are no usable ones.
 pub(crate) fn system_authorities(
     provider: Arc<CryptoProvider>,
 ) -> Option<Arc<WebPkiServerVerifier>> {
@@ -143,19 +145,19 @@ pub(crate) fn system_authorities(
     WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()
 }
 
-/// Why TLS can't be configured: our own fault, or the build's.
+/// An error from configuring TLS. It indicates a bug in this crate or a faulty build.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// The crypto library lacks TLS 1.3.
     #[error("TLS: {0}")]
     Tls(#[from] Error),
-    /// The crypto library lacks what QUIC begins with.
+    /// The crypto library lacks QUIC's initial cipher suite.
     #[error("QUIC: {0}")]
     Quic(#[from] NoInitialCipherSuite),
 }
 
-/// The certificate's key; `None` where it is not an Ed25519 key.
+/// Returns the certificate's key, or `None` if it is not an Ed25519 key.
 fn ed25519_key(certificate: &CertificateDer<'_>) -> Result<Option<PublicKey>, Error> {
     let info = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
     let key = info.strip_prefix(ED25519_KEY_INFO).and_then(|key| key.try_into().ok());

@@ -1,4 +1,4 @@
-//! What a connection does for its session by itself.
+//! Automatic session handling for a connection.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,20 +19,22 @@ use crate::quic::error::ConnectError;
 use crate::quic::wire::Wire;
 use crate::session::{Again, Handshake, Login, LoginError, Session, Sessions, SessionsError};
 
-/// Says how the requests of one connection authenticate: by a token from outside, or by that of a session, which it renews in
-/// time and opens where the user allowed it.
+/// Supplies the token for the requests of one connection.
+///
+/// The token is either configured explicitly or comes from a session. A session is renewed when
+/// due, and opened automatically if the user allowed that.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     handshake: Handshake,
     exporter: [u8; 32],
-    /// Of requests from now on.
+    /// The authentication for new requests.
     current: RwLock<Arc<Authentication>>,
     login: Option<Login>,
-    /// Whether a token was given from outside, which nothing here replaces.
+    /// Whether a token was configured explicitly. A session never replaces it.
     has_token: bool,
-    /// Microseconds since 1970; `u64::MAX` where there is nothing to renew.
+    /// Time of the next renewal in microseconds since 1970, or `u64::MAX` if there is no session.
     renew_at: AtomicU64,
-    /// Held by whoever opens or renews, so that the others wait for it.
+    /// Held during a login or renewal, so that concurrent calls wait for its result.
     turn: Mutex<()>,
 }
 
@@ -82,23 +84,23 @@ impl Authenticator {
         &self.handshake.identity
     }
 
-    /// Makes the origin of a request to the node.
+    /// Builds the origin layer of a request to the node.
     pub(crate) fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
         self.handshake.prepare(request)
     }
 
-    /// Shows `token` from now on; requests that are under way keep theirs.
+    /// Uses `token` for new requests. Requests in flight are not affected.
     pub(crate) fn show(&self, token: &Token) {
         let now = self.handshake.no_token.with_token(token, self.identity(), &self.exporter);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(now);
     }
 
-    /// How a request authenticates that is sent now.
+    /// Returns the authentication for a new request.
     pub(crate) fn current(&self) -> Arc<Authentication> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Shows the session that this identity has at this node, if it has one, renewed where that is due.
+    /// Uses this identity's stored session at the node, if any, and renews it if due.
     pub(crate) async fn take_up_session(&self) {
         if self.has_token {
             return;
@@ -112,7 +114,7 @@ impl Authenticator {
         }
     }
 
-    /// Renews the session that is shown, once half of its token's time is over.
+    /// Renews the current session once half of its token's lifetime has passed.
     pub(crate) async fn renew_in_time(&self) {
         if !self.is_due() {
             return;
@@ -125,18 +127,18 @@ impl Authenticator {
         let renewed =
             renewed.inspect_err(|error| tracing::debug!(%error, "the session is not renewed"));
         if !matches!(renewed, Ok(true)) {
-            // The token may have some time left; who is asked in vain is not asked at each call.
+            // The token may still be valid, so back off instead of retrying on every call.
             let later = clock::now().saturating_add(RENEW_AGAIN);
             self.renew_at.store(later, Ordering::Relaxed);
         }
     }
 
-    /// Whether what is shown is a session's token, which can be renewed.
+    /// Returns whether the current token belongs to a session and can be renewed.
     pub(crate) fn has_session(&self) -> bool {
         !self.has_token && self.renew_at.load(Ordering::Relaxed) != u64::MAX
     }
 
-    /// Waits until the session is due.
+    /// Waits until the session is due for renewal.
     pub(crate) async fn session_due(&self) {
         while !self.is_due() {
             tokio::time::sleep(self.time_left()).await;
@@ -148,29 +150,30 @@ impl Authenticator {
         renew_at != u64::MAX && clock::now() >= renew_at
     }
 
-    /// Time until the session is due, as far as the clock can be relied on.
+    /// Returns the time until the renewal, capped because the wall clock can jump.
     pub(crate) fn time_left(&self) -> Duration {
         let left = self.renew_at.load(Ordering::Relaxed).saturating_sub(clock::now());
         Duration::from_micros(left).min(LOOK_AGAIN)
     }
 
-    /// Whether there is another session now, opened or renewed because the node refused the token `before`.
+    /// Renews or opens a session after the node rejected the token `before`. Returns whether there
+    /// is a new token.
     pub(crate) async fn opens_for(&self, refusal: &Ending, before: Digest) -> bool {
         if self.has_token {
             return false;
         }
         let _turn = self.turn.lock().await;
         if self.current().token() != before {
-            // Another call of this connection opened one meanwhile.
+            // Another call on this connection has already replaced the token.
             return true;
         }
-        // A grant may outlast the token, or the clocks differ.
+        // Try a renewal first: the grant may outlast the token, or the clocks may differ.
         let is_refused = refusal.status() == Status::TOKEN_INVALID;
         let is_renewed = is_refused && matches!(self.renew_session(true).await, Ok(true));
         is_renewed || self.open_session().await
     }
 
-    /// Whether there is another token now.
+    /// Renews the stored session and returns whether there is a new token.
     async fn renew_session(&self, is_refused: bool) -> Result<bool, LoginError> {
         let node = self.wire().node;
         let session = self.sessions().find(&node).ok().flatten();
@@ -187,13 +190,13 @@ impl Authenticator {
         Ok(true)
     }
 
-    /// [SES-19] Opens a session where the user allowed it.
+    /// [SES-19] Opens a session if the user allowed that.
     async fn open_session(&self) -> bool {
         let node = self.wire().node;
         let again = || self.sessions().find(&node).ok().flatten()?.again;
         let login = match (&self.login, again()) {
             (Some(login), _) => login.clone(),
-            // For no more than what the user agreed to.
+            // Request no more than the scope that the user agreed to.
             (None, Some(Again { scope })) => {
                 Login { scope, recovery: self.identity().recovery(), outside: Vec::new() }
             }
@@ -234,7 +237,7 @@ fn warn_unless(kept: Result<(), SessionsError>) {
     }
 }
 
-/// A clock may be set, and a machine may sleep.
+/// Maximum sleep before the clock is read again. The clock can be set, and the machine can suspend.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
-/// Microseconds until a renewal is tried again that failed.
+/// Delay after a failed renewal, in microseconds.
 const RENEW_AGAIN: u64 = 10_000_000;

@@ -1,4 +1,4 @@
-//! Why no session was opened.
+//! Login errors.
 
 use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::session::MessageError;
@@ -8,54 +8,54 @@ use cmtp_view::printable;
 use crate::message::error::CallError;
 use crate::quic::error::ConnectError;
 
-/// Why no session was opened or renewed.
+/// An error from opening or renewing a session.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginError {
-    /// There is no answer.
+    /// No verified response arrived.
     #[error(transparent)]
     Call(#[from] CallError),
     /// The connection can't carry a handshake.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The node refuses.
+    /// The node rejected the request.
     #[error("the node refuses: {} {status}{}", status.0, said(detail.as_deref()))]
     Refused {
-        /// With what.
+        /// The response status.
         status: Status,
-        /// A sentence for a person.
+        /// The node's human-readable message.
         detail: Option<String>,
     },
-    /// What the node sent is no message of the handshake.
+    /// The node sent a malformed handshake message.
     #[error("the node's message can't be read: {0}")]
     Malformed(#[from] MessageError),
-    /// The node's signature over the handshake is missing or does not hold.
+    /// The node's signature over the handshake is missing or invalid.
     #[error(
         "the node did not sign this handshake: somebody may stand between, or the node is broken"
     )]
     Signature,
-    /// The message names another node, or a version that was not offered.
+    /// The message names another node or grant, or a version that was not offered.
     #[error("the node's message is not one of this handshake")]
     Foreign,
-    /// The node demands what is not given.
+    /// The node requires a credential that the login lacks.
     #[error("the node demands {}, which is not given", printable(what))]
     Required {
-        /// What it asks for.
+        /// The required credential.
         what: String,
     },
-    /// The offer is wider than what was wanted.
+    /// The offered scope is wider than the requested scope.
     #[error("the node offers more than was asked for")]
     Wider,
-    /// The token is none, or somebody else's.
+    /// The issued token is malformed or has the wrong subject or issuer.
     #[error("the node's token is none, or somebody else's")]
     Token,
-    /// No randomness.
+    /// The random number generator failed.
     #[error(transparent)]
     Entropy(#[from] NoEntropy),
 }
 
 impl LoginError {
-    /// Whether the same may work later.
+    /// Returns whether a later attempt may succeed.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::Call(error) => error.is_retryable(),

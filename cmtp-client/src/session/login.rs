@@ -1,4 +1,4 @@
-//! The handshake, as the persona's side has it.
+//! The client side of the session handshake.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,14 +27,14 @@ use crate::quic::wire::Wire;
 use crate::session::sessions::difference;
 use crate::session::{LoginError, Session, Sessions};
 
-/// What a persona gives, and wants, when it opens a session.
+/// The credentials and the requested scope for a login.
 #[derive(Clone, Default)]
 pub struct Login {
-    /// What it wants at most; without it all that the node offers.
+    /// The maximum scope to request. `None` accepts everything that the node offers.
     pub scope: Option<ScopeTexts>,
-    /// The commitment to its recovery key: chapter 21.
+    /// The commitment to the persona's recovery key (chapter 21 of the specification).
     pub recovery: Option<RecoveryCommitment>,
-    /// Tokens of outside issuers: chapter 24.
+    /// Tokens from identity providers (chapter 24 of the specification).
     pub outside: Vec<String>,
 }
 
@@ -48,28 +48,28 @@ impl fmt::Debug for Login {
     }
 }
 
-/// What a node offers: what is to be shown to a person before it consents.
+/// The terms of a session that a node offers. Display them to the user before consenting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// The node.
     pub node: PublicKey,
-    /// Who the session would be for.
+    /// The persona that the session is for.
     pub persona: PublicKey,
-    /// What the node asked for, and whether it insisted.
+    /// The credentials that the node requested, and whether each is required.
     pub asked: Vec<(String, bool)>,
-    /// What tokens will cover.
+    /// The scope of the session's tokens.
     pub scope: ScopeTexts,
     /// The groups that the node's policies will see.
     pub groups: Vec<String>,
-    /// The attributes that they will see.
+    /// The attributes that the node's policies will see.
     pub attributes: BTreeMap<String, String>,
-    /// How long the grant will last, in seconds.
+    /// The lifetime of the grant, in seconds.
     pub grant_seconds: u64,
-    /// How long each token of it lives, in seconds.
+    /// The lifetime of each token, in seconds.
     pub token_seconds: u64,
 }
 
-/// A handshake that waits for consent. Dropped without it, it leaves nothing behind.
+/// A login that waits for consent. Dropping it abandons the login without side effects.
 #[derive(Debug)]
 pub struct Offered {
     handshake: Handshake,
@@ -79,18 +79,18 @@ pub struct Offered {
     cookie: Vec<u8>,
 }
 
-/// Handshakes of one identity on one connection. Their messages are sent without a token.
+/// Runs session handshakes for one identity on one connection. Its messages carry no token.
 #[derive(Clone, Debug)]
 pub(crate) struct Handshake {
     pub(crate) wire: Arc<Wire>,
     pub(crate) identity: Arc<Identity>,
-    /// Those of the identity, by which the clocks of nodes are known.
+    /// The identity's sessions, which also track the clock offsets of nodes.
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) no_token: Arc<Authentication>,
 }
 
 impl Handshake {
-    /// Asks the node for a session, and gives what `login` has.
+    /// Starts a login with the credentials in `login` and returns the node's offer.
     pub(crate) async fn begin(&self, login: &Login) -> Result<Offered, LoginError> {
         let parties = self.parties()?;
         let persona = parties.persona;
@@ -103,14 +103,16 @@ impl Handshake {
         let transcript = transcript.then(&reply.body);
         let cookie = self.check(&reply, &parties, transcript)?;
         let call = Call::from_bytes(&reply.body)?;
-        // [IDY-11] The id of the consent is the first that stands in the node's log.
+        // [IDY-11] Record the clock offset now: the consent's id is the first one in the node's
+        // log.
         let ahead = difference(reply.layer.time, clock::now());
         self.sessions.note_clock(&parties.node, ahead);
-        // [SES-7] A client MUST end the handshake where `version` is none of its own, or `node` is not the one it trusts …
+        // [SES-7] A client MUST end the handshake if it did not offer `version` or does not trust
+        // `node`.
         if call.version != VERSION || call.node != parties.node {
             return Err(LoginError::Foreign);
         }
-        // [SES-7] … or something is required that it does not give.
+        // [SES-7] It MUST also end it if it lacks a required credential.
         if let Some(ask) = call.asks.iter().find(|ask| ask.required && !login.gives(&ask.what)) {
             return Err(LoginError::Required { what: ask.what.clone() });
         }
@@ -124,7 +126,7 @@ impl Handshake {
         let transcript = transcript.then(&reply.body);
         let cookie = self.check(&reply, &parties, transcript)?;
         let confirm = Confirm::from_bytes(&reply.body)?;
-        // [SES-8] What a node offers is not wider than what was wanted.
+        // [SES-8] The offered scope must not exceed the requested scope.
         if login.scope.as_ref().is_some_and(|wanted| !is_within(&confirm.scope, wanted)) {
             return Err(LoginError::Wider);
         }
@@ -141,7 +143,7 @@ impl Handshake {
         Ok(Offered { handshake: self.clone(), offer, parties, transcript, cookie })
     }
 
-    /// Gets another token of a grant that lasts.
+    /// Obtains a new token for a grant that has not expired.
     pub(crate) async fn renew(&self, session: &Session) -> Result<Session, LoginError> {
         let parties = self.parties()?;
         let renew = Renew { grant: session.grant }.to_bytes();
@@ -151,13 +153,13 @@ impl Handshake {
         Ok(Session { again: session.again.clone(), ..renewed })
     }
 
-    /// Shows a statement of a recovery key.
+    /// Submits a revocation signed by a recovery key.
     pub(crate) async fn revoke(&self, statement: &Revocation) -> Result<(), LoginError> {
         let body = statement.to_json().into_bytes();
         self.say(binding::SESSION_REVOKE, body, None, None).await.map(drop)
     }
 
-    /// Makes the origin of a request to the node.
+    /// Builds the origin layer of a request to the node.
     pub(crate) fn prepare(&self, request: Request) -> Result<PreparedRequest, PrepareError> {
         let (node, now) = (self.wire.node, clock::now());
         request.prepare_at(&self.identity, node, now, self.sessions.node_time(&node, now))
@@ -184,7 +186,7 @@ impl Handshake {
         if let Some(cookie) = cookie {
             request = request.field(messages::cookie_field(cookie));
         }
-        // [SES-1] A request to one of these MUST be sent without AUTH.
+        // [SES-1] A handshake request MUST be sent without AUTH.
         let request = self.prepare(request).map_err(CallError::from)?;
         let answer = Reading::answer(&self.wire, &request, &self.no_token).await?;
         if !answer.is_success() {
@@ -196,7 +198,7 @@ impl Handshake {
         Ok(Reply { body, layer })
     }
 
-    /// [SES-9] Verifies the node's signature before the message is used; the cookie is given back.
+    /// [SES-9] Verifies the node's signature before the message is used, and returns the cookie.
     fn check(
         &self,
         reply: &Reply,
@@ -220,19 +222,19 @@ impl Login {
     fn gives(&self, what: &str) -> bool {
         match what {
             RECOVERY => self.recovery.is_some(),
-            // Which issuer a token is from the node finds out.
+            // The node determines the issuer of each token.
             _ => what.starts_with(ISSUER) && !self.outside.is_empty(),
         }
     }
 }
 
 impl Offered {
-    /// What the node offers.
+    /// Returns the node's offer.
     pub const fn offer(&self) -> &Offer {
         &self.offer
     }
 
-    /// Agrees to it: the grant begins.
+    /// Accepts the offer, which starts the grant.
     ///
     /// # Errors
     /// [`LoginError`].
@@ -247,21 +249,21 @@ impl Offered {
     }
 }
 
-/// A message of the handshake that the node sent.
+/// A handshake message from the node.
 struct Reply {
     body: Bytes,
     layer: Layer,
 }
 
 impl Reply {
-    /// The token of this grant that it is to be.
+    /// Parses the reply as a token for `grant`.
     fn session(&self, grant: GrantName, parties: &Parties) -> Result<Session, LoginError> {
         let issued = Issued::from_bytes(&self.body)?;
         if issued.grant != grant {
             return Err(LoginError::Foreign);
         }
         let session = Session::begin(&issued.token, grant, issued.ends).ok_or(LoginError::Token)?;
-        // Only the node can verify it; that it is for somebody else can be seen.
+        // Only the node can verify the token, but the client can check its subject and issuer.
         let (subject, issuer) =
             (session.token.unverified_subject(), session.token.unverified_issuer());
         let is_ours = subject == Some(parties.persona.to_string())
@@ -270,28 +272,28 @@ impl Reply {
     }
 }
 
-/// Asks the node which sessions an identity has there.
+/// Builds the request that lists the caller's sessions.
 pub(crate) fn list_request() -> Result<Request, CallError> {
     Ok(Request::new(target(binding::SESSION_LIST)?))
 }
 
-/// Asks the node what the caller may call.
+/// Builds the request that lists the targets that the caller may call.
 pub(crate) fn targets_request() -> Result<Request, CallError> {
     Ok(Request::new(target(binding::SESSION_TARGETS)?))
 }
 
-/// Ends a session of an identity, or all: as [`crate::Connection::hang_up`].
+/// Builds the request of [`crate::Connection::hang_up`].
 pub(crate) fn hangup_request(what: Option<&str>) -> Result<Request, CallError> {
     let mut target = target(binding::SESSION_HANGUP)?;
     if let Some(what) = what {
-        // Of a word only its length can be wrong.
+        // An argument can only fail by being too long.
         let too_long = |_error| PrepareError::Layer(DecodeErrorKind::PayloadTooLong);
         target = target.with_words([what]).map_err(too_long)?;
     }
     Ok(Request::new(target))
 }
 
-/// Whether each pattern of `offered` is one that `wanted` includes.
+/// Returns whether `wanted` includes every pattern of `offered`.
 fn is_within(offered: &ScopeTexts, wanted: &ScopeTexts) -> bool {
     let (Ok(offered), Ok(wanted)) = (offered.parse(), wanted.parse()) else { return false };
     let within = |offered: &[Pattern], wanted: &[Pattern]| {
@@ -301,7 +303,7 @@ fn is_within(offered: &ScopeTexts, wanted: &ScopeTexts) -> bool {
 }
 
 fn target(name: &'static str) -> Result<Fqmn, CallError> {
-    // It stands in the registry in its normal form.
+    // The registry's names are in normal form, so parsing cannot fail.
     Fqmn::parse(name).map_err(|_never| CallError::Lost)
 }
 

@@ -1,4 +1,4 @@
-//! The sessions that are open.
+//! Session storage.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,31 +18,31 @@ use crate::home::Home;
 use crate::identity::Identity;
 use crate::identity::token::Token;
 
-/// A grant that a persona has at a node, and its newest token.
+/// A persona's grant at a node, with its latest token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Session {
-    /// What is shown.
+    /// The token to send with requests.
     pub token: Token,
-    /// The grant that it is of.
+    /// The grant that the token belongs to.
     pub grant: GrantName,
-    /// The first second after the grant, since 1970, by the node's clock.
+    /// The grant's expiry (exclusive) on the node's clock, in seconds since 1970.
     pub ends: u64,
-    /// When half of the token's time is over, microseconds since 1970, by the clock here.
+    /// The midpoint of the token's lifetime on the local clock, in microseconds since 1970.
     pub renew_at: u64,
-    /// What another may be opened for without asking when this one is over; `None` where the user did not say so.
+    /// The user's consent to log in again automatically when the session expires, if given.
     pub again: Option<Again>,
 }
 
-/// What the user agreed to beforehand: a session that may be opened without asking.
+/// Advance consent to open a new session without prompting the user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Again {
-    /// What is wanted at most; without it all that the node offers.
+    /// The maximum scope to request. `None` accepts everything that the node offers.
     pub scope: Option<ScopeTexts>,
 }
 
 impl Session {
-    /// A token that came just now; `None` where it is none.
+    /// Creates a session from a newly issued token. Returns `None` if the token is malformed.
     pub(crate) fn begin(token: &str, grant: GrantName, ends: u64) -> Option<Self> {
         let token = Token::new(token).ok()?;
         let half = half(token.unverified_begin()?, token.unverified_expiry()?)?;
@@ -50,7 +50,8 @@ impl Session {
         Some(Self { token, grant, ends, renew_at, again: None })
     }
 
-    /// By how many microseconds the node's clock was ahead of the one here when the token came, as its `iat` says: to a second.
+    /// Returns how far the node's clock was ahead when the token arrived, in microseconds. The
+    /// value comes from `iat`, so it is accurate to one second.
     pub(crate) fn clock_ahead(&self) -> i64 {
         let said = || {
             let (begin, end) = (self.token.unverified_begin()?, self.token.unverified_expiry()?);
@@ -60,12 +61,12 @@ impl Session {
         said().unwrap_or_default()
     }
 
-    /// Whether the grant is over, by the clock here.
+    /// Returns whether the grant has expired, by the local clock.
     pub fn is_over(&self) -> bool {
         clock::now() / 1_000_000 >= self.ends
     }
 
-    /// Whether a new token is to be had.
+    /// Returns whether the token is due for renewal.
     pub fn is_due(&self) -> bool {
         clock::now() >= self.renew_at
     }
@@ -77,26 +78,29 @@ impl fmt::Debug for Session {
     }
 }
 
-/// The sessions of one persona, by node: in the folder `sessions` of a home directory, or in memory only.
+/// The sessions of one persona, by node.
 ///
-/// [IDY-8] Their files have names that tell nobody whose they are, nor of which node.
+/// They are stored in the `sessions` directory of a [`Home`], or only in memory by default.
+///
+/// [IDY-8] The file names reveal neither the persona nor the node.
 #[derive(Debug, Default)]
 pub struct Sessions {
     kept: Option<Kept>,
     open: Mutex<HashMap<PublicKey, Session>>,
-    /// By how many microseconds the clocks of nodes are ahead of the one here, as each said to this persona. What one says is
-    /// used for its own requests alone: else it could mark all personas of a device.
+    /// Each node's clock offset in microseconds, as reported to this persona. An offset is used
+    /// only for requests to that node, which could otherwise use it to link the personas of a
+    /// device.
     clocks: Mutex<HashMap<PublicKey, i64>>,
 }
 
-/// Where, and whose.
+/// The on-disk store for one persona's sessions.
 #[derive(Debug)]
 struct Kept {
     home: Home,
     persona: Arc<Identity>,
 }
 
-/// A session's file.
+/// The content of a session file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct File {
@@ -109,26 +113,27 @@ struct File {
 }
 
 impl Sessions {
-    /// Those of a persona, in a home directory.
+    /// Opens the sessions of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
         let kept = Some(Kept { home: home.clone(), persona });
         Self { kept, ..Self::default() }
     }
 
-    /// What `node`'s clock says when the one here says `now`, as far as that is known; microseconds since 1970.
+    /// Estimates the time on `node`'s clock at the local time `now`, in microseconds since 1970.
     pub(crate) fn node_time(&self, node: &PublicKey, now: u64) -> u64 {
         let known = self.clocks().get(node).copied();
         let ahead = known.unwrap_or_else(|| {
-            // A session that can't be read says nothing; who is to show it is told.
+            // Ignore an unreadable session here. The error is reported when the session is used.
             let session = self.find(node).ok().flatten();
             self.note_clock(node, session.map_or(0, |session| session.clock_ahead()))
         });
         now.saturating_add_signed(ahead)
     }
 
-    /// Notes by how much `node`'s clock is ahead, and gives back what counts of it.
+    /// Records how far `node`'s clock is ahead, and returns the offset that will be applied.
     pub(crate) fn note_clock(&self, node: &PublicKey, ahead: i64) -> i64 {
-        // [IDY-11] Unless that is more than half of `id-window`: the clock may have been set right since.
+        // [IDY-11] Ignore an offset above half of `id-window`, because the clock may have been
+        // corrected since.
         let counts = ahead.unsigned_abs() <= limits::ID_WINDOW * 1_000_000 / 2;
         let ahead = if counts { ahead } else { 0 };
         self.clocks().insert(*node, ahead);
@@ -139,10 +144,10 @@ impl Sessions {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The session at `node`.
+    /// Returns the session at `node`, if any.
     ///
     /// # Errors
-    /// [`SessionsError`] names the file.
+    /// [`SessionsError`] if the session file can't be read or is malformed.
     pub fn find(&self, node: &PublicKey) -> Result<Option<Session>, SessionsError> {
         match &self.kept {
             None => Ok(self.open().get(node).cloned()),
@@ -150,10 +155,10 @@ impl Sessions {
         }
     }
 
-    /// All sessions, each with its node.
+    /// Returns all sessions with their nodes.
     ///
     /// # Errors
-    /// [`SessionsError`] names the file.
+    /// [`SessionsError`] if the directory can't be read.
     pub fn all(&self) -> Result<Vec<(PublicKey, Session)>, SessionsError> {
         let mut all = match &self.kept {
             None => self.open().iter().map(|(node, it)| (*node, it.clone())).collect(),
@@ -163,10 +168,10 @@ impl Sessions {
         Ok(all)
     }
 
-    /// Keeps a session, in place of the one before.
+    /// Stores a session and replaces any previous one at `node`.
     ///
     /// # Errors
-    /// [`SessionsError`] names the file.
+    /// [`SessionsError`] if the session file can't be written.
     pub fn keep(&self, node: &PublicKey, session: Session) -> Result<(), SessionsError> {
         let _lock = self.lock()?;
         self.write(node, session)
@@ -194,12 +199,12 @@ impl Sessions {
         written.map_err(|source| SessionsError::Io { path, source })
     }
 
-    /// Keeps what a session became by renewal, where it was not forgotten or replaced meanwhile.
+    /// Stores a renewed session, unless it was removed or replaced in the meantime.
     ///
     /// # Errors
-    /// [`SessionsError`] names the file.
+    /// [`SessionsError`] if the session file can't be read or written.
     pub fn keep_renewed(&self, node: &PublicKey, renewed: Session) -> Result<(), SessionsError> {
-        // Another process may end the session just now.
+        // Another process may be removing the session.
         let _lock = self.lock()?;
         match self.find(node)? {
             Some(kept) if kept.grant == renewed.grant => {
@@ -209,10 +214,10 @@ impl Sessions {
         }
     }
 
-    /// Forgets a session, if there is one.
+    /// Removes the session at `node`, if any.
     ///
     /// # Errors
-    /// [`SessionsError`] names the file.
+    /// [`SessionsError`] if the session file can't be removed.
     pub fn forget(&self, node: &PublicKey) -> Result<(), SessionsError> {
         let _lock = self.lock()?;
         self.open().remove(node);
@@ -226,7 +231,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps other processes from changing the files meanwhile.
+    /// Locks the files against other processes.
     fn lock(&self) -> Result<Option<fs::File>, SessionsError> {
         let Some(kept) = &self.kept else { return Ok(None) };
         let lock = kept.home.lock();
@@ -250,7 +255,7 @@ impl Kept {
     fn find(&self, node: &PublicKey) -> Result<Option<Session>, SessionsError> {
         let path = self.path(node);
         let session = self.read(&path)?;
-        // A file that changed places: its token would tell this node of another one, or of another persona.
+        // Reject a misplaced file. Its token would reveal another node or persona to this node.
         let is_ours = |session: &Session| {
             session.token.unverified_issuer() == Some(node.to_string())
                 && session.token.unverified_subject() == Some(self.persona.did().to_string())
@@ -290,7 +295,8 @@ impl Kept {
         };
         let mut all = Vec::new();
         for path in files.flatten().map(|file| file.path()) {
-            // Other personas' are there, too; whose a file is, its name tells who has the key, once the node is known.
+            // The directory also has other personas' files. A file is ours if its name matches the
+            // one derived from its node.
             let Ok(Some(session)) = self.read(&path) else { continue };
             let node = session.token.unverified_issuer().and_then(|node| node.parse().ok());
             if let Some(node) = node.filter(|node| self.path(node) == path) {
@@ -301,7 +307,7 @@ impl Kept {
     }
 }
 
-/// Why sessions can't be read or kept.
+/// An error from reading or writing [`Sessions`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionsError {
@@ -310,10 +316,10 @@ pub enum SessionsError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file is no session.
+    /// The file is not a valid session.
     #[error("{} is no session; remove it, and log in again", path.display())]
     Malformed {
         /// The file.
@@ -321,19 +327,19 @@ pub enum SessionsError {
     },
 }
 
-/// Microseconds after which half of a token's time is over; both ends in seconds.
+/// Returns half of a token's lifetime in microseconds. `begin` and `end` are in seconds.
 fn half(begin: u64, end: u64) -> Option<u64> {
     Some(end.checked_sub(begin)?.saturating_mul(1_000_000) / 2)
 }
 
-/// By how much one time is later than another, in their unit.
+/// Returns `later - earlier`, or 0 on overflow.
 pub(crate) fn difference(later: u64, earlier: u64) -> i64 {
     later.checked_signed_diff(earlier).unwrap_or_default()
 }
 
 const FOLDER: &str = "sessions";
 const PURPOSE: &[u8] = b"session";
-/// The longest token, and what stands around it, sealed.
+/// Maximum file size: the longest token plus the other fields, encrypted.
 const FILE_MAX: u64 = 16_384;
 
 #[cfg(test)]

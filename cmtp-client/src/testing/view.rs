@@ -1,4 +1,4 @@
-//! Tests of `cmtp-view`. They need a signed message, which takes this crate to make.
+//! Tests of `cmtp-view`. They are here because they need this crate to build a signed message.
 
 use cmtp_codec::{Digest, Field, Link, Unverified, Withheld};
 use cmtp_view::{SavedFile, Style, fit, page, tree, untrusted_tree, walk};
@@ -34,7 +34,7 @@ fn a_page_holds_no_markup_of_a_peer() {
     tidy(&page).unwrap();
 }
 
-/// Whether each element that is opened is closed.
+/// Checks that every opened element is closed.
 fn tidy(page: &str) -> Result<(), String> {
     let names = "html head body header section details summary small h1 h2 ul li dl dt dd p pre code style title";
     for name in names.split(' ') {

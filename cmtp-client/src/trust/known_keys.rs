@@ -1,4 +1,4 @@
-//! The latest key list of each node that was called: what tells that a key was replaced since.
+//! The latest key list of each known node, used to detect replaced keys.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,36 +11,36 @@ use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
 use crate::home::Home;
 
-/// The key lists that nodes showed last.
+/// The latest key list of each node.
 ///
-/// A file `known_keys` in the home directory, one list a line, in hexadecimal. An exchange that was saved is judged by the
-/// latest list of its node: `[RCP-17]`.
+/// The lists are stored in the `known_keys` file of the home directory, one per line in
+/// hexadecimal. A saved exchange is verified against its node's latest list (`[RCP-17]`).
 #[derive(Clone, Debug)]
 pub struct KnownKeys(Home);
 
 impl KnownKeys {
-    /// Those that `home` keeps.
+    /// Opens the key lists in `home`.
     pub fn in_home(home: &Home) -> Self {
         Self(home.clone())
     }
 
-    /// The latest list of the node with this root key.
+    /// Returns the latest list of the node with this root key.
     ///
     /// # Errors
-    /// What the file system says. A line that is no list of a node is passed over, as if it had not been kept.
+    /// Any I/O error. Invalid lines are skipped.
     pub fn latest(&self, root: &PublicKey) -> io::Result<Option<Arc<Verified<KeyList>>>> {
         Ok(self.load()?.remove(root).map(Arc::new))
     }
 
-    /// Keeps a list, unless a later one of that node is kept.
+    /// Stores a list, unless a newer one of that node is stored.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Any I/O error.
     pub fn keep(&self, keys: &Verified<KeyList>) -> io::Result<()> {
         let is_new = |known: &BTreeMap<PublicKey, Verified<KeyList>>| {
             known.get(&keys.root).is_none_or(|known| known.number < keys.number)
         };
-        // Most calls change nothing, and need no place to write.
+        // Most calls change nothing, and then need no write access.
         if !is_new(&self.load()?) {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl KnownKeys {
             read => read?,
         };
         let lists = text.split(|&byte| byte == b'\n').filter_map(|line| {
-            // A byte-order mark is no reason to forget that a key was replaced.
+            // Tolerate a byte-order mark. Skipping the line would forget that a key was replaced.
             let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
             let bytes = HEXLOWER_PERMISSIVE.decode(line.trim_ascii()).ok()?;
             KeyList::from_bytes(bytes).ok()?.verify().ok()
@@ -108,7 +108,7 @@ mod tests {
         fs::write(&file, format!("\u{feff}{}", text.replace('\n', " \r\n"))).unwrap();
         assert_eq!((number(&one), number(&other)), (5, 1));
         fs::write(&file, text).unwrap();
-        // Who changes the file makes no list of a node's.
+        // Editing the file can't forge a list.
         let text = fs::read_to_string(&file).unwrap().replacen("01", "02", 1);
         fs::write(&file, format!("nonsense\n{text}")).unwrap();
         assert!(known.latest(&signing_key(3).public()).unwrap().is_none());

@@ -1,4 +1,4 @@
-//! What each node's log was when it was last seen: what keeps a node from telling two stories to one client.
+//! The last log checkpoint of each node, used to detect a split view.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,18 +16,20 @@ use cmtp_spec::limits;
 use crate::home::Home;
 use crate::identity::Identity;
 
-/// The last checkpoint of each node that one persona saw: in the folder `logs` of a home directory, or in memory only.
+/// The last log checkpoint that one persona saw of each node.
 ///
-/// A node is told how much is known of its log, by which it would tell two personas to be one: each has its own.
+/// Checkpoints are stored in the `logs` directory of a [`Home`], or only in memory by default. Each
+/// file holds the signed checkpoint, which is evidence if the node later contradicts it.
 ///
-/// Its file is the checkpoint as the node signed it, so that it stays evidence against a node that says otherwise later.
+/// Each persona needs its own store. The client tells a node the known size of its log, and a
+/// shared size would link two personas.
 #[derive(Debug, Default)]
 pub struct KnownLogs {
     kept: Option<Kept>,
     seen: Mutex<HashMap<PublicKey, SignedCheckpoint>>,
 }
 
-/// Where they are kept, and for whom.
+/// The on-disk store for one persona's checkpoints.
 #[derive(Debug)]
 struct Kept {
     home: Home,
@@ -35,38 +37,40 @@ struct Kept {
 }
 
 impl Kept {
-    /// [IDY-8] What a client remembers of a node and lets it see again a client MUST keep for each persona by itself.
+    /// [IDY-8] State that a client reveals to a node again MUST be stored separately for each
+    /// persona.
     fn path(&self, node: &PublicKey) -> PathBuf {
         self.home.file(FOLDER).join(self.persona.file_name(&[b"log", &node.0]))
     }
 }
 
-/// What became of a checkpoint that a node showed.
+/// The result of verifying a node's checkpoint against the known one.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum LogSeen {
-    /// The log is the one that was known, or grew from it; or no other was known.
+    /// The log equals or extends the known log, or no checkpoint was known.
     Grew(Checkpoint),
-    /// The node keeps a new log, which follows the known one: it was restored from a backup, says its operator.
+    /// The node has started a new log that succeeds the known one. Its operator thereby declares a
+    /// restore from a backup.
     Followed {
-        /// The last that is known of the log before.
+        /// The last known checkpoint of the old log.
         before: Checkpoint,
-        /// The new log.
+        /// The checkpoint of the new log.
         now: Checkpoint,
     },
-    /// The node told two stories, or what it showed is no checkpoint of its log. The connection is over.
+    /// The checkpoint conflicts with the known one or is invalid. The connection is closed.
     Broken(Arc<LogBroken>),
-    /// What is known can't be read or kept, so that nothing was compared.
+    /// The known checkpoint can't be read or written, so nothing was compared.
     Unknown(Arc<KnownLogsError>),
 }
 
-/// A log that is not what it was.
+/// A checkpoint that is invalid or conflicts with the known log.
 #[derive(Debug, thiserror::Error)]
 #[error("{fault}{}", kept(evidence.as_ref()))]
 pub struct LogBroken {
-    /// What does not fit.
+    /// The inconsistency.
     pub fault: GrowthError,
-    /// Where both checkpoints are kept, if there is a home directory.
+    /// The file that stores both checkpoints, if there is a home directory.
     pub evidence: Option<PathBuf>,
 }
 
@@ -76,12 +80,13 @@ fn kept(evidence: Option<&PathBuf>) -> String {
 }
 
 impl KnownLogs {
-    /// Those of a persona, in a home directory.
+    /// Opens the checkpoints of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
         Self { kept: Some(Kept { home: home.clone(), persona }), seen: Mutex::default() }
     }
 
-    /// The last checkpoints of `node` that any persona saw, for who judges the node and shows it nothing.
+    /// Returns every persona's last checkpoint of `node`. Use them only for checks that send
+    /// nothing to the node.
     ///
     /// # Errors
     /// As [`KnownLogs::last`].
@@ -92,8 +97,10 @@ impl KnownLogs {
         Ok(files_of(home, node)?.into_iter().map(|(_, note)| note).collect())
     }
 
-    /// Takes the node's log as it shows it next, at a person's word: what any persona saw of it is moved to the evidence. The
-    /// checkpoints that were known are given back, each with its new place.
+    /// Moves every persona's checkpoint of `node` to the `evidence` directory, so that the node's
+    /// next checkpoint is accepted.
+    ///
+    /// Call this only with the user's approval. Returns the moved checkpoints with their new paths.
     ///
     /// # Errors
     /// As [`KnownLogs::last`].
@@ -105,7 +112,7 @@ impl KnownLogs {
             let path = path.to_owned();
             |source| KnownLogsError::Io { path, source }
         };
-        // Another process may be about to keep what it was shown.
+        // Another process may be about to store a checkpoint.
         let lock = home.file("lock");
         let _lock = home.lock().map_err(failed(&lock))?;
         let mut accepted = Vec::new();
@@ -116,10 +123,10 @@ impl KnownLogs {
         Ok(accepted)
     }
 
-    /// The last checkpoint of `node` that was verified.
+    /// Returns the last verified checkpoint of `node`.
     ///
     /// # Errors
-    /// The file can't be read, or is no checkpoint.
+    /// [`KnownLogsError`] if the file can't be read or is not a checkpoint.
     pub fn last(&self, node: &PublicKey) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         match (seen.get(node), &self.kept) {
@@ -129,8 +136,10 @@ impl KnownLogs {
         }
     }
 
-    /// Judges what a node shows of its log, by its key list, and keeps it where it only grew. `asked` is what was known when
-    /// the node was asked: another connection may have learned more meanwhile.
+    /// Verifies a node's checkpoint against its key list, and stores it if the log only grew.
+    ///
+    /// `asked` is the checkpoint that was known when the proof was requested. Another connection
+    /// may have stored a newer one since.
     pub fn take(
         &self,
         keys: &Verified<KeyList>,
@@ -168,7 +177,8 @@ impl KnownLogs {
         let followed = before.as_ref().filter(|before| {
             parse_log_origin(&before.origin).is_some_and(|(_, known)| known < number)
         });
-        // [QUI-28] The proof from the one that was kept is checked before the new one is.
+        // [QUI-28] Verify the consistency proof from the known checkpoint before storing the new
+        // one.
         let known = before.as_ref().filter(|_| followed.is_none());
         let logs = keys.log_keys(&checkpoint.origin);
         let verified = logs
@@ -185,7 +195,8 @@ impl KnownLogs {
                 let fault = GrowthError::Forked { known: last.size, size: now.size };
                 return self.broken(&node, shown, fault);
             }
-            // Another connection was shown as much, or more; the next one has to prove itself from that.
+            // Another connection has stored this size or a larger one. The next proof starts from
+            // there.
             Some(last) if last.size >= now.size => return Ok(LogSeen::Grew(now)),
             _ => {}
         }
@@ -200,7 +211,7 @@ impl KnownLogs {
         })
     }
 
-    /// Keeps both sides of a contradiction.
+    /// Stores both conflicting checkpoints as evidence.
     fn broken(
         &self,
         node: &PublicKey,
@@ -223,7 +234,7 @@ impl KnownLogs {
     }
 }
 
-/// The files that personas have of a node's log.
+/// Returns every persona's checkpoint file for `node`.
 fn files_of(
     home: &Home,
     node: &PublicKey,
@@ -237,11 +248,11 @@ fn files_of(
     let mut found = Vec::new();
     for file in files {
         let file = file.map_err(io)?;
-        // Another process is about to write this one.
+        // Skip another process's temporary file.
         if file.file_name().as_encoded_bytes().starts_with(b".") {
             continue;
         }
-        // Names tell neither node nor persona; what stands within tells the node.
+        // A file name reveals neither node nor persona, but the content names the node.
         let Some(note) = read(&file.path())? else { continue };
         let origin = parse_log_origin(&note.untrusted().origin);
         if origin.is_some_and(|(it, _)| it == *node) {
@@ -251,7 +262,7 @@ fn files_of(
     Ok(found)
 }
 
-/// Moves what was known of a node's log to the evidence, and says where it is.
+/// Moves a known checkpoint to the `evidence` directory and returns its new path.
 pub(crate) fn set_aside(
     home: &Home,
     node: &PublicKey,
@@ -295,7 +306,7 @@ fn create(home: &Home, folder: &str) -> Result<(), KnownLogsError> {
     fs::create_dir_all(&path).map_err(|source| KnownLogsError::Io { path, source })
 }
 
-/// Why known logs can't be read or kept.
+/// An error from reading or writing [`KnownLogs`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KnownLogsError {
@@ -304,15 +315,15 @@ pub enum KnownLogsError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file that is no checkpoint.
+    /// A file is not a valid checkpoint.
     #[error("{}: {error}; restore it, or remove it to begin with what the node shows next", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         error: CheckpointError,
     },
 }

@@ -1,4 +1,4 @@
-//! Which node answered where: what keeps a stranger from taking a known node's place.
+//! Pinned nodes by address. Pinning prevents the impersonation of a known node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,23 +12,24 @@ use crate::home::Home;
 use crate::trust::KnownNode;
 use crate::url;
 
-/// The nodes that were pinned, by `host:port`.
+/// The pinned nodes, by `host:port`.
 ///
-/// A file `known_nodes` in the home directory, one line for each: `host:port did number`, where the number is that of the
-/// last key list seen.
+/// They are stored in the `known_nodes` file of the home directory. Each line is
+/// `host:port did number`, with the number of the last key list seen.
 #[derive(Clone, Debug)]
 pub struct KnownNodes {
     home: Home,
     nodes: BTreeMap<String, KnownNode>,
-    /// What a person wrote beside them: lines that begin with `#`.
+    /// The user's comment lines, which start with `#`.
     comments: Vec<String>,
 }
 
 impl KnownNodes {
-    /// Reads the file of `home`; there are no known nodes where there is no file.
+    /// Loads the known nodes of `home`. A missing file counts as empty.
     ///
     /// # Errors
-    /// [`KnownNodesError::Malformed`] and [`KnownNodesError::Twice`] name the line, [`KnownNodesError::Text`] the file.
+    /// [`KnownNodesError::Malformed`] or [`KnownNodesError::Twice`] for an invalid line.
+    /// [`KnownNodesError::Text`] if the file can't be read.
     pub fn load(home: &Home) -> Result<Self, KnownNodesError> {
         let path = home.file(FILE);
         let text = match text::read(&path, FILE_MAX) {
@@ -47,7 +48,7 @@ impl KnownNodes {
             }
             let malformed = || KnownNodesError::Malformed { path: path.clone(), line };
             let (place, node) = parse(text).ok_or_else(malformed)?;
-            // Of two nodes at one place nobody knows which one is meant.
+            // Two different nodes at one address are ambiguous.
             if nodes.insert(place, node).is_some_and(|before: KnownNode| before.root != node.root) {
                 return Err(KnownNodesError::Twice { path, line });
             }
@@ -55,25 +56,26 @@ impl KnownNodes {
         Ok(Self { home: home.clone(), nodes, comments })
     }
 
-    /// The node that is known at `host` and `port`.
+    /// Returns the node that is known at `host` and `port`.
     pub fn lookup(&self, host: &str, port: u16) -> Option<KnownNode> {
         self.nodes.get(&url::authority(host, port)).copied()
     }
 
-    /// Whether the node with this root key is known, wherever it is.
+    /// Returns whether the node with this root key is known at any address.
     pub fn holds(&self, root: &PublicKey) -> bool {
         self.nodes.values().any(|node| node.root == *root)
     }
 
-    /// Remembers `node` at `host` and `port`, or a higher key list number of it.
+    /// Pins `node` at `host` and `port`, or raises its key list number.
     ///
     /// # Errors
-    /// [`KnownNodesError::Changed`] where another node is known there; [`KnownNodesError::Io`].
+    /// [`KnownNodesError::Changed`] if another node is known there, or [`KnownNodesError::Io`].
     pub fn pin(&mut self, host: &str, port: u16, node: KnownNode) -> Result<(), KnownNodesError> {
         self.change(host, port, node, Existing::Keep)
     }
 
-    /// Remembers `node` at `host` and `port` in place of whichever was known there: only at a person's word.
+    /// Pins `node` at `host` and `port`, and replaces any other node. Call this only with the
+    /// user's approval.
     ///
     /// # Errors
     /// [`KnownNodesError::Io`].
@@ -125,37 +127,37 @@ impl KnownNodes {
     }
 }
 
-/// Why known nodes can't be read or changed.
+/// An error from reading or writing [`KnownNodes`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KnownNodesError {
-    /// Another node is known there.
+    /// Another node is known at this address.
     #[error("{place} was {known} and now says it is {shown}")]
     Changed {
         /// `host:port`.
         place: String,
-        /// The node that is known.
+        /// The known node.
         known: PublicKey,
-        /// The node that answered.
+        /// The node that responded.
         shown: PublicKey,
     },
-    /// A line is none of ours.
+    /// A line is malformed.
     #[error("{}, line {line}: expected `host:port did number`; correct the line, or remove it", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// Two nodes at one place.
+    /// The file lists two different nodes at one address.
     #[error("{}, line {line}: a line above names another node for this place; remove the wrong one", path.display())]
     Twice {
         /// The file.
         path: PathBuf,
-        /// The second line, from 1.
+        /// The number of the second line, starting at 1.
         line: usize,
     },
-    /// The file can't be read, or is no text.
+    /// The file can't be read or is not text.
     #[error("known nodes: {0}")]
     Text(#[from] TextError),
     /// The file can't be written.
@@ -163,13 +165,13 @@ pub enum KnownNodesError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl KnownNodesError {
-    /// Whether the same may work later: only where the file system failed.
+    /// Returns whether a later attempt may succeed, which is only the case after a file error.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Text(_))
     }
@@ -178,14 +180,14 @@ impl KnownNodesError {
 fn parse(line: &str) -> Option<(String, KnownNode)> {
     let mut words = line.split_whitespace();
     let (place, did) = (words.next()?, words.next()?);
-    // Who writes a line by hand knows no number.
+    // The number is optional, for lines written by hand.
     let number = words.next().map_or(Some(0), |number| number.parse().ok())?;
     let node = KnownNode { root: text::did(did).ok()?, number };
     (words.next().is_none() && place.contains(':')).then(|| (place.to_ascii_lowercase(), node))
 }
 
 const FILE: &str = "known_nodes";
-/// Bytes of a hundred thousand nodes.
+/// Maximum file size, enough for 100,000 nodes.
 const FILE_MAX: u64 = 16 << 20;
 
 #[cfg(test)]

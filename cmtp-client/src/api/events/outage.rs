@@ -1,4 +1,4 @@
-//! Patience with a node that accepts connections but no requests yet.
+//! Retries while a node accepts connections but no requests yet.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ impl Outage {
         Self { span: None }
     }
 
-    /// Whether to send a rejected subscription again. An outage is waited out for as long as an unreachable node is.
+    /// Returns whether to retry a rejected subscription. An outage has the same timeout as an
+    /// unreachable node.
     pub(crate) fn may_retry(&mut self, ending: &Ending) -> bool {
         if (ending.refused_at(), ending.status()) != (Some(Step::ADMIT), Status::UNAVAILABLE) {
             return false;

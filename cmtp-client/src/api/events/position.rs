@@ -1,4 +1,4 @@
-//! A follower's position, as the field `previous` carries it.
+//! A follower's position, as sent in the `previous` field.
 
 use std::fmt;
 use std::time::SystemTime;

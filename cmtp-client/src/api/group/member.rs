@@ -1,4 +1,4 @@
-//! A member of a group that knows when its claims end.
+//! A group member that reports when it loses its claims.
 
 use std::time::Duration;
 
@@ -15,9 +15,10 @@ use crate::message::request::Request;
 
 /// A member of a group, from [`Group::join`](crate::Group::join).
 ///
-/// A member holds a claim on each event that it has not answered. When its stream ends, the node gives those events to other
-/// members. [`Events::shared`](crate::Events::shared) then reconnects silently. This type reports it first, so that the caller can
-/// stop work that must not run twice at the same time.
+/// A member holds a claim on each event whose outcome it has not reported. When its stream ends,
+/// the node gives those events to other members. [`Events::shared`](crate::Events::shared) then
+/// reconnects silently. This type reports the loss first, so that the caller can stop work that
+/// must not run twice at the same time.
 ///
 /// ```no_run
 /// # async fn example(billing: cmtp_client::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -42,7 +43,7 @@ pub struct Member {
     outage: Outage,
 }
 
-/// What a [`Member`] receives. The enum is closed, because a caller must handle both cases.
+/// An item from [`Member::next`]. The enum is exhaustive, because a caller must handle both cases.
 #[derive(Clone, Debug)]
 pub enum Delivery {
     /// An event, which the member now holds.
@@ -74,7 +75,7 @@ impl Member {
         }
     }
 
-    /// Waits for the next delivery. Keep calling it while jobs run. May be dropped and called again.
+    /// Waits for the next delivery. Keep calling it while jobs run. This method is cancel safe.
     ///
     /// # Errors
     /// [`EventsError`]. The member's claims are lost then, too.
@@ -100,12 +101,13 @@ impl Member {
         cause.map(Delivery::ClaimsLost)
     }
 
-    /// Whether the next event has arrived already.
+    /// Returns whether the next event is already buffered.
     pub fn is_at_hand(&self) -> bool {
         self.stream.as_ref().is_some_and(|(lines, _)| lines.is_at_hand())
     }
 
-    /// Whether the member has a stream. It has none before the first call of [`Member::next`], or after its claims were lost.
+    /// Returns whether the member has a stream. It has none before the first call of
+    /// [`Member::next`], or after its claims were lost.
     pub const fn is_joined(&self) -> bool {
         self.stream.is_some()
     }
@@ -121,7 +123,8 @@ impl Member {
 }
 
 impl Silence {
-    /// Returns after [`SILENCE_MAX`] seconds without a datagram. A live node answers each keep-alive.
+    /// Returns after [`SILENCE_MAX`] seconds without a datagram. A live node acknowledges each
+    /// keep-alive.
     async fn exceeded(&mut self) {
         while self.seconds < SILENCE_MAX {
             sleep_until(self.check_at).await;
@@ -133,7 +136,7 @@ impl Silence {
     }
 }
 
-/// Why a stream ended, unless the node rejected the member.
+/// Returns the reason that a stream ended, or an error if the node rejected the member.
 async fn cause_of_end(lines: Lines, outage: &mut Outage) -> Result<String, EventsError> {
     let ending = lines.finish().await.map_err(ChannelError::from)?;
     if ending.refused_at().is_some() && !outage.may_retry(&ending) {
@@ -153,5 +156,5 @@ const ENDED: &str = "the node ended the stream";
 /// The node frees a member's events after `idle-timeout`. The client's own timeout restarts with its next keep-alive, so it
 /// would end later than that.
 const SILENCE_MAX: u64 = limits::IDLE_TIMEOUT - 5;
-/// The wait before joining again.
+/// Delay before joining again.
 const PAUSE: Duration = Duration::from_millis(200);

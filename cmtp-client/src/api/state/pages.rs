@@ -1,4 +1,4 @@
-//! Lists and histories, page by page.
+//! Pagination of lists and histories.
 
 use bytes::Bytes;
 use cmtp_spec::Opcode;
@@ -31,13 +31,13 @@ impl State {
         pages.map_ok(|rows| rows.into_iter().map(|row| row.kept).collect())
     }
 
-    /// The rows of all pages.
+    /// Collects the rows of all pages.
     pub(super) async fn rows(&self, key: &str, verb: &str) -> Result<Vec<KeptRow>, StateError> {
         let rows: Vec<Row> = self.pages(key, vec![("verb", verb.to_owned())]).try_concat().await?;
         Ok(rows.into_iter().map(|row| row.kept).collect())
     }
 
-    /// The pages of a read with these fields.
+    /// Streams the pages of a read with these fields.
     pub(super) fn pages(
         &self,
         key: &str,

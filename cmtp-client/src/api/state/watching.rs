@@ -1,4 +1,4 @@
-//! The reads of State that start a [`Watch`] and keep it correct.
+//! The State reads that start a [`Watch`] and check its keys.
 
 use std::pin::pin;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,11 +11,11 @@ use crate::api::state::{KeptRow, State, StateError, target};
 use crate::api::watch::{Listed, Watch};
 use crate::message::request::Request;
 
-/// What the node has under a key now.
+/// The current status of a key at the node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Presence {
     Value,
-    /// No value. `newest` is the last version that the node keeps, or 0.
+    /// No value. `newest` is the last version that the node stores, or 0.
     Absent {
         newest: u64,
     },
@@ -25,7 +25,9 @@ pub(crate) enum Presence {
 }
 
 impl State {
-    /// Watches a key, or an address, and all keys below it that the caller may read. It has to be allowed to read `0xE:0xS:KEY`, too.
+    /// Watches a key or an address, and all keys under it that the caller may read.
+    ///
+    /// The caller also needs read access to `0xE:0xS:KEY`.
     ///
     /// # Errors
     /// [`StateError`].
@@ -57,7 +59,7 @@ impl State {
         Ok(Watch::new(self.clone(), key, changes, with_values).after(listed))
     }
 
-    /// The changes after a read that is journalled now.
+    /// Makes a journalled read and subscribes to the changes after it.
     async fn changes_from_now(&self, key: &str) -> Result<Events, StateError> {
         let fields = [("verb", "list".to_owned()), ("limit", "1".to_owned())];
         let now = Request::new(target(Opcode::S, key)?).journal(JournalMode::WAL).saying(fields);
@@ -75,7 +77,7 @@ impl State {
         })
     }
 
-    /// The watched key's own value, which no list has.
+    /// Reads the watched key itself, which a list does not include.
     async fn own_row(&self, key: &str) -> Result<Option<Listed>, StateError> {
         let kept = match key.contains(':') {
             true => self.get(key).await,
@@ -108,7 +110,7 @@ impl State {
         }
     }
 
-    /// The newest row of a key's history with a lower version than `version`.
+    /// Returns the newest row of a key's history with a lower version than `version`.
     async fn newest_before(&self, key: &str, version: u64) -> Result<Option<KeptRow>, StateError> {
         let fields = vec![
             ("verb", "history".to_owned()),

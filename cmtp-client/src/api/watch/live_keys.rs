@@ -25,7 +25,7 @@ impl LiveKeys {
         self.keys.get(key).copied()
     }
 
-    /// Notes a value. It is checked when it expires.
+    /// Records a value and schedules a check for its expiry.
     pub(super) fn put(&mut self, key: &str, version: u64, expires: Option<u64>) {
         self.remove(key);
         self.keys.insert(key.to_owned(), Live { version, expires, check_at: None });

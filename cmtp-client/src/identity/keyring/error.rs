@@ -1,4 +1,4 @@
-//! Why identities can't be read, kept or had.
+//! Keyring errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,46 +10,46 @@ use cmtp_codec::{RevocationError, SignatureError, WordsError};
 use crate::identity::IdentityError;
 use crate::identity::keyring::name::PersonaName;
 
-/// Why identities can't be read, kept or had.
+/// An error from a [`Keyring`](crate::Keyring) operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyringError {
-    /// There are identities already.
+    /// A keyring already exists.
     #[error("{} holds an identity already; --force replaces it, and it is lost for good", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
-    /// Others may read the secrets.
+    /// The file's permissions give other users access.
     #[error("others may read {0}; run: chmod 600 {0} (a secret that is mounted: defaultMode 0400)", path.display())]
     Exposed {
         /// The file.
         path: PathBuf,
     },
-    /// The file holds something else.
+    /// The file is not a valid keyring or exported persona.
     #[error("{} holds no identity: {what}; restore it from a copy, or from its words: cmtp id restore --force", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
-    /// The file is encrypted, and nobody can be asked.
+    /// The file is encrypted and no passphrase is available.
     #[error("{} is encrypted, and there is no terminal to ask for its passphrase; set CMTP_PASSPHRASE", path.display())]
     NoPassphrase {
         /// The file.
         path: PathBuf,
     },
-    /// A passphrase that nobody can read.
+    /// The passphrase variable can't be decoded.
     #[error(transparent)]
     Variable(#[from] BadVariable),
-    /// It is encrypted under another passphrase.
+    /// The passphrase is wrong.
     #[error("that passphrase does not open {}; look at CMTP_PASSPHRASE, or type it again", path.display())]
     WrongPassphrase {
         /// The file.
         path: PathBuf,
     },
-    /// To open it would take minutes, and gigabytes of memory.
+    /// Decrypting the file would take minutes and gigabytes of memory.
     #[error(
         "{} was encrypted with work factor {factor}, which takes minutes to open; decrypt it with `age -d`, and let \
          `cmtp id passphrase` encrypt it again", path.display()
@@ -71,15 +71,15 @@ pub enum KeyringError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file beside it, such as one to import, can't be read.
+    /// Another file, such as one to import, can't be read.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         source: io::Error,
     },
     /// No persona has this name.
@@ -94,16 +94,16 @@ pub enum KeyringError {
         /// The name.
         name: PersonaName,
     },
-    /// The persona that is imported is there.
+    /// The imported persona is already in the keyring.
     #[error("that persona is here already, and called {name}")]
     Known {
-        /// What it is called here.
+        /// Its name in the keyring.
         name: PersonaName,
     },
-    /// As many personas as a file may hold.
+    /// The keyring is full.
     #[error("a file of identities holds {most} personas at most")]
     TooMany {
-        /// How many it may hold.
+        /// The maximum number of personas.
         most: u32,
     },
     /// There is no root to derive from.
@@ -112,31 +112,31 @@ pub enum KeyringError {
          cmtp id import"
     )]
     NoRoot,
-    /// The root is on another device.
+    /// The persona was imported, so its recovery key is on the device that has the root.
     #[error("{name} was imported: its recovery key is derived where its root is; do it there")]
     NoRecovery {
         /// The persona.
         name: PersonaName,
     },
-    /// The words are no root.
+    /// The recovery words are invalid.
     #[error(transparent)]
     Words(#[from] WordsError),
-    /// A statement that can't be made.
+    /// The revocation could not be created.
     #[error(transparent)]
     Revocation(#[from] RevocationError),
-    /// No key.
+    /// Key derivation failed.
     #[error("no key can be made: {0}")]
     Crypto(#[from] SignatureError),
-    /// No key of a persona.
+    /// The persona's identity could not be created.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// No randomness.
+    /// The random number generator failed.
     #[error(transparent)]
     NoEntropy(#[from] NoEntropy),
 }
 
 impl KeyringError {
-    /// Whether the same may work later: where the file system failed, or another process was quicker.
+    /// Returns whether a later attempt may succeed: after an I/O error or a concurrent change.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::File { .. } | Self::Changed { .. })
     }

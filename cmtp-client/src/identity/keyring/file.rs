@@ -1,4 +1,4 @@
-//! The file `identity` of a home directory, and other files of secrets.
+//! File access for the keyring and other secrets.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -11,13 +11,14 @@ use crate::identity::keyring::error::KeyringError;
 use crate::identity::keyring::passphrase::Passphrase;
 use crate::identity::keyring::sealed::{self, Sealed};
 
-/// A file as it stands on the disk; `None` where there is none.
+/// Reads a file's raw bytes. Returns `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let read = File::open(path).and_then(|file| {
         let metadata = file.metadata()?;
         let room = usize::try_from(metadata.len().min(FILE_MAX)).unwrap_or_default();
-        // One more than the longest file, so that a longer one is seen to be none; and so long that it never grows.
+        // Read one extra byte to detect an oversized file. Reserve up front, so that the buffer
+        // never reallocates.
         bytes.reserve_exact(room + 1);
         file.take(FILE_MAX + 1).read_to_end(&mut bytes)?;
         Ok(is_exposed(&metadata))
@@ -35,7 +36,8 @@ pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringErr
     }
 }
 
-/// The text of a file, and the passphrase that opened it, which is asked for only where there is one.
+/// Decodes a file and returns its text and passphrase. Calls `passphrase` only if the file is
+/// encrypted.
 pub(crate) fn open(
     path: &Path,
     bytes: Zeroizing<Vec<u8>>,
@@ -46,7 +48,7 @@ pub(crate) fn open(
     if !sealed::is_sealed(bytes) {
         let text = text::decode(bytes).map_err(|error| malformed(error.to_string()))?;
         let mut text = Zeroizing::new(text.into_owned());
-        // An editor, or who copied it, may have left empty lines.
+        // Editing or copying may have added trailing empty lines.
         let length = text.trim_end().len();
         text.truncate(length);
         return Ok((text, None));
@@ -60,7 +62,7 @@ pub(crate) fn open(
     Ok((text, Some(passphrase)))
 }
 
-/// What a text becomes on the disk.
+/// Encodes `text` for storage, encrypted if there is a passphrase.
 pub(crate) fn seal(
     path: &Path,
     text: &str,
@@ -80,7 +82,8 @@ fn is_exposed(metadata: &fs::Metadata) -> bool {
 
     match metadata.mode() & OTHERS {
         0 => false,
-        // Kubernetes mounts secrets so, for the group that it gives to the process, and nobody can change it there.
+        // Kubernetes mounts secrets group-readable for the process's group, and the mode can't be
+        // changed there.
         GROUP_READS => !own_groups().contains(&metadata.gid()),
         _ => true,
     }
@@ -91,7 +94,7 @@ const fn is_exposed(_metadata: &fs::Metadata) -> bool {
     false
 }
 
-/// The groups of this process; none where the system does not say.
+/// Returns the group ids of this process, or none if they are unavailable.
 #[cfg(unix)]
 fn own_groups() -> Vec<u32> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -100,7 +103,7 @@ fn own_groups() -> Vec<u32> {
     lines.flat_map(str::split_whitespace).filter_map(|group| group.parse().ok()).collect()
 }
 
-/// A thousand personas by their seeds, in armor.
+/// Maximum file size: a thousand imported personas, encrypted and armored.
 pub(crate) const FILE_MAX: u64 = 300_000;
 /// The byte-order mark of UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";

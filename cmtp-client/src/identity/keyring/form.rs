@@ -1,19 +1,20 @@
-//! What a file of identities holds, as text.
+//! The text format of a keyring file.
 //!
-//! The form, one line each, in this order:
+//! The lines appear in this order:
 //!
 //! ```text
 //! cmtp-identity-v1
-//! root HEX                        32 bytes; absent where there is none
-//! persona NUMBER NAME             one that the root brings
-//! imported HEX COMMITMENT NAME    one by its seed, with its recovery commitment in hexadecimal, or `-` where it is not known
+//! root HEX                        32 bytes; omitted if there is no root
+//! persona NUMBER NAME             a persona derived from the root
+//! imported HEX COMMITMENT NAME    a seed and its recovery commitment in hex (`-` if unknown)
 //! default NAME
 //! ```
 //!
-//! With a passphrase these lines are one armored age file. Before there were personas a file was one line, `cmtp-identity-v0 HEX`; it
-//! is read as one imported persona, and written anew only where something changes.
+//! With a passphrase, the text is wrapped in an armored age file. A version 0 file is the single
+//! line `cmtp-identity-v0 HEX`. It is read as one imported persona, and upgraded only when the
+//! keyring changes.
 //!
-//! One persona for another device, armored in the same way or not:
+//! An exported persona has this format, with the same optional encryption:
 //!
 //! ```text
 //! cmtp-persona-v1
@@ -26,7 +27,7 @@ use zeroize::Zeroizing;
 
 use crate::identity::keyring::name::PersonaName;
 
-/// All that a file holds.
+/// The content of a keyring file.
 #[derive(Debug)]
 pub(crate) struct Form {
     pub(crate) root: Option<Root>,
@@ -34,16 +35,16 @@ pub(crate) struct Form {
     pub(crate) default: PersonaName,
 }
 
-/// Where a persona's key comes from.
+/// The source of a persona's key.
 #[derive(Clone)]
 pub(crate) enum Source {
-    /// The root, with this number.
+    /// Derived from the root with this number.
     Derived(u32),
-    /// A file of another device, or one from before there were roots.
+    /// Imported from another device or from a version 0 file.
     Imported(Imported),
 }
 
-/// A persona's secret apart from its root.
+/// A persona's secret key without its root.
 #[derive(Clone)]
 pub(crate) struct Imported {
     pub(crate) seed: Zeroizing<[u8; 32]>,
@@ -60,7 +61,7 @@ impl std::fmt::Debug for Source {
 }
 
 impl Form {
-    /// Reads either form; else what is wrong, with nothing of what stands there.
+    /// Parses either version. An error message never quotes the file's content.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some(seed) = text.strip_prefix(OLD).and_then(|rest| rest.strip_prefix(' ')) {
             let seed = hex(seed.strip_suffix('\n').unwrap_or(seed));
@@ -69,7 +70,7 @@ impl Form {
             let source = Source::Imported(Imported { seed, commitment: None });
             return Ok(Self { root: None, personas: vec![(name.clone(), source)], default: name });
         }
-        // What is behind a line can't be seen.
+        // Ignore trailing white space, which is invisible in an editor.
         let mut lines = text.lines().map(str::trim_end).zip(1..);
         let first = lines.next().map(|(line, _)| line);
         if first != Some(FORM) {
@@ -79,7 +80,7 @@ impl Form {
         for (line, number) in lines {
             let mut words = line.split(' ');
             let read = match words.next().unwrap_or_default() {
-                // What is behind the last line is none.
+                // No line may follow `default`.
                 _ if default.is_some() => None,
                 "root" if root.is_none() && personas.is_empty() => read_root(words).map(|read| {
                     root = Some(read);
@@ -97,7 +98,7 @@ impl Form {
 
     pub(crate) fn to_text(&self) -> Zeroizing<String> {
         let room = FORM.len() + LINE_MAX * (self.personas.len() + 2);
-        // So long that it never grows, which would leave a copy behind.
+        // Reserve up front, because a reallocation would leave a copy of the secrets in memory.
         let mut text = Zeroizing::new(String::with_capacity(room));
         text.push_str(FORM);
         text.push('\n');
@@ -117,7 +118,7 @@ impl Form {
     }
 }
 
-/// Reads the file of one persona, or an old file of identities, which is one, too.
+/// Parses an exported persona, or a version 0 keyring, which also holds one persona.
 pub(crate) fn parse_exported(text: &str) -> Result<(PersonaName, Imported), String> {
     if text.starts_with(OLD) {
         let one = Form::parse(text)?.personas.pop();
@@ -139,7 +140,7 @@ pub(crate) fn parse_exported(text: &str) -> Result<(PersonaName, Imported), Stri
     }
 }
 
-/// The file of one persona.
+/// Formats an exported persona.
 pub(crate) fn exported(name: &PersonaName, imported: &Imported) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(EXPORTED.len() + LINE_MAX));
     text.push_str(EXPORTED);
@@ -170,7 +171,7 @@ fn read_root<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<Root> {
 fn read_persona<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<(PersonaName, Source)> {
     let text = words.next()?;
     let number: u32 = text.parse().ok()?;
-    // One spelling only: no sign, and no zero in front.
+    // Accept only the canonical form, without a sign or leading zeros.
     (number.to_string() == text).then_some(())?;
     Some((read_name(words)?, Source::Derived(number)))
 }
@@ -196,11 +197,11 @@ pub(crate) fn hex(text: &str) -> Option<Zeroizing<[u8; 32]>> {
     Some(bytes)
 }
 
-/// First word of the file; another version would have another word.
+/// The first line of the file, which identifies the format version.
 const FORM: &str = "cmtp-identity-v1";
 const OLD: &str = "cmtp-identity-v0";
 const EXPORTED: &str = "cmtp-persona-v1";
-/// The longest line: a word, a seed, a commitment, a name of 64 characters, spaces and a line end.
+/// Maximum line length: a keyword, a seed, a commitment, a 64-character name, spaces and a newline.
 pub(crate) const LINE_MAX: usize = 8 + 3 * 65 + 2;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a persona is called, by its person alone.
+//! Local names of personas.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,22 +8,22 @@ use std::str::FromStr;
 pub struct PersonaName(String);
 
 impl PersonaName {
-    /// What the first persona of a root is called.
+    /// Returns the name of a root's first persona.
     pub(crate) fn main() -> Self {
         Self("main".to_owned())
     }
 
-    /// What the one identity of an old file is called.
+    /// Returns the name for the single identity of a version 0 file.
     pub(crate) fn of_old_file() -> Self {
         Self("default".to_owned())
     }
 
-    /// What persona `number` is called that came back from words, which hold no names.
+    /// Returns the name for restored persona `number`. The recovery words contain no names.
     pub(crate) fn restored(number: u32) -> Self {
         if number == 0 { Self::main() } else { Self(format!("persona-{number}")) }
     }
 
-    /// The name as text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -47,7 +47,7 @@ impl fmt::Display for PersonaName {
     }
 }
 
-/// A text that is no persona's name.
+/// An error from parsing a [`PersonaName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a persona's name is 1 to {NAME_MAX} characters of a-z, 0-9, '.', '_' and '-', such as work"

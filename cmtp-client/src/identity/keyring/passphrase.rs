@@ -1,4 +1,4 @@
-//! What opens an encrypted file of identities.
+//! The passphrase of an encrypted keyring.
 
 use std::fmt;
 use std::path::Path;
@@ -8,38 +8,39 @@ use cmtp_base::text::{self, BadVariable};
 
 use crate::identity::keyring::error::KeyringError;
 
-/// A passphrase, wiped from memory once it is not needed any more.
+/// A passphrase that is wiped from memory on drop.
 ///
-/// Its letters count, and not how a keyboard or a file spells them: `é` may be one character or two, and a line feed at the end
-/// is none of it.
+/// The text is normalized: `é` may be one code point or two, and a trailing newline is ignored.
 #[derive(Clone)]
 pub struct Passphrase(SecretString);
 
 impl Passphrase {
-    /// A passphrase; `None` where the text is empty, which protects nothing.
+    /// Creates a passphrase. Returns `None` if `text` is empty.
     pub fn new(text: String) -> Option<Self> {
-        // A line end alone is none, either.
+        // A lone newline also counts as empty.
         let is_empty = text::spellings(&text)[0].is_empty();
         (!is_empty).then(|| Self(SecretString::from(text)))
     }
 
-    /// The one in the environment variable `CMTP_PASSPHRASE`; an empty one is none.
+    /// Reads `CMTP_PASSPHRASE`. Returns `None` if it is unset or empty.
     ///
     /// # Errors
-    /// [`BadVariable`] where it is set, and is no UTF-8.
+    /// [`BadVariable`] if the variable is not UTF-8.
     pub fn in_env() -> Result<Option<Self>, BadVariable> {
         Ok(text::variable(VARIABLE)?.and_then(Self::new))
     }
 
-    /// The same for the file at `path`, where nobody can be asked.
+    /// Reads `CMTP_PASSPHRASE` for the file at `path`. Pass this to
+    /// [`Keyring::load`](crate::Keyring::load) in a program that does not prompt.
     ///
     /// # Errors
-    /// [`KeyringError::NoPassphrase`] names the file and the variable, [`KeyringError::Variable`] one that nobody can read.
+    /// [`KeyringError::NoPassphrase`] if the variable is unset or empty. [`KeyringError::Variable`]
+    /// if it is not UTF-8.
     pub fn from_env(path: &Path) -> Result<Self, KeyringError> {
         Self::in_env()?.ok_or_else(|| KeyringError::NoPassphrase { path: path.to_owned() })
     }
 
-    /// What may have encrypted a file; the first is what encrypts a new one.
+    /// Returns the spellings that may have encrypted a file. New files use the first.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = SecretString> {
         let spellings = text::spellings(self.0.expose_secret());
         spellings.into_iter().map(|spelling| SecretString::from(spelling.as_str()))

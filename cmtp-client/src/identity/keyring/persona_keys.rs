@@ -1,4 +1,4 @@
-//! What calls as a person's personas, and nothing more: their keys without the root.
+//! The signing keys of a user's personas, without the root.
 
 use std::fmt;
 
@@ -16,9 +16,11 @@ use crate::identity::keyring::error::KeyringError;
 use crate::identity::keyring::form::{self, Imported, Source};
 use crate::identity::keyring::{FILE, Persona, file, place};
 
-/// The personas of a [`Keyring`](crate::Keyring) as they call. It can't bring back the root, revoke a persona or be saved.
+/// The signing keys of a [`Keyring`](crate::Keyring)'s personas. They can't recover the root,
+/// revoke a persona or be saved as a keyring.
 ///
-/// A program may keep it in memory for a while, sealed, so that a passphrase is not asked for at each call.
+/// A program can cache them in memory in encrypted form, to avoid a passphrase prompt for each
+/// call.
 ///
 /// ```
 /// use cmtp_client::{Existing, Home, Keyring, Passphrase, PersonaKeys};
@@ -34,21 +36,21 @@ use crate::identity::keyring::{FILE, Persona, file, place};
 /// ```
 pub struct PersonaKeys {
     pub(crate) personas: Vec<Persona>,
-    /// In the order of the personas.
+    /// In the same order as `personas`.
     pub(crate) seeds: Vec<Zeroizing<[u8; 32]>>,
     pub(crate) default: usize,
     pub(crate) seals_files: bool,
-    /// Of the file that they stand in; `None` where they were never kept.
+    /// Digest of the keyring file, or `None` if the keyring was never stored.
     pub(crate) file: Option<Digest>,
 }
 
 impl PersonaKeys {
-    /// The personas, in the order in which they came.
+    /// Returns the personas in the order in which they were added.
     pub fn personas(&self) -> &[Persona] {
         &self.personas
     }
 
-    /// The persona of this name, or the default.
+    /// Returns the named persona, or the default persona for `None`.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
@@ -56,12 +58,12 @@ impl PersonaKeys {
         Ok(&self.personas[self.place(name)?])
     }
 
-    /// Whether `persona` is the one that calls where none is named.
+    /// Returns whether `persona` is the default.
     pub fn is_default(&self, persona: &Persona) -> bool {
         self.personas[self.default].name == persona.name
     }
 
-    /// The persona of this name, or the default, as one who calls.
+    /// Returns the [`Identity`] of the named persona, or of the default persona for `None`.
     ///
     /// # Errors
     /// [`KeyringError::NoSuchPersona`], [`KeyringError::Identity`].
@@ -69,15 +71,16 @@ impl PersonaKeys {
         let place = self.place(name)?;
         let identity = Identity::from_seed(&self.seeds[place])?.sealing_files(self.seals_files);
         let persona = &self.personas[place];
-        // One that was imported leaves its commitment to the device that has the root.
+        // Only the device with the root sends the commitment, so an imported persona has none.
         Ok(match persona.commitment.filter(|_| persona.number().is_some()) {
             Some(commitment) => identity.committed(commitment),
             None => identity,
         })
     }
 
-    /// Seals them so that they open only beside the file that they stand in, as it is now. `None` where that is not encrypted:
-    /// it opens by itself.
+    /// Encrypts the keys so that only the current, unmodified keyring file can decrypt them.
+    ///
+    /// Returns `None` if that file is not encrypted, because it then needs no passphrase.
     ///
     /// # Errors
     /// [`KeyringError::NoEntropy`].
@@ -92,10 +95,12 @@ impl PersonaKeys {
         Ok(Some(std::mem::take(&mut *bytes)))
     }
 
-    /// Opens what [`PersonaKeys::seal`] made; `None` where the file is gone, is another, or was changed since.
+    /// Decrypts the output of [`PersonaKeys::seal`]. Returns `None` if the keyring file was
+    /// removed, replaced or modified.
     ///
     /// # Errors
-    /// [`KeyringError::Exposed`] where others may read the file, [`KeyringError::Io`] where it can't be read.
+    /// [`KeyringError::Exposed`] if other users can read the file. [`KeyringError::Io`] if it can't
+    /// be read.
     pub fn open(home: &Home, sealed: &[u8]) -> Result<Option<Self>, KeyringError> {
         let Some(bytes) = file::read(&home.file(FILE))? else { return Ok(None) };
         Ok(Self::unseal(Digest::of(&bytes), sealed))
@@ -110,7 +115,8 @@ impl PersonaKeys {
         Self::parse(file, std::str::from_utf8(text.ok()?).ok()?)
     }
 
-    /// A line for each persona, `NUMBER SEED COMMITMENT NAME`, with `-` for what there is none of; then the default's name.
+    /// Formats one line `NUMBER SEED COMMITMENT NAME` per persona, with `-` for a missing value.
+    /// The last line is the default persona's name.
     fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(self.room()));
         for (persona, seed) in self.personas.iter().zip(&self.seeds) {
@@ -147,7 +153,8 @@ impl PersonaKeys {
         Some(Self { personas, seeds, default, seals_files: true, file: Some(file) })
     }
 
-    /// So much that neither the text nor what is sealed ever grows, which would leave a copy behind.
+    /// Returns a buffer size that avoids reallocation, which would leave a copy of the secrets in
+    /// memory.
     fn room(&self) -> usize {
         LINE_MAX * (self.personas.len() + 1) + AES_256_GCM.tag_len() + NONCE_LEN
     }
@@ -163,13 +170,14 @@ impl fmt::Debug for PersonaKeys {
     }
 }
 
-/// An encrypted file is never the same twice, so what is sealed under it belongs to this one.
+/// Derives the key from the file's digest. Every encrypted file is unique, so the key is too.
 fn sealing_key(file: &Digest) -> Result<RandomizedNonceKey, Unspecified> {
     let file = hmac::Key::new(hmac::HMAC_SHA256, &file.0);
     RandomizedNonceKey::new(&AES_256_GCM, hmac::sign(&file, SEALING).as_ref())
 }
 
-/// The longest line: ten digits, a seed, a commitment, a name of 64 characters, spaces and a line end.
+/// Maximum line length: ten digits, a seed, a commitment, a 64-character name, spaces and a
+/// newline.
 const LINE_MAX: usize = 10 + 3 * 65 + 1;
-/// What makes a file's digest seal this and nothing else.
+/// Domain separator for the sealing key.
 const SEALING: &[u8] = b"cmtp/0 persona keys";

@@ -1,4 +1,5 @@
-//! Secrets under a passphrase: age (age-encryption.org/v1) with scrypt, as text, which `age -d` opens, too.
+//! Passphrase encryption with age (age-encryption.org/v1) and scrypt. The output is armored and
+//! works with `age -d`.
 
 use std::io::{self, Read, Write};
 use std::iter;
@@ -10,22 +11,22 @@ use zeroize::Zeroizing;
 
 use crate::identity::keyring::passphrase::Passphrase;
 
-/// Why a file does not open.
+/// An error from decrypting a file.
 pub(crate) enum Sealed {
-    /// Another passphrase made it.
+    /// The passphrase is wrong.
     WrongPassphrase,
-    /// Its work factor is above [`WORK_MAX`].
+    /// The work factor is above [`WORK_MAX`].
     TooMuchWork(u8),
-    /// It is damaged, or made for something else than a passphrase.
+    /// The file is damaged or not encrypted with a passphrase.
     Malformed(String),
 }
 
-/// Whether the bytes are an age file, armored or not.
+/// Returns whether the bytes are an age file, armored or not.
 pub(crate) fn is_sealed(bytes: &[u8]) -> bool {
     [ARMOR, BINARY].iter().any(|head| bytes.starts_with(head))
 }
 
-/// Encrypts a text.
+/// Encrypts `text`.
 pub(crate) fn seal(text: &str, passphrase: &Passphrase) -> io::Result<Vec<u8>> {
     let secret = passphrase.secrets().next();
     seal_under(text, secret.ok_or(io::ErrorKind::InvalidInput)?)
@@ -42,9 +43,9 @@ pub(crate) fn seal_under(text: &str, secret: SecretString) -> io::Result<Vec<u8>
     writer.finish()?.finish()
 }
 
-/// Decrypts what [`seal`] or another age made, which is no longer than what comes out.
+/// Decrypts a file from [`seal`] or from another age implementation.
 pub(crate) fn open(bytes: &[u8], passphrase: &Passphrase) -> Result<Zeroizing<String>, Sealed> {
-    // Copied text has more line ends behind it than age takes.
+    // Copied text may have more trailing newlines than age accepts.
     let bytes = if bytes.starts_with(ARMOR) { bytes.trim_ascii_end() } else { bytes };
     for secret in passphrase.secrets() {
         match open_under(bytes, secret) {
@@ -72,7 +73,8 @@ fn open_under(bytes: &[u8], secret: SecretString) -> Result<Zeroizing<String>, S
         }
         error => malformed(&error),
     })?;
-    // So long that it never grows, which would leave a copy behind.
+    // The plaintext is never longer than the file. A reallocation would leave a copy of it in
+    // memory.
     let mut text = Zeroizing::new(String::with_capacity(bytes.len()));
     reader.read_to_string(&mut text).map_err(|error| malformed(&error))?;
     Ok(text)
@@ -82,5 +84,5 @@ const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 const BINARY: &[u8] = b"age-encryption.org/v1";
 /// Binary logarithm of scrypt's N: with r = 8 a guess costs 2^17 × 1 KiB = 128 MiB, and about half a second.
 const WORK: u8 = if cfg!(test) { 2 } else { 17 };
-/// 1 GiB, and some seconds; from 2^24 on it would be minutes.
+/// Maximum work factor: 1 GiB and a few seconds. From N = 2^24 it would take minutes.
 const WORK_MAX: u8 = 20;

@@ -1,4 +1,4 @@
-//! Keyrings in files, old and new, open and under a passphrase.
+//! Tests of keyring files in both versions, with and without a passphrase.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -39,10 +39,10 @@ fn a_keyring_is_kept_and_not_lost_by_accident() {
     let again = Keyring::create(&home, None, Existing::Keep).unwrap_err();
     assert!(matches!(again, KeyringError::Exists { .. }));
     assert_eq!(dids(&load(&home).unwrap().unwrap()), dids(&made));
-    // [IDY-1] No root comes twice.
+    // [IDY-1] Every root is unique.
     let replaced = Keyring::create(&home, None, Existing::Replace).unwrap();
     assert_ne!(dids(&replaced)[0], dids(&made)[0]);
-    // What another process wrote meanwhile is not overwritten.
+    // A concurrent write by another process is not overwritten.
     assert!(matches!(made.save(&home).unwrap_err(), KeyringError::Changed { .. }));
     assert_eq!(dids(&load(&home).unwrap().unwrap()), dids(&replaced));
     let mut names: Vec<_> =
@@ -224,7 +224,8 @@ fn a_file_of_before_opens_under_the_text_that_closed_it() {
     let mut keyring = Keyring::create(&home, None, Existing::Keep).unwrap();
     let text = fs::read_to_string(home.file(FILE)).unwrap();
     let (composed, decomposed) = ("caf\u{e9}", "cafe\u{301}");
-    // Releases of before took it as it came: from a keyboard of either kind, from a file with its line end.
+    // Older versions used the passphrase verbatim, in either Unicode form and with any trailing
+    // newline.
     for (closed, typed) in [
         (composed, decomposed),
         (decomposed, composed),
@@ -233,7 +234,7 @@ fn a_file_of_before_opens_under_the_text_that_closed_it() {
         ("x", "x\r\n"),
     ] {
         let sealed = sealed::seal_under(&text, closed.to_owned().into()).unwrap();
-        // As a mail leaves it.
+        // Add a byte-order mark and line ends, as email might.
         let sealed = [b"\xef\xbb\xbf", &sealed[..], b"\r\n\n"].concat();
         write_whole(&home.file(FILE), &sealed, Existing::Replace).unwrap();
         let read = Keyring::load(&home, |_| Ok(passphrase(typed))).unwrap().unwrap();
@@ -250,7 +251,7 @@ fn what_a_killed_process_left_is_gone_once_the_file_is_encrypted() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let mut keyring = Keyring::create(&home, None, Existing::Keep).unwrap();
-    // As `write_whole` leaves it that is killed before it gives the file its name.
+    // Simulate a `write_whole` that was killed before its rename.
     fs::copy(home.file(FILE), home.file(".cmtp-Ab3dEf")).unwrap();
     keyring.protect(Some(passphrase("x")));
     keyring.save(&home).unwrap();
@@ -273,7 +274,7 @@ fn a_new_identity_waits_for_who_saves_the_one_before() {
     let inode = format!(":{} ", lock.metadata().unwrap().ino());
     let new = home.clone();
     let new = std::thread::spawn(move || Keyring::create(&new, None, Existing::Replace).is_ok());
-    // The system lists who waits for a lock.
+    // `/proc/locks` lists the processes that wait for a lock.
     let waits = || fs::read_to_string("/proc/locks").unwrap();
     while !waits().lines().any(|line| line.contains("->") && line.contains(&inode)) {
         assert!(!new.is_finished(), "it did not wait");
@@ -327,7 +328,7 @@ fn persona_keys_call_as_the_keyring_does_and_open_beside_its_file_only() {
         assert_eq!((read.did(), read.number()), (persona.did(), persona.number()));
         assert_eq!(read.commitment(), persona.commitment());
         assert_eq!(keys.is_default(read), keyring.is_default(persona));
-        // [IDY-8] What is kept for it stays sealed, too.
+        // [IDY-8] The persona's files stay encrypted, too.
         assert_ne!(other.seal_file("a", "text".to_owned()).unwrap(), "text");
     }
     assert_eq!(keys.identity(None).unwrap().did(), dids(&keyring)[2]);
