@@ -12,9 +12,9 @@ async fn main() -> anyhow::Result<()> {
     let [url, body, file] = &arguments[..] else { anyhow::bail!("arguments: URL BODY FILE") };
 
     let client = Client::from_home()?;
-    let answer = client.call(url, body.clone()).await?;
-    write_whole(file.as_ref(), &answer.to_saved().to_stored(), Existing::Replace)?;
-    println!("{} {}, in {file}", answer.status().0, answer.status());
+    let response = client.call(url, body.clone()).await?;
+    write_whole(file.as_ref(), &response.to_saved().to_stored(), Existing::Replace)?;
+    println!("{} {}, in {file}", response.status().0, response.status());
     client.close().await;
     Ok(())
 }

@@ -42,10 +42,10 @@ async fn main() -> anyhow::Result<()> {
         }
     };
     // Retries when that is safe, for up to five minutes after the request was prepared.
-    let answer = channel.send(pending.request()).await?;
-    let recorded = if answer.is_recorded() { " (recorded earlier)" } else { "" };
-    println!("{} {}{recorded}", answer.status().0, answer.status());
-    if !pending.settle(&answer)? {
+    let response = channel.send(pending.request()).await?;
+    let recorded = if response.is_recorded() { " (recorded earlier)" } else { "" };
+    println!("{} {}{recorded}", response.status().0, response.status());
+    if !pending.settle(&response)? {
         println!("not settled: run this again");
     }
     channel.close().await;

@@ -35,8 +35,8 @@ use crate::trust::{KnownNode, TrustedBy};
 /// use cmtp_client::Request;
 /// use cmtp_codec::Fqmn;
 ///
-/// let answer = connection.call(Request::new(Fqmn::parse("0xS:echo")?).body("hi")).await?;
-/// println!("{}: {:?}", answer.status(), answer.body());
+/// let response = connection.call(Request::new(Fqmn::parse("0xS:echo")?).body("hi")).await?;
+/// println!("{}: {:?}", response.status(), response.body());
 /// # Ok(())
 /// # }
 /// ```
@@ -113,9 +113,9 @@ impl Connection {
     /// # Errors
     /// As [`Connection::call`].
     pub async fn send(&self, request: &PreparedRequest) -> Result<Answer, CallError> {
-        self.authenticator.renew_in_time().await;
-        let answer = Streaming::answer(&self.authenticator, request).await?;
-        Ok(answer.after_unknown(request.may_have_been_sent()))
+        self.authenticator.renew_if_due().await;
+        let response = Streaming::call(&self.authenticator, request).await?;
+        Ok(response.with_unknown_attempt(request.may_have_been_sent()))
     }
 
     /// Sends a request and returns its response as a stream. Use this for long or unbounded
@@ -132,7 +132,7 @@ impl Connection {
     /// # Errors
     /// As [`Connection::open`].
     pub async fn open_prepared(&self, request: &PreparedRequest) -> Result<Streaming, CallError> {
-        self.authenticator.renew_in_time().await;
+        self.authenticator.renew_if_due().await;
         Streaming::open(&self.authenticator, request, false).await
     }
 
@@ -276,7 +276,7 @@ mod tests {
     }
 
     /// Responds to the next request with `sample`, after `bytes` has modified its encoding.
-    async fn answer(
+    async fn respond(
         node: &FakeConnection,
         sample: &Sample,
         bytes: impl FnOnce(Bytes) -> Bytes,
@@ -297,7 +297,7 @@ mod tests {
         assert_eq!(connection.trusted_by(), TrustedBy::FirstUse);
         let sample = peer.answer();
         let (called, auth) =
-            tokio::join!(connection.call(request()), answer(&peer, &sample, |bytes| bytes));
+            tokio::join!(connection.call(request()), respond(&peer, &sample, |bytes| bytes));
         assert_eq!(auth, None);
         assert_eq!(called.unwrap().body().as_deref(), Some(&b"hello"[..]));
         drop(connection);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_shown_until_the_first_answer_and_once_more_on_demand() {
+    async fn sends_whole_token_until_first_response_and_once_on_request() {
         // [QUI-10] [QUI-11] [IDM-6]
         let (client, node) = (client(Some("t")), listen());
         let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
@@ -320,7 +320,7 @@ mod tests {
             ..good.clone()
         };
         let (first, auth) =
-            tokio::join!(connection.call(request()), answer(&peer, &good, |bytes| bytes));
+            tokio::join!(connection.call(request()), respond(&peer, &good, |bytes| bytes));
         assert!(first.unwrap().is_success());
         assert!(matches!(auth, Some(Auth::Shown { .. })));
 
@@ -341,15 +341,15 @@ mod tests {
         assert_eq!(seen[0].1, seen[1].1);
 
         let script = async {
-            answer(&peer, &resend, |bytes| bytes).await;
-            answer(&peer, &resend, |bytes| bytes).await;
+            respond(&peer, &resend, |bytes| bytes).await;
+            respond(&peer, &resend, |bytes| bytes).await;
         };
         let (third, ()) = tokio::join!(connection.call(request()), script);
         assert_eq!(third.unwrap().status(), Status::TOKEN_INVALID);
     }
 
     #[tokio::test]
-    async fn a_control_stream_that_breaks_a_rule_ends_the_connection() {
+    async fn control_stream_violation_closes_the_connection() {
         // [QUI-6] [QUI-7] [QUI-8]
         let table = [
             (vec![keys()], CloseCode::SETTINGS),
@@ -372,13 +372,13 @@ mod tests {
                     connection.wire().quic.closed().await;
                 }
             };
-            let ((), told) = tokio::join!(connect, script);
-            assert_eq!(told, code, "{frames:?}");
+            let ((), code_sent) = tokio::join!(connect, script);
+            assert_eq!(code_sent, code, "{frames:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_connection_that_was_lost_says_how() {
+    async fn lost_connection_preserves_its_close_reason() {
         let (client, node) = (client(None), listen());
         // The control stream task races with this check, so repeat it.
         for _ in 0..32 {
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn control_streams_end_with_the_connection_and_are_one() {
+    async fn closed_or_second_control_stream_closes_the_connection() {
         // [QUI-5] [QUI-7]
         let (client, node) = (client(None), listen());
         let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
@@ -412,21 +412,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_is_told_that_it_is_not_trusted() {
+    async fn foreign_certificate_closes_with_untrusted() {
         // [QUI-3]
         let (client, node) = (client(None), FakeNode::listen(9, binding::ALPN));
         let script = async {
             let (peer, _control) = node.greet().await;
             peer.close_code().await
         };
-        let (connection, told) = tokio::join!(connect(&client, &node), script);
+        let (connection, code_sent) = tokio::join!(connect(&client, &node), script);
         let foreign = Untrusted::ForeignCertificate { node: signing_key(NODE).public() };
         assert!(matches!(connection, Err(ConnectError::Untrusted(error)) if error == foreign));
-        assert_eq!(told, CloseCode::UNTRUSTED);
+        assert_eq!(code_sent, CloseCode::UNTRUSTED);
     }
 
     #[tokio::test]
-    async fn another_protocol_is_no_connection() {
+    async fn wrong_alpn_fails_to_connect() {
         // [QUI-1]
         let (client, node) = (client(None), FakeNode::listen(NODE, "h3"));
         let (connection, ()) = tokio::join!(connect(&client, &node), node.fail());
@@ -435,21 +435,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_does_not_hold_is_not_handed_out() {
+    async fn invalid_response_is_an_error() {
         // [QUI-18] [QUI-19] [QUI-20]
         let (client, node) = (client(None), listen());
         let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
         let (connection, (peer, _control)) = (connection.unwrap(), greeted);
         let good = peer.answer();
         let cut = |bytes: Bytes| bytes.slice(..bytes.len() - 1);
-        let (lost, _) = tokio::join!(connection.call(request()), answer(&peer, &good, cut));
+        let (lost, _) = tokio::join!(connection.call(request()), respond(&peer, &good, cut));
         let lost = lost.unwrap_err();
         assert!(matches!(lost, CallError::Lost) && lost.is_retryable(), "{lost}");
         // [QUI-23]
         assert!(lost.is_outcome_unknown());
 
         let twice = |bytes: Bytes| [&bytes[..], &bytes[..]].concat().into();
-        let (more, _) = tokio::join!(connection.call(request()), answer(&peer, &good, twice));
+        let (more, _) = tokio::join!(connection.call(request()), respond(&peer, &good, twice));
         let Err(CallError::Malformed { error, .. }) = more else { unreachable!("{more:?}") };
         assert_eq!(error.kind, DecodeErrorKind::AfterSeal);
 
@@ -459,12 +459,12 @@ mod tests {
             bytes[at] = b'j';
             bytes.into()
         };
-        let (changed, _) = tokio::join!(connection.call(request()), answer(&peer, &good, flip));
+        let (changed, _) = tokio::join!(connection.call(request()), respond(&peer, &good, flip));
         assert!(matches!(changed, Err(CallError::Bad(BadAnswer::Invalid(_)))), "{changed:?}");
     }
 
     #[tokio::test]
-    async fn an_answer_may_come_before_the_body_was_sent() {
+    async fn response_may_arrive_before_the_body_is_sent() {
         // [QUI-17]
         let (client, node) = (client(None), listen());
         let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
@@ -474,13 +474,13 @@ mod tests {
         let script = async {
             let (mut send, mut recv) = peer.streams().await;
             recv.stop(quic::varint(CloseCode::REFUSED)).unwrap();
-            let refusal = Sample {
+            let rejection = Sample {
                 refused: true,
                 status: Status::BODY_TOO_LARGE,
                 unread: true,
                 ..peer.answer()
             };
-            send.write_all(&refusal.frames(prepared.origin())).await.unwrap();
+            send.write_all(&rejection.frames(prepared.origin())).await.unwrap();
             send.finish().unwrap();
         };
         let (refused, ()) = tokio::join!(connection.send(&prepared), script);
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_can_take_back_no_goaway() {
+    async fn goaway_id_may_not_increase() {
         // [QUI-24]
         let (client, node) = (client(None), listen());
         let (connection, greeted) = tokio::join!(connect(&client, &node), node.greet());
@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_waits_for_the_list_that_has_its_key() {
+    async fn response_waits_for_the_key_list_with_its_key() {
         // [NKY-7] [NKY-9]
         let (client, node) = (client(None), listen());
         let (root, layer) = (signing_key(NODE), signing_key(5));
@@ -573,7 +573,7 @@ mod tests {
         let connection = connection.unwrap();
         let script = async {
             // Seal with a key that the client does not know yet, then send its list.
-            answer(&peer, &peer.answer(), |bytes| bytes).await;
+            respond(&peer, &peer.answer(), |bytes| bytes).await;
             tokio::task::yield_now().await;
             send(&mut control, &[Frame::Keys(list(2, root.public()))]).await;
         };
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_does_not_hold_ends_the_connection() {
+    async fn invalid_key_list_closes_the_connection() {
         // [NKY-7]
         let (client, node) = (client(None), listen());
         let stranger = signing_key(9);
@@ -613,7 +613,7 @@ mod tests {
             let sample = Sample { status, refused, ..peer.answer() };
             let request = request().field(Field::bytes(FieldIndex::ACCEPT, "*/*"));
             let (called, _) =
-                tokio::join!(connection.call(request), answer(&peer, &sample, |bytes| bytes));
+                tokio::join!(connection.call(request), respond(&peer, &sample, |bytes| bytes));
             assert_eq!(called.unwrap().is_success(), success, "{status}");
         }
     }

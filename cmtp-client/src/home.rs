@@ -32,11 +32,12 @@ impl Home {
             return Ok(Self::new(text::path(&home).map_err(HomeError::Path)?));
         }
         // The XDG Base Directory Specification says to ignore a relative path.
-        let xdg = set("XDG_CONFIG_HOME").filter(|folder| folder.is_absolute());
+        let xdg = set("XDG_CONFIG_HOME").filter(|directory| directory.is_absolute());
         let usual = set("HOME").map(|user| user.join(".config"));
-        let places: Vec<_> = [xdg, usual].into_iter().flatten().map(|it| it.join("cmtp")).collect();
-        let place = places.iter().find(|place| place.exists()).or(places.first());
-        place.map(Self::new).ok_or(HomeError::Nowhere)
+        let candidates: Vec<_> =
+            [xdg, usual].into_iter().flatten().map(|it| it.join("cmtp")).collect();
+        let path = candidates.iter().find(|path| path.exists()).or(candidates.first());
+        path.map(Self::new).ok_or(HomeError::Nowhere)
     }
 
     /// Returns the path of the file `name` in this directory.

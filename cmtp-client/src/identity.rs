@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_name_is_one_persona_s_and_one_purpose_s() {
+    fn file_names_differ_by_persona_and_purpose() {
         // [IDY-8]
         let (one, other) = ([1; 32], [2; 32]);
         let name = |seed, what: &[&[u8]]| Identity::from_seed(seed).unwrap().file_name(what);

@@ -75,9 +75,9 @@ pub enum TrustedBy {
 
 /// The highest key list number seen of each node.
 #[derive(Debug, Default)]
-pub(crate) struct Numbers(Mutex<HashMap<PublicKey, u64>>);
+pub(crate) struct KeyListNumbers(Mutex<HashMap<PublicKey, u64>>);
 
-impl Numbers {
+impl KeyListNumbers {
     pub(crate) fn of(&self, root: &PublicKey) -> Option<u64> {
         self.seen().get(root).copied()
     }
@@ -107,7 +107,7 @@ pub(crate) struct Certificate {
     /// The certificate's key, if it is an Ed25519 key.
     pub(crate) key: Option<PublicKey>,
     /// Whether a certificate authority attests it for the host name.
-    pub(crate) vouched: bool,
+    pub(crate) attested: bool,
 }
 
 impl Trust {
@@ -126,9 +126,9 @@ impl Trust {
         let by = match *self {
             Self::Pinned(_) => TrustedBy::Pin,
             Self::Known { .. } => TrustedBy::Known,
-            Self::Authorities if !certificate.vouched => return Err(Untrusted::NotVouched),
+            Self::Authorities if !certificate.attested => return Err(Untrusted::NotVouched),
             Self::Authorities => TrustedBy::Authorities,
-            Self::FirstUse if certificate.vouched => TrustedBy::Authorities,
+            Self::FirstUse if certificate.attested => TrustedBy::Authorities,
             Self::FirstUse => TrustedBy::FirstUse,
         };
         // [RCP-2] It MUST reject a list whose root key is not the trusted one.
@@ -147,7 +147,7 @@ impl Trust {
         let listed = certificate.key.is_some_and(|key| keys.allows(KeyUse::TLS, &key, now));
         if !listed && by != TrustedBy::Authorities {
             let node = keys.root;
-            return Err(match certificate.key.and_then(|key| begins(&keys, &key, now)) {
+            return Err(match certificate.key.and_then(|key| valid_from(&keys, &key, now)) {
                 Some(from) => Untrusted::NotYetValid { node, from, now },
                 None => Untrusted::ForeignCertificate { node },
             });
@@ -172,7 +172,7 @@ impl Trust {
 }
 
 /// Returns the time at which a TLS key becomes valid, if that is after `now`.
-fn begins(keys: &KeyList, key: &PublicKey, now: u64) -> Option<u64> {
+fn valid_from(keys: &KeyList, key: &PublicKey, now: u64) -> Option<u64> {
     let own = keys.keys.iter().filter(|listed| (listed.key_use, listed.key) == (KeyUse::TLS, *key));
     own.map(|listed| listed.not_before).filter(|&from| from > now).min()
 }
@@ -250,8 +250,8 @@ mod tests {
         KeyList::sign(root, number, vec![tls])
     }
 
-    fn shows(key: PublicKey, vouched: bool) -> Certificate {
-        Certificate { key: Some(key), vouched }
+    fn certificate(key: PublicKey, attested: bool) -> Certificate {
+        Certificate { key: Some(key), attested }
     }
 
     #[test]
@@ -263,36 +263,41 @@ mod tests {
         let foreign = Err(Untrusted::ForeignCertificate { node: id });
         let other_node = Err(Untrusted::OtherNode { expected: stranger, shown: id });
         let table = [
-            (Trust::Pinned(id), shows(tls, false), None, Ok(TrustedBy::Pin)),
-            (Trust::Pinned(stranger), shows(tls, true), None, other_node),
-            (Trust::Pinned(id), shows(stranger, false), None, foreign),
+            (Trust::Pinned(id), certificate(tls, false), None, Ok(TrustedBy::Pin)),
+            (Trust::Pinned(stranger), certificate(tls, true), None, other_node),
+            (Trust::Pinned(id), certificate(stranger, false), None, foreign),
             // A pin is stricter than an authority.
-            (Trust::Pinned(id), shows(stranger, true), None, foreign),
-            (Trust::Known { root: id, number: 5 }, shows(tls, false), None, Ok(TrustedBy::Known)),
+            (Trust::Pinned(id), certificate(stranger, true), None, foreign),
+            (
+                Trust::Known { root: id, number: 5 },
+                certificate(tls, false),
+                None,
+                Ok(TrustedBy::Known),
+            ),
             (
                 Trust::Known { root: id, number: 6 },
-                shows(tls, false),
+                certificate(tls, false),
                 None,
                 Err(Untrusted::OldKeys { seen: 6, shown: 5 }),
             ),
-            (Trust::Known { root: stranger, number: 0 }, shows(tls, false), None, other_node),
+            (Trust::Known { root: stranger, number: 0 }, certificate(tls, false), None, other_node),
             (
                 Trust::FirstUse,
-                shows(tls, false),
+                certificate(tls, false),
                 Some(9),
                 Err(Untrusted::OldKeys { seen: 9, shown: 5 }),
             ),
-            (Trust::FirstUse, shows(tls, false), Some(5), Ok(TrustedBy::FirstUse)),
-            (Trust::FirstUse, shows(stranger, false), None, foreign),
-            (Trust::FirstUse, shows(stranger, true), None, Ok(TrustedBy::Authorities)),
-            (Trust::Authorities, shows(stranger, true), None, Ok(TrustedBy::Authorities)),
+            (Trust::FirstUse, certificate(tls, false), Some(5), Ok(TrustedBy::FirstUse)),
+            (Trust::FirstUse, certificate(stranger, false), None, foreign),
+            (Trust::FirstUse, certificate(stranger, true), None, Ok(TrustedBy::Authorities)),
+            (Trust::Authorities, certificate(stranger, true), None, Ok(TrustedBy::Authorities)),
             (
                 Trust::Authorities,
-                Certificate { key: None, vouched: true },
+                Certificate { key: None, attested: true },
                 None,
                 Ok(TrustedBy::Authorities),
             ),
-            (Trust::Authorities, shows(tls, false), None, Err(Untrusted::NotVouched)),
+            (Trust::Authorities, certificate(tls, false), None, Err(Untrusted::NotVouched)),
         ];
         for (trust, certificate, seen, expected) in table {
             let decided = trust.decide(keys(), certificate, seen, NOW).map(|(_, by)| by);
@@ -306,13 +311,13 @@ mod tests {
         let (root, tls) = (signing_key(1), signing_key(3).public());
         for (not_after, good) in [(NOW, false), (NOW + 1, true)] {
             let keys = list(&root, 0, tls, not_after);
-            let decided = Trust::FirstUse.decide(keys, shows(tls, false), None, NOW);
+            let decided = Trust::FirstUse.decide(keys, certificate(tls, false), None, NOW);
             assert_eq!(decided.is_ok(), good, "{not_after}");
         }
     }
 
     #[test]
-    fn a_clock_that_is_off_is_named_and_nobody_is_suspected() {
+    fn key_not_yet_valid_is_reported_as_a_clock_error() {
         let (root, tls) = (signing_key(1), signing_key(3).public());
         let day = 86_400_000_000;
         let listed = |not_before| ListedKey {
@@ -323,26 +328,26 @@ mod tests {
         };
         let decide = |shown: PublicKey, from| {
             let keys = KeyList::sign(&root, 0, vec![listed(from)]);
-            Trust::FirstUse.decide(keys, shows(shown, false), None, day).err()
+            Trust::FirstUse.decide(keys, certificate(shown, false), None, day).err()
         };
         let node = root.public();
         let early = Untrusted::NotYetValid { node, from: 2 * day, now: day };
         assert_eq!(decide(tls, 2 * day), Some(early));
-        let said = early.to_string();
+        let message = early.to_string();
         for part in ["clock says 1970-01-02T00:00:00Z", "from 1970-01-03T00:00:00Z on"] {
-            assert!(said.contains(part), "{said}");
+            assert!(message.contains(part), "{message}");
         }
         assert_eq!(decide(root.public(), 2 * day), Some(Untrusted::ForeignCertificate { node }));
         assert_eq!(decide(tls, day), None);
     }
 
     #[test]
-    fn a_list_that_is_not_signed_is_refused() {
+    fn key_list_with_bad_signature_is_rejected() {
         // [RCP-2]
         let (root, tls) = (signing_key(1), signing_key(3).public());
         let mut keys = list(&root, 0, tls, 2_000);
         keys.number = 1;
-        let error = Trust::FirstUse.decide(keys, shows(tls, false), None, NOW).err().unwrap();
+        let error = Trust::FirstUse.decide(keys, certificate(tls, false), None, NOW).err().unwrap();
         assert_eq!(error, Untrusted::KeyList(SignatureError::Mismatch));
     }
 }

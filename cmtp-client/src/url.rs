@@ -180,7 +180,7 @@ mod tests {
     const DID: &str = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK";
 
     #[test]
-    fn urls_read_both_ways() {
+    fn urls_round_trip() {
         let table = [
             ("cmtp://127.0.0.1:4433/0xS:echo", None, "127.0.0.1", 4433, "0xS:echo"),
             ("cmtp://node.example:7/a/b?c#d", None, "node.example", 7, "a/b?c#d"),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_filled_in() {
+    fn fills_in_defaults() {
         let url: NodeUrl = "cmtp://LocalHost/x".parse().unwrap();
         assert_eq!(url.to_string(), "cmtp://localhost:4433/x");
         let url: NodeUrl = "cmtp://[fe80::1]/x".parse().unwrap();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_url_is_named() {
+    fn invalid_urls_have_specific_errors() {
         let table = [
             ("http://h/x", UrlError::Scheme),
             ("0xS:echo", UrlError::Scheme),

@@ -29,8 +29,8 @@ use crate::url::{NodeUrl, UrlError};
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let answer = cmtp_client::Client::from_home()?.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
-/// println!("{}", answer.status());
+/// let response = cmtp_client::Client::from_home()?.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
+/// println!("{}", response.status());
 /// # Ok(())
 /// # }
 /// ```
@@ -95,15 +95,15 @@ impl Caller {
             return Ok(channel.clone());
         }
         let mut known = KnownNodes::load(&self.home)?;
-        let before = known.lookup(&url.host, url.port);
-        let trust = Trust::of(url.did, before);
+        let previous = known.lookup(&url.host, url.port);
+        let trust = Trust::of(url.did, previous);
         let channel = Channel::new(Arc::clone(&self.client), &url.host, url.port, trust);
         let connection = channel.connect().await.map_err(ChannelError::from)?;
         let is_loopback = connection.remote_address().ip().is_loopback();
         if connection.trusted_by() == TrustedBy::FirstUse && !is_loopback {
             return Err(CallUrlError::Unknown { place: url.authority(), node: connection.node() });
         }
-        let is_known = url.did.is_some() || before.is_some();
+        let is_known = url.did.is_some() || previous.is_some();
         match known.remember(&url.host, url.port, &connection) {
             // The failure is harmless if the URL pins the node or the node was already known.
             Err(error) if is_known && error.is_retryable() => {

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 pub(crate) use crate::api::events::outage::Outage;
-use crate::api::events::position::{PREVIOUS, Position};
+use crate::api::events::position::{EventPosition, PREVIOUS};
 use crate::api::state::StateError;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::lines::Lines;
@@ -47,8 +47,8 @@ pub struct Events {
     target: Fqmn,
     from: Beginning,
     /// The last event before `from`. The node uses it to detect a diverged history.
-    previous: Option<Position>,
-    kind: Kind,
+    previous: Option<EventPosition>,
+    kind: SubscriptionKind,
     /// Extra fields for each request.
     fields: Vec<(&'static str, String)>,
     lines: Option<Lines>,
@@ -59,7 +59,7 @@ pub struct Events {
 
 /// The kind of subscription, which determines the side that tracks the position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum SubscriptionKind {
     /// The client tracks the position.
     Follower,
     /// The node tracks the position.
@@ -120,7 +120,7 @@ impl Events {
             target,
             from,
             previous: None,
-            kind: Kind::Follower,
+            kind: SubscriptionKind::Follower,
             fields: Vec::new(),
             lines: None,
             is_confirmed: false,
@@ -135,7 +135,10 @@ impl Events {
     /// another event. Without it, the node only checks that the number exists. Older nodes check neither.
     pub fn resume(channel: Channel, target: Fqmn, sequence: u64, time: Option<SystemTime>) -> Self {
         let from = Beginning::Event(sequence.saturating_add(1));
-        Self { previous: Some(Position::new(sequence, time)), ..Self::new(channel, target, from) }
+        Self {
+            previous: Some(EventPosition::new(sequence, time)),
+            ..Self::new(channel, target, from)
+        }
     }
 
     /// Subscribes as a member of `group`, with up to `at_once` events in flight.
@@ -143,13 +146,21 @@ impl Events {
     /// Report the outcome of each event with [`Group`](crate::Group).
     pub fn shared(channel: Channel, target: Fqmn, group: &str, at_once: u16) -> Self {
         let fields = vec![("group", group.to_owned()), ("at-once", at_once.to_string())];
-        Self { kind: Kind::Member, fields, ..Self::new(channel, target, Beginning::Now) }
+        Self {
+            kind: SubscriptionKind::Member,
+            fields,
+            ..Self::new(channel, target, Beginning::Now)
+        }
     }
 
     /// Reads the current dead letters of `group`, then ends. Each has a `reason`.
     pub fn dead_letters(channel: Channel, target: Fqmn, group: &str) -> Self {
         let fields = vec![("group", group.to_owned()), ("verb", "dead".to_owned())];
-        Self { kind: Kind::DeadLetters, fields, ..Self::new(channel, target, Beginning::Now) }
+        Self {
+            kind: SubscriptionKind::DeadLetters,
+            fields,
+            ..Self::new(channel, target, Beginning::Now)
+        }
     }
 
     /// [EVT-8] Requests erasure notices on a change feed.
@@ -179,7 +190,7 @@ impl Events {
             let is_rejected = lines.streaming().is_rejected();
             match head {
                 Ok(()) if is_rejected => match self.finish().await? {
-                    true => tokio::time::sleep(PAUSE).await,
+                    true => tokio::time::sleep(RETRY_DELAY).await,
                     false => return Ok(()),
                 },
                 Ok(()) => self.confirm(),
@@ -200,9 +211,9 @@ impl Events {
             self.subscribe().await?;
             let Some(lines) = &mut self.lines else { return Ok(None) };
             match lines.next().await {
-                Ok(Some(line)) => return Ok(Some(self.pass(Event::read(&line)?))),
+                Ok(Some(line)) => return Ok(Some(self.advance_past(Event::read(&line)?))),
                 Ok(None) => match self.finish().await? {
-                    true => tokio::time::sleep(PAUSE).await,
+                    true => tokio::time::sleep(RETRY_DELAY).await,
                     false => return Ok(None),
                 },
                 Err(error) => self.recover(error).await?,
@@ -230,7 +241,7 @@ impl Events {
         let from = self.from.text().map(|from| ("from", from));
         let previous = self.previous.map(|previous| (PREVIOUS, previous.to_string()));
         let fields = self.fields.iter().cloned().chain(from).chain(previous);
-        Request::new(self.target.clone()).saying(fields).map_err(ChannelError::Prepare)
+        Request::new(self.target.clone()).text_fields(fields).map_err(ChannelError::Prepare)
     }
 
     /// [EVT-4] Records where the stream starts. If it breaks before its first event, it must resume
@@ -242,24 +253,25 @@ impl Events {
             self.from = Beginning::Event(first);
         }
         // A start time is valid in any history.
-        let is_numbered = self.kind == Kind::Follower && matches!(self.from, Beginning::Event(_));
+        let is_numbered =
+            self.kind == SubscriptionKind::Follower && matches!(self.from, Beginning::Event(_));
         if is_numbered && self.previous.is_none_or(|previous| previous.time.is_none()) {
-            self.previous = head.literal(PREVIOUS).and_then(Position::parse).or(self.previous);
+            self.previous = head.literal(PREVIOUS).and_then(EventPosition::parse).or(self.previous);
         }
     }
 
     /// Moves the position past an event.
-    fn pass(&mut self, mut event: Event) -> Event {
-        if self.kind == Kind::Follower {
+    fn advance_past(&mut self, mut event: Event) -> Event {
+        if self.kind == SubscriptionKind::Follower {
             let is_feed = matches!(self.target.elements().nth(1), Some(Element::Opcode(_)));
             // [EVT-1] [RET-4] Only retention leaves a gap in the numbers of a channel.
             if let (Beginning::Event(next), false) = (self.from, is_feed) {
                 let gap = next.max(1)..=event.sequence.saturating_sub(1);
                 event.expired_before = Some(gap).filter(|gap| !gap.is_empty());
             }
-            self.previous = Some(Position::new(event.sequence, event.time()));
+            self.previous = Some(EventPosition::new(event.sequence, event.time()));
         }
-        if self.kind != Kind::Member {
+        if self.kind != SubscriptionKind::Member {
             self.from = Beginning::Event(event.sequence.saturating_add(1));
         }
         event
@@ -287,7 +299,7 @@ impl Events {
             return Err(ChannelError::from(error).into());
         }
         (self.lines, self.is_confirmed) = (None, false);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         Ok(())
     }
 }
@@ -308,7 +320,7 @@ impl Beginning {
 
 impl Event {
     pub(crate) fn read(line: &[u8]) -> Result<Self, EventsError> {
-        let malformed = |why: String| EventsError::Malformed(why);
+        let malformed = |reason: String| EventsError::Malformed(reason);
         let json: Value = serde_json::from_slice(line).map_err(|it| malformed(it.to_string()))?;
         let sequence =
             json["sequence"].as_u64().ok_or_else(|| malformed("no number".to_owned()))?;
@@ -365,7 +377,7 @@ impl Event {
 }
 
 /// Delay before resubscribing after a stream was cut.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -383,7 +395,7 @@ mod tests {
     use crate::testing::{FakeNode, NODE, Sample};
 
     #[tokio::test]
-    async fn a_follower_outwaits_an_older_node_that_sends_nothing_at_first() {
+    async fn follower_does_not_time_out_on_a_silent_older_node() {
         // [EVT-4]
         let node = FakeNode::listen(NODE, binding::ALPN);
         let identity = Arc::new(Identity::ephemeral().unwrap());
@@ -393,11 +405,11 @@ mod tests {
         connected.unwrap();
         let mut events =
             Events::new(channel.clone(), Fqmn::parse("0xE:quiet").unwrap(), Beginning::Now);
-        let patience =
-            reading::patience(&channel.prepare(events.request().unwrap()).await.unwrap());
+        let timeout =
+            reading::response_timeout(&channel.prepare(events.request().unwrap()).await.unwrap());
         let late = async {
             let request = peer.request().await;
-            tokio::time::sleep(patience + Duration::from_secs(1)).await;
+            tokio::time::sleep(timeout + Duration::from_secs(1)).await;
             let status = Status::FORBIDDEN;
             request.answer(&Sample { status, refused: true, ..peer.answer() }).await;
         };
@@ -406,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_what_its_line_says() {
+    fn parses_event_lines() {
         let event = Event::read(br#"{"sequence":7,"tries":2,"base64":"/w=="}"#).unwrap();
         assert_eq!((event.sequence(), event.tries(), event.data()), (7, 2, vec![255]));
         let event = Event::read(br#"{"sequence":8,"erased":true}"#).unwrap();

@@ -56,7 +56,7 @@ impl Group {
     /// # Errors
     /// [`ChannelError`]. The call is safe to repeat.
     pub async fn ack(&self, events: &[u64]) -> Result<Answer, ChannelError> {
-        self.say("ack", vec![("events", ranges(events))]).await
+        self.command("ack", vec![("events", ranges(events))]).await
     }
 
     /// Requests redelivery of events or dead letters, no sooner than after `delay`.
@@ -65,7 +65,7 @@ impl Group {
     /// As [`Group::ack`].
     pub async fn nack(&self, events: &[u64], delay: Duration) -> Result<Answer, ChannelError> {
         let fields = vec![("events", ranges(events)), ("delay", delay.as_secs().to_string())];
-        self.say("nack", fields).await
+        self.command("nack", fields).await
     }
 
     /// Turns events that can't be processed into dead letters.
@@ -73,7 +73,7 @@ impl Group {
     /// # Errors
     /// As [`Group::ack`].
     pub async fn bury(&self, events: &[u64], reason: &str) -> Result<Answer, ChannelError> {
-        self.say("bury", vec![("events", ranges(events)), ("reason", reason.to_owned())]).await
+        self.command("bury", vec![("events", ranges(events)), ("reason", reason.to_owned())]).await
     }
 
     /// Tells the node that the member starts to process these events. The member retains its
@@ -85,7 +85,7 @@ impl Group {
     /// # Errors
     /// As [`Group::ack`].
     pub async fn start(&self, events: &[u64]) -> Result<Answer, ChannelError> {
-        self.say("start", vec![("events", ranges(events))]).await
+        self.command("start", vec![("events", ranges(events))]).await
     }
 
     /// Moves the group's position.
@@ -98,7 +98,8 @@ impl Group {
     pub async fn seek(&self, to: Beginning) -> Result<Answer, ChannelError> {
         // Seeking to the current time skips every existing event.
         let now = || Beginning::Since(SystemTime::now()).text();
-        self.say("seek", to.text().or_else(now).map(|to| ("to", to)).into_iter().collect()).await
+        self.command("seek", to.text().or_else(now).map(|to| ("to", to)).into_iter().collect())
+            .await
     }
 
     /// Deletes the group's progress and dead letters. The channel keeps its events.
@@ -109,24 +110,24 @@ impl Group {
     /// As [`Group::ack`].
     pub async fn remove(&self) -> Result<Answer, ChannelError> {
         loop {
-            let answer = self.say("remove", Vec::new()).await?;
+            let response = self.command("remove", Vec::new()).await?;
             // [GRP-11] A group with many dead letters takes several writes.
-            let body = serde_json::from_slice::<Value>(&answer.body().unwrap_or_default());
+            let body = serde_json::from_slice::<Value>(&response.body().unwrap_or_default());
             let is_partial =
                 body.is_ok_and(|it| it["removed"] != true && it["finished"].is_array());
-            if !(answer.is_success() && is_partial) {
-                return Ok(answer);
+            if !(response.is_success() && is_partial) {
+                return Ok(response);
             }
         }
     }
 
-    async fn say(
+    async fn command(
         &self,
         verb: &str,
         mut fields: Vec<(&'static str, String)>,
     ) -> Result<Answer, ChannelError> {
         fields.push(("verb", verb.to_owned()));
-        let request = Request::new(self.target.clone()).saying(fields);
+        let request = Request::new(self.target.clone()).text_fields(fields);
         self.channel.call(request.map_err(ChannelError::Prepare)?).await
     }
 }
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_said_as_ranges() {
+    fn formats_numbers_as_ranges() {
         for (events, text) in [
             (&[3_u64][..], "3"),
             (&[9, 5, 6, 7, 3, 5, 8], "3,5-9"),

@@ -102,12 +102,12 @@ pub enum StateError {
 
 /// The response body of a batch write.
 #[derive(Deserialize)]
-struct Written {
-    keys: Vec<New>,
+struct BatchResponse {
+    keys: Vec<WrittenKey>,
 }
 
 #[derive(Deserialize)]
-struct New {
+struct WrittenKey {
     version: u64,
 }
 
@@ -135,20 +135,20 @@ impl State {
 
     async fn read(&self, key: &str, version: Option<u64>) -> Result<Option<Kept>, StateError> {
         let version = version.map(|version| ("version", version.to_string()));
-        let request = Request::new(target(Opcode::S, key)?).saying(version);
-        let answer = match self.ask(request).await {
-            Err(StateError::Refused(answer)) if answer.status() == Status::NOT_FOUND => {
+        let request = Request::new(target(Opcode::S, key)?).text_fields(version);
+        let response = match self.call(request).await {
+            Err(StateError::Refused(response)) if response.status() == Status::NOT_FOUND => {
                 return Ok(None);
             }
-            answer => answer?,
+            response => response?,
         };
         let is_type = |field: &&Field| field.name.index() == Some(FieldIndex::CONTENT_TYPE);
-        let content_type = answer.fields().find(is_type);
+        let content_type = response.fields().find(is_type);
         let text = |field: &Field| String::from_utf8_lossy(&field.value).into_owned();
         Ok(Some(Kept {
             content_type: content_type.map(text),
-            version: version_of(&answer)?,
-            data: answer.body().unwrap_or_default(),
+            version: version_of(&response)?,
+            data: response.body().unwrap_or_default(),
         }))
     }
 
@@ -158,7 +158,7 @@ impl State {
     /// [`StateError`].
     pub async fn write(&self, key: &str, change: Change) -> Result<u64, StateError> {
         let request = write_request(key)?.and_then(|request| change.request(request));
-        version_of(&self.ask(request).await?)
+        version_of(&self.call(request).await?)
     }
 
     /// Applies all changes atomically and returns the new versions in the same order.
@@ -176,9 +176,10 @@ impl State {
         let body = Value::from_iter(items).to_string();
         let fields =
             [("verb", "batch".to_owned()), ("content-type", "application/json".to_owned())];
-        let request = write_request(above)?.and_then(|request| request.body(body).saying(fields));
-        let Written { keys } = read(&self.ask(request).await?)?;
-        Ok(keys.into_iter().map(|New { version }| version).collect())
+        let request =
+            write_request(above)?.and_then(|request| request.body(body).text_fields(fields));
+        let BatchResponse { keys } = read(&self.call(request).await?)?;
+        Ok(keys.into_iter().map(|WrittenKey { version }| version).collect())
     }
 
     /// Lists the keys under an address or under another key.
@@ -197,12 +198,12 @@ impl State {
         self.rows(key, "history").await
     }
 
-    async fn ask(&self, request: Result<Request, PrepareError>) -> Result<Answer, StateError> {
-        let answer = self.channel.call(request.map_err(ChannelError::Prepare)?).await?;
-        if answer.refused_at().is_some() {
-            Err(StateError::Refused(Box::new(answer)))
+    async fn call(&self, request: Result<Request, PrepareError>) -> Result<Answer, StateError> {
+        let response = self.channel.call(request.map_err(ChannelError::Prepare)?).await?;
+        if response.refused_at().is_some() {
+            Err(StateError::Refused(Box::new(response)))
         } else {
-            Ok(answer)
+            Ok(response)
         }
     }
 }
@@ -246,7 +247,7 @@ impl Change {
         let Self { data, content_type, ttl, expected } = self;
         let ttl = ttl.map(|ttl| ("ttl", ttl.to_string()));
         let content_type = content_type.map(|name| ("content-type", name));
-        let request = request.saying(ttl.into_iter().chain(content_type))?;
+        let request = request.text_fields(ttl.into_iter().chain(content_type))?;
         let expected = expected.map(|it| Field::number(FieldIndex::IF_STATE_VERSION, it));
         let request = expected.into_iter().fold(request, Request::field);
         Ok(data.into_iter().fold(request, Request::body))
@@ -281,18 +282,18 @@ fn target(opcode: Opcode, key: &str) -> Result<Fqmn, StateError> {
 /// [STT-11] Builds a write that is marked for State, so that it is not routed to a service.
 fn write_request(key: &str) -> Result<Result<Request, PrepareError>, StateError> {
     let mark = [(binding::EXPECTED_SERVICE, "state".to_owned())];
-    Ok(Request::new(target(Opcode::SW, key)?).saying(mark))
+    Ok(Request::new(target(Opcode::SW, key)?).text_fields(mark))
 }
 
-fn version_of(answer: &Answer) -> Result<u64, StateError> {
-    let version = answer.number(FieldIndex::STATE_VERSION);
+fn version_of(response: &Answer) -> Result<u64, StateError> {
+    let version = response.number(FieldIndex::STATE_VERSION);
     version.ok_or_else(|| {
         StateError::Malformed("it has no version, so a service answered and not State".to_owned())
     })
 }
 
-fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, StateError> {
-    let read = serde_json::from_slice(&answer.body().unwrap_or_default());
+fn read<T: DeserializeOwned>(response: &Answer) -> Result<T, StateError> {
+    let read = serde_json::from_slice(&response.body().unwrap_or_default());
     read.map_err(|error| StateError::Malformed(error.to_string()))
 }
 
@@ -302,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_says_of_each_key_what_a_write_of_it_would() {
+    fn encodes_changes_as_batch_items() {
         for (change, item) in [
             (Change::put("blue"), r#"{"key":"a","value":"blue"}"#),
             (Change::put(vec![255]), r#"{"base64":"/w==","key":"a"}"#),

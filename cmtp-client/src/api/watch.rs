@@ -43,7 +43,7 @@ use crate::clock;
 pub struct Watch {
     state: State,
     /// The watched key or address.
-    above: String,
+    prefix: String,
     changes: Events,
     with_values: bool,
     ready: VecDeque<Update>,
@@ -107,11 +107,11 @@ pub(crate) struct Listed {
 }
 
 impl Watch {
-    pub(crate) fn new(state: State, above: &str, changes: Events, with_values: bool) -> Self {
+    pub(crate) fn new(state: State, prefix: &str, changes: Events, with_values: bool) -> Self {
         let (ready, listed, live) = Default::default();
         Self {
             state,
-            above: above.to_owned(),
+            prefix: prefix.to_owned(),
             changes,
             with_values,
             ready,
@@ -206,7 +206,7 @@ impl Watch {
 
     /// [EVT-8] An erasure notice names no key, so the keys are listed again.
     async fn find_missing(&mut self) -> Result<(), StateError> {
-        let rows = self.state.list(&self.above).await?;
+        let rows = self.state.list(&self.prefix).await?;
         self.live.check_missing(&rows.iter().map(|row| key_of(&row.target)).collect());
         self.must_list = false;
         Ok(())
@@ -215,7 +215,7 @@ impl Watch {
     /// Queries the node for keys that may be gone. Only the node's clock decides whether a `ttl`
     /// has ended.
     async fn check_due(&mut self) -> Result<(), StateError> {
-        let keys: Vec<_> = self.live.due(clock::now()).take(CHECKS).cloned().collect();
+        let keys: Vec<_> = self.live.due(clock::now()).take(CONCURRENT_CHECKS).cloned().collect();
         let found = try_join_all(keys.iter().map(|key| self.state.presence(key))).await?;
         for (key, presence) in keys.into_iter().zip(found) {
             let Some(live) = self.live.get(&key) else { continue };
@@ -227,7 +227,7 @@ impl Watch {
                 }
                 // The node's clock is behind, or the feed is about to bring a later write.
                 Presence::Value | Presence::Absent { .. } => {
-                    let again = clock::now().saturating_add(clock::micros(RECHECK));
+                    let again = clock::now().saturating_add(clock::micros(RECHECK_DELAY));
                     self.live.check_at(&key, live.expires.map(|expires| expires.max(again)));
                     continue;
                 }
@@ -242,7 +242,7 @@ impl Watch {
         }
         // These keys stay due until the feed brings their renewal, so the checks must leave time to read it.
         if self.ready.is_empty() {
-            self.checks_resume = Instant::now() + FEED_TURN;
+            self.checks_resume = Instant::now() + CHECK_PAUSE;
         }
         Ok(())
     }
@@ -254,7 +254,7 @@ impl Watch {
             return Ok(());
         };
         *value = match self.state.get_version(key, *version).await {
-            Err(StateError::Refused(answer)) if answer.status() == Status::ERASED => None,
+            Err(StateError::Refused(response)) if response.status() == Status::ERASED => None,
             kept => kept?.map(|kept| kept.data),
         };
         if value.is_none() {
@@ -276,7 +276,7 @@ impl Update {
 async fn wait_until(time: Option<u64>) {
     let Some(time) = time else { return std::future::pending().await };
     while let Some(left) = time.checked_sub(clock::now()) {
-        tokio::time::sleep(Duration::from_micros(left).min(RECHECK)).await;
+        tokio::time::sleep(Duration::from_micros(left).min(RECHECK_DELAY)).await;
     }
 }
 
@@ -291,8 +291,8 @@ fn key_of(target: &str) -> String {
 }
 
 /// Maximum number of keys that are checked concurrently.
-const CHECKS: usize = 16;
+const CONCURRENT_CHECKS: usize = 16;
 /// Delay after a round of checks that found no key gone.
-const FEED_TURN: Duration = Duration::from_millis(50);
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// Delay before a key is checked again.
-const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK_DELAY: Duration = Duration::from_secs(1);

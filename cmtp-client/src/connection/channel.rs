@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use crate::clock;
 use crate::connection::Connection;
 use crate::connection::client::Client;
-use crate::connection::retry::Pause;
+use crate::connection::retry::RetryBackoff;
 use crate::connection::streaming::Streaming;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
@@ -40,29 +40,29 @@ use crate::trust::{Trust, TrustedBy, Untrusted};
 ///
 /// let client = Client::new(ClientConfig::new(Arc::new(Identity::ephemeral()?)))?;
 /// let channel = Channel::new(client, "localhost", 4433, Trust::FirstUse);
-/// let answer = channel.call(Request::new(Fqmn::parse("0xS:echo")?).body("hi")).await?;
-/// println!("{}", answer.status());
+/// let response = channel.call(Request::new(Fqmn::parse("0xS:echo")?).body("hi")).await?;
+/// println!("{}", response.status());
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Channel {
-    shared: Arc<Shared>,
+    inner: Arc<ChannelInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ChannelInner {
     client: Arc<Client>,
     host: String,
     port: u16,
     /// Locked while connecting, so that concurrent callers share the new connection.
-    line: Mutex<Line>,
+    state: Mutex<ChannelState>,
     connections: AtomicU64,
     resent: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Line {
+struct ChannelState {
     trust: Trust,
     /// The pinned node, or the first one that the channel connected to.
     node: Option<PublicKey>,
@@ -80,11 +80,11 @@ impl Channel {
     ) -> Self {
         let node = trust.root();
         Self {
-            shared: Arc::new(Shared {
+            inner: Arc::new(ChannelInner {
                 client: client.into(),
                 host: host.into(),
                 port,
-                line: Mutex::new(Line { trust, node, connection: None }),
+                state: Mutex::new(ChannelState { trust, node, connection: None }),
                 connections: AtomicU64::new(0),
                 resent: AtomicU64::new(0),
             }),
@@ -96,18 +96,18 @@ impl Channel {
     /// # Errors
     /// [`ConnectError`].
     pub async fn connect(&self) -> Result<Connection, ConnectError> {
-        let Shared { client, host, port, line, connections, .. } = &*self.shared;
-        let mut line = line.lock().await;
-        if let Some(connection) = line.open() {
+        let ChannelInner { client, host, port, state, connections, .. } = &*self.inner;
+        let mut state = state.lock().await;
+        if let Some(connection) = state.open() {
             return Ok(connection);
         }
         // [QUI-22] Requests below the GOAWAY id MUST be able to finish. They hold the old
         // connection open.
-        line.connection = None;
+        state.connection = None;
         // Boxed, because every call contains this future and few calls connect.
-        let connection = Box::pin(client.connect_to(host, *port, line.trust)).await?;
-        line.settle(&connection)?;
-        line.connection = Some(connection.clone());
+        let connection = Box::pin(client.connect_to(host, *port, state.trust)).await?;
+        state.pin_node(&connection)?;
+        state.connection = Some(connection.clone());
         connections.fetch_add(1, Ordering::Relaxed);
         Ok(connection)
     }
@@ -115,13 +115,13 @@ impl Channel {
     /// Returns the node's root key, or `None` if it is not pinned and the channel has not connected
     /// yet.
     pub async fn node(&self) -> Option<PublicKey> {
-        self.shared.line.lock().await.node
+        self.inner.state.lock().await.node
     }
 
     /// Calls [`Connection::log_seen`] on the current connection. Returns `None` if there is no
     /// connection.
     pub async fn log_seen(&self) -> Option<LogSeen> {
-        let connection = self.shared.line.lock().await.connection.clone();
+        let connection = self.inner.state.lock().await.connection.clone();
         connection?.log_seen().await
     }
 
@@ -129,8 +129,8 @@ impl Channel {
     ///
     /// # Errors
     /// [`ChannelError`] of the last attempt.
-    pub async fn connect_within(&self, patience: Duration) -> Result<Connection, ChannelError> {
-        self.connect_by(clock::now().saturating_add(clock::micros(patience))).await
+    pub async fn connect_within(&self, timeout: Duration) -> Result<Connection, ChannelError> {
+        self.connect_by(clock::now().saturating_add(clock::micros(timeout))).await
     }
 
     /// Sends a request, retries it when that is safe, and returns the verified response.
@@ -148,12 +148,12 @@ impl Channel {
     /// # Errors
     /// [`ChannelError`]. The request was not sent.
     pub async fn prepare(&self, request: Request) -> Result<PreparedRequest, ChannelError> {
-        let known = self.shared.line.lock().await.node;
+        let known = self.inner.state.lock().await.node;
         let node = match known {
             Some(node) => node,
             None => Box::pin(self.connect_by(deadline(&request))).await?.node(),
         };
-        let (client, now) = (&self.shared.client, clock::now());
+        let (client, now) = (&self.inner.client, clock::now());
         let node_now = client.sessions().node_time(&node, now);
         Ok(request.prepare_at(client.identity(), node, now, node_now)?)
     }
@@ -165,7 +165,7 @@ impl Channel {
     /// # Errors
     /// [`ChannelError`]. If [`ChannelError::is_outcome_unknown`], a write may have taken effect.
     pub async fn send(&self, request: &PreparedRequest) -> Result<Answer, ChannelError> {
-        self.repeat(request, request.not_after(), Pause::after_answer).await
+        self.send_with_retries(request, request.not_after(), RetryBackoff::after_response).await
     }
 
     /// Sends a prepared request, and retries it for up to `timeout` only if no response arrived.
@@ -178,22 +178,22 @@ impl Channel {
     pub async fn send_until_answered(
         &self,
         request: &PreparedRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Answer, ChannelError> {
-        let until = clock::now().saturating_add(clock::micros(patience)).min(request.not_after());
-        let sent = self.repeat(request, until, |_, _| None);
-        let sent = tokio::time::timeout(patience.saturating_add(ANSWER_WAY), sent).await;
+        let until = clock::now().saturating_add(clock::micros(timeout)).min(request.not_after());
+        let sent = self.send_with_retries(request, until, |_, _| None);
+        let sent = tokio::time::timeout(timeout.saturating_add(RESPONSE_GRACE), sent).await;
         // An attempt before the timeout may have taken effect.
         sent.unwrap_or_else(|_elapsed| Err(ChannelError::from(CallError::TimedOut)))
     }
 
-    async fn repeat(
+    async fn send_with_retries(
         &self,
         request: &PreparedRequest,
         until: u64,
-        mut after_answer: impl FnMut(&mut Pause, &Answer) -> Option<Duration>,
+        mut after_response: impl FnMut(&mut RetryBackoff, &Answer) -> Option<Duration>,
     ) -> Result<Answer, ChannelError> {
-        let mut pause = Pause::new();
+        let mut backoff = RetryBackoff::new();
         let mut unknown = request.may_have_been_sent();
         loop {
             let tried = match self.connect_by(until).await {
@@ -201,14 +201,14 @@ impl Channel {
                 Err(error) => return Err(error.after(unknown)),
             };
             let wait = match &tried {
-                Ok(answer) => after_answer(&mut pause, answer),
+                Ok(response) => after_response(&mut backoff, response),
                 Err(error) => {
                     unknown |= error.is_outcome_unknown();
-                    pause.after_error(error)
+                    backoff.after_error(error)
                 }
             };
             let last = || match tried {
-                Ok(answer) => Ok(answer.after_unknown(unknown)),
+                Ok(response) => Ok(response.with_unknown_attempt(unknown)),
                 Err(error) => Err(ChannelError::from(error).after(unknown)),
             };
             // No node dispatches a request after its not-after, so stop retrying then.
@@ -217,7 +217,7 @@ impl Channel {
             };
             tokio::time::sleep(wait).await;
             // [IDM-6] A retry sends the same origin bytes, on any connection.
-            self.shared.resent.fetch_add(1, Ordering::Relaxed);
+            self.inner.resent.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -245,32 +245,33 @@ impl Channel {
 
     /// Returns the number of connections made after the first.
     pub fn reconnects(&self) -> u64 {
-        self.shared.connections.load(Ordering::Relaxed).saturating_sub(1)
+        self.inner.connections.load(Ordering::Relaxed).saturating_sub(1)
     }
 
     /// Returns the number of retries.
     pub fn resent(&self) -> u64 {
-        self.shared.resent.load(Ordering::Relaxed)
+        self.inner.resent.load(Ordering::Relaxed)
     }
 
     /// Closes all connections of the channel's [`Client`] and waits until the close frames are
     /// sent. Calls in flight fail.
     pub async fn close(&self) {
-        let connection = self.shared.line.lock().await.connection.take();
-        self.shared.client.close().await;
+        let connection = self.inner.state.lock().await.connection.take();
+        self.inner.client.close().await;
         drop(connection);
     }
 
     /// Connects, with retries until `deadline` (microseconds since 1970).
     async fn connect_by(&self, deadline: u64) -> Result<Connection, ChannelError> {
-        let mut pause = Pause::new();
+        let mut backoff = RetryBackoff::new();
         let mut last = None;
         loop {
             let left = Duration::from_micros(deadline.saturating_sub(clock::now()));
             if left.is_zero() {
                 return Err(CallError::TooLate.into());
             }
-            if let Some(connection) = self.shared.line.try_lock().ok().and_then(|line| line.open())
+            if let Some(connection) =
+                self.inner.state.try_lock().ok().and_then(|state| state.open())
             {
                 return Ok(connection);
             }
@@ -279,12 +280,12 @@ impl Channel {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => error,
                 Err(_elapsed) => {
-                    let Shared { host, port, .. } = &*self.shared;
+                    let ChannelInner { host, port, .. } = &*self.inner;
                     let unanswered = ConnectError::Unanswered { host: host.clone(), port: *port };
                     return Err(last.unwrap_or(unanswered).into());
                 }
             };
-            let wait = pause.next().filter(|&wait| error.is_retryable() && fits(wait, deadline));
+            let wait = backoff.next().filter(|&wait| error.is_retryable() && fits(wait, deadline));
             let Some(wait) = wait else { return Err(error.into()) };
             last = Some(error);
             tokio::time::sleep(wait).await;
@@ -292,13 +293,13 @@ impl Channel {
     }
 }
 
-impl Line {
+impl ChannelState {
     fn open(&self) -> Option<Connection> {
         self.connection.as_ref().filter(|open| open.is_open()).cloned()
     }
 
     /// Pins the node of `connection`, or fails if another node is pinned.
-    fn settle(&mut self, connection: &Connection) -> Result<(), ConnectError> {
+    fn pin_node(&mut self, connection: &Connection) -> Result<(), ConnectError> {
         let shown = connection.node();
         match self.node {
             Some(expected) if expected != shown => {
@@ -414,7 +415,7 @@ fn deadline(request: &Request) -> u64 {
 }
 
 /// Extra time for the node's own timeout response to arrive.
-const ANSWER_WAY: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
 fn fits(wait: Duration, deadline: u64) -> bool {
     clock::now().saturating_add(clock::micros(wait)) < deadline
@@ -469,13 +470,13 @@ mod tests {
             let (one, other) = tokio::join!(channel.call(write()), channel.call(write()));
             (one.unwrap(), other.unwrap(), channel.call(write()).await.unwrap())
         };
-        let (answers, _open) = tokio::join!(calls, script);
-        assert!(answers.0.is_success() && answers.1.is_success() && answers.2.is_success());
+        let (responses, _open) = tokio::join!(calls, script);
+        assert!(responses.0.is_success() && responses.1.is_success() && responses.2.is_success());
         assert_eq!((channel.reconnects(), channel.resent()), (0, 0));
     }
 
     #[tokio::test]
-    async fn after_goaway_those_below_end_where_they_are_and_those_above_move() {
+    async fn goaway_moves_only_unprocessed_requests_to_a_new_connection() {
         // [QUI-22]
         let node = listen();
         let channel = channel(&node);
@@ -511,7 +512,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_answer_is_asked_for_with_the_same_bytes_on_a_new_connection() {
+    async fn lost_response_is_retried_with_the_same_bytes_on_a_new_connection() {
         // [IDM-6] [QUI-21] [QUI-23]
         let node = listen();
         let channel = channel(&node);
@@ -527,16 +528,16 @@ mod tests {
             again.answer(&recorded).await;
             (new, control)
         };
-        let (answer, _open) = tokio::join!(channel.call(write()), script);
-        let answer = answer.unwrap();
-        assert!(answer.is_success() && answer.is_recorded() && !answer.is_outcome_unknown());
+        let (response, _open) = tokio::join!(channel.call(write()), script);
+        let response = response.unwrap();
+        assert!(response.is_success() && response.is_recorded() && !response.is_outcome_unknown());
     }
 
     #[tokio::test]
-    async fn the_statuses_table_says_what_is_sent_again() {
+    async fn status_determines_whether_to_retry() {
         // [IDM-6]
         let again = [Status::INTERNAL_ERROR, Status::UNAVAILABLE, Status(599)];
-        let stands = [Status::FORBIDDEN, Status::TOO_LATE, Status(499)];
+        let final_statuses = [Status::FORBIDDEN, Status::TOO_LATE, Status(499)];
         let node = listen();
         let channel = channel(&node);
         let script = async {
@@ -550,9 +551,9 @@ mod tests {
                 assert_eq!(second.origin, origin, "{status}");
                 second.answer(&good).await;
             }
-            for status in stands {
-                let refusal = Sample { status, refused: true, ..good.clone() };
-                peer.request().await.answer(&refusal).await;
+            for status in final_statuses {
+                let rejection = Sample { status, refused: true, ..good.clone() };
+                peer.request().await.answer(&rejection).await;
             }
             // A recorded response never changes, so it is not retried.
             let status = Status::INTERNAL_ERROR;
@@ -564,7 +565,7 @@ mod tests {
             for _ in again {
                 assert!(channel.call(write()).await.unwrap().is_success());
             }
-            for status in stands {
+            for status in final_statuses {
                 assert_eq!(channel.call(write()).await.unwrap().status(), status);
             }
             let recorded = channel.call(write()).await.unwrap();
@@ -575,13 +576,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_sent_again_after_its_not_after() {
+    async fn no_retry_after_the_deadline() {
         let node = listen();
         let channel = channel(&node);
         let script = async {
             let (peer, control) = node.greet().await;
             // `retry-after` exceeds the not-after, so the caller gets the error response.
-            let wait = Sample { retry_after: Some(60), ..Sample::refusal(Status::UNAVAILABLE) };
+            let wait = Sample { retry_after: Some(60), ..Sample::rejection(Status::UNAVAILABLE) };
             let Sample { exporter, token, .. } = peer.answer();
             peer.request().await.answer(&Sample { exporter, token, ..wait.clone() }).await;
             // The first attempt is lost and the second is rejected, so the outcome of the first is
@@ -607,7 +608,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_request_is_of_unknown_outcome_once_its_time_is_over() {
+    async fn lost_request_has_unknown_outcome_at_its_deadline() {
         // [QUI-23]
         let node = listen();
         let channel = channel(&node);
@@ -635,7 +636,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_node_that_answered_first_is_the_only_one() {
+    async fn first_connection_pins_the_node() {
         let node = listen();
         let mut channel = channel(&node);
         let (first, (peer, _control)) = tokio::join!(channel.connect(), node.greet());
@@ -644,7 +645,7 @@ mod tests {
         peer.quic.closed().await;
         // Replace the node with another one.
         let other = FakeNode::listen(9, binding::ALPN);
-        Arc::get_mut(&mut channel.shared).unwrap().port = other.address().port();
+        Arc::get_mut(&mut channel.inner).unwrap().port = other.address().port();
         let script = async {
             let peer = other.accept().await;
             let keys = Frame::Keys(KeyList::sign_single(&signing_key(9)));
@@ -660,8 +661,8 @@ mod tests {
                 }
             }
         };
-        let (error, told) = tokio::join!(connected, script);
-        assert_eq!(told, CloseCode::UNTRUSTED);
+        let (error, close_code) = tokio::join!(connected, script);
+        assert_eq!(close_code, CloseCode::UNTRUSTED);
         assert!(matches!(error, ConnectError::Untrusted(Untrusted::OtherNode { .. })), "{error}");
     }
 }

@@ -12,17 +12,17 @@ use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::connection::Connection;
-use crate::connection::tls_sessions::{Judges, TlsSessions, Way};
+use crate::connection::tls_sessions::{CaCheck, TlsProfile, TlsSessions};
 use crate::identity::Identity;
 use crate::identity::token::{Token, TokenError};
 use crate::quic;
 use crate::quic::control::Control;
 use crate::quic::error::ConnectError;
-use crate::quic::exchange::AnswerLimits;
+use crate::quic::exchange::ResponseLimits;
 use crate::quic::wire::{Established, Wire};
 use crate::session::{Authenticator, Login, Sessions};
 use crate::trust::known_logs::KnownLogs;
-use crate::trust::{Numbers, Trust, Untrusted};
+use crate::trust::{KeyListNumbers, Trust, Untrusted};
 
 /// Configuration for a [`Client`].
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl ClientConfig {
             identity,
             token: None,
             body_max: limits::BODY_MAX,
-            answer_max: ANSWER_MAX,
+            answer_max: RESPONSE_MAX,
             idle_timeout: IDLE_TIMEOUT,
             logs: Arc::default(),
             sessions: Arc::default(),
@@ -99,8 +99,8 @@ impl fmt::Debug for ClientConfig {
 /// let client = Client::new(ClientConfig { token: None, ..ClientConfig::new(identity) })?;
 /// let connection =
 ///     client.connect("127.0.0.1:4433".parse()?, "localhost", Trust::FirstUse).await?;
-/// let answer = connection.call(Request::new(Fqmn::parse("0xS:echo")?)).await?;
-/// println!("{}", answer.status());
+/// let response = connection.call(Request::new(Fqmn::parse("0xS:echo")?)).await?;
+/// println!("{}", response.status());
 /// # Ok(())
 /// # }
 /// ```
@@ -108,7 +108,7 @@ impl fmt::Debug for ClientConfig {
 pub struct Client {
     identity: Arc<Identity>,
     token: Option<Token>,
-    limits: AnswerLimits,
+    limits: ResponseLimits,
     idle_timeout: Duration,
     logs: Arc<KnownLogs>,
     sessions: Arc<Sessions>,
@@ -120,7 +120,7 @@ pub struct Client {
     /// Connections that may still be open.
     connections: Mutex<Vec<quinn::Connection>>,
     /// The highest key list number seen of each node: `[RCP-2]`.
-    numbers: Arc<Numbers>,
+    numbers: Arc<KeyListNumbers>,
 }
 
 /// One socket per address family, opened on first use.
@@ -149,7 +149,7 @@ impl Client {
         Ok(Self {
             identity,
             token: token.as_deref().map(Token::new).transpose()?,
-            limits: AnswerLimits { body_max, answer_max },
+            limits: ResponseLimits { body_max, answer_max },
             idle_timeout: idle_timeout.min(IDLE_TIMEOUT),
             logs,
             sessions,
@@ -173,7 +173,7 @@ impl Client {
         host: &str,
         trust: Trust,
     ) -> Result<Connection, ConnectError> {
-        let established = self.reach(address, host, trust);
+        let established = self.establish_with_fallback(address, host, trust);
         let established = tokio::time::timeout(CONNECT_TIMEOUT, established).await;
         let established = established.map_err(|_elapsed| ConnectError::TimedOut { address })??;
         let (logs, numbers) = (Arc::clone(&self.logs), Arc::clone(&self.numbers));
@@ -181,7 +181,7 @@ impl Client {
         let (identity, token) = (&self.identity, self.token.as_ref());
         let login = self.login.clone();
         let authenticator = Authenticator::new(wire, identity, token, &self.sessions, login)?;
-        authenticator.take_up_session().await;
+        authenticator.resume_session().await;
         Ok(Connection::new(authenticator))
     }
 
@@ -237,7 +237,7 @@ impl Client {
         let code = quic::varint(CloseCode::NO_ERROR);
         let connections = std::mem::take(&mut *self.connections());
         let open = connections.into_iter().filter(|it| it.close_reason().is_none());
-        let told: Vec<_> = open
+        let closed: Vec<_> = open
             .map(|connection| {
                 let sent = connection.stats().udp_tx.datagrams;
                 connection.close(code, b"");
@@ -255,9 +255,9 @@ impl Client {
         // just before.
         tokio::task::yield_now().await;
         let sending = async {
-            for (connection, before) in told {
+            for (connection, before) in closed {
                 while connection.stats().udp_tx.datagrams <= before {
-                    tokio::time::sleep(SEND_LOOK).await;
+                    tokio::time::sleep(SEND_POLL).await;
                 }
             }
         };
@@ -271,23 +271,23 @@ impl Client {
 
     /// Connects, and retries once without resumption if a resumed TLS session may have failed the
     /// trust check.
-    async fn reach(
+    async fn establish_with_fallback(
         &self,
         address: SocketAddr,
         host: &str,
         trust: Trust,
     ) -> Result<Established, ConnectError> {
-        let judges = judges(address, trust);
-        let way = self.tls.way(judges)?;
-        let established = self.establish(address, host, trust, &way).await;
+        let ca_check = ca_check(address, trust);
+        let profile = self.tls.profile(ca_check)?;
+        let established = self.establish(address, host, trust, &profile).await;
         // [IDY-9] If the key list lacks the certificate's key, the client MUST discard the session
         // and connect once without it. The node may have a new key.
         match established {
             Err(ConnectError::Untrusted(
                 Untrusted::ForeignCertificate { .. } | Untrusted::NotVouched,
-            )) if self.tls.forget(&way) => {
-                let way = self.tls.way(judges)?;
-                self.establish(address, host, trust, &way).await
+            )) if self.tls.forget(&profile) => {
+                let profile = self.tls.profile(ca_check)?;
+                self.establish(address, host, trust, &profile).await
             }
             established => established,
         }
@@ -298,9 +298,9 @@ impl Client {
         address: SocketAddr,
         host: &str,
         trust: Trust,
-        way: &Way,
+        profile: &TlsProfile,
     ) -> Result<Established, ConnectError> {
-        let config = way.config(transport(self.idle_timeout));
+        let config = profile.config(transport(self.idle_timeout));
         let connecting = self.endpoint(address)?.connect_with(config, address, host)?;
         let quic = connecting.await.map_err(|error| match error {
             ConnectionError::ConnectionClosed(close)
@@ -315,12 +315,12 @@ impl Client {
         let chain = quic.peer_identity();
         let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
         let chain = chain.as_ref().map(|chain| chain.as_slice()).unwrap_or_default();
-        let certificate = way.verifier.certificate(chain, host);
+        let certificate = profile.verifier.certificate(chain, host);
         let mut seen = self.numbers.of(&keys.root);
         // Another connection has seen newer keys, so the node rotated them during this handshake
         // and sends the new list next.
         if seen.is_some_and(|seen| keys.number < seen)
-            && let Ok(Ok(newer)) = tokio::time::timeout(NEWER_KEYS, control.keys()).await
+            && let Ok(Ok(newer)) = tokio::time::timeout(NEWER_KEYS_TIMEOUT, control.keys()).await
         {
             keys = newer;
             seen = self.numbers.of(&keys.root);
@@ -362,12 +362,12 @@ impl Client {
 }
 
 /// Selects the certificate authority check for a connection to `address`.
-const fn judges(address: SocketAddr, trust: Trust) -> Judges {
+const fn ca_check(address: SocketAddr, trust: Trust) -> CaCheck {
     match trust {
-        Trust::Authorities => Judges::AuthoritiesAlone,
+        Trust::Authorities => CaCheck::Required,
         // No authority attests a loopback address.
-        Trust::FirstUse if !address.ip().is_loopback() => Judges::Authorities,
-        Trust::FirstUse | Trust::Pinned(_) | Trust::Known { .. } => Judges::Nobody,
+        Trust::FirstUse if !address.ip().is_loopback() => CaCheck::Optional,
+        Trust::FirstUse | Trust::Pinned(_) | Trust::Known { .. } => CaCheck::Skip,
     }
 }
 
@@ -386,12 +386,12 @@ fn transport(idle_timeout: Duration) -> TransportConfig {
 
 /// Poll interval and timeout for sending the close frames. Even a busy system sends within
 /// milliseconds.
-const SEND_LOOK: Duration = Duration::from_millis(1);
+const SEND_POLL: Duration = Duration::from_millis(1);
 const SEND_TIMEOUT: Duration = Duration::from_millis(250);
 /// Four maximum-size bodies: enough for a response with several bodies, while memory stays bounded.
-const ANSWER_MAX: u64 = 4 * limits::BODY_MAX;
+const RESPONSE_MAX: u64 = 4 * limits::BODY_MAX;
 /// Timeout for a newer key list. A node announces new keys immediately.
-const NEWER_KEYS: Duration = Duration::from_secs(1);
+const NEWER_KEYS_TIMEOUT: Duration = Duration::from_secs(1);
 /// With quinn's initial RTT of 333 ms, lost initial packets are retransmitted after about 1 and 3
 /// seconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -413,7 +413,7 @@ mod tests {
     use crate::testing::{FakeNode, NODE};
 
     #[tokio::test]
-    async fn who_closes_tells_nodes_and_waits_for_nobody() {
+    async fn close_notifies_nodes_without_waiting_for_them() {
         let (node, silent) =
             (FakeNode::listen(NODE, binding::ALPN), UdpSocket::bind("127.0.0.1:0").unwrap());
         let identity = Arc::new(Identity::from_seed(&[2; 32]).unwrap());

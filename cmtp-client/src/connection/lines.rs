@@ -11,7 +11,7 @@ use crate::message::error::CallError;
 pub struct Lines {
     streaming: Streaming,
     /// Sealed bytes after the last line returned.
-    begun: BytesMut,
+    buffer: BytesMut,
     /// Length of the buffer's prefix that is known to contain no line feed.
     searched: usize,
 }
@@ -19,7 +19,7 @@ pub struct Lines {
 impl Lines {
     /// Wraps a stream that has not been read yet.
     pub fn new(streaming: Streaming) -> Self {
-        Self { streaming, begun: BytesMut::new(), searched: 0 }
+        Self { streaming, buffer: BytesMut::new(), searched: 0 }
     }
 
     /// Returns the next line, including its line feed, or `None` at the end of the stream. An
@@ -31,11 +31,11 @@ impl Lines {
         loop {
             if let Some(end) = self.line_end() {
                 self.searched = 0;
-                return Ok(Some(self.begun.split_to(end + 1).freeze()));
+                return Ok(Some(self.buffer.split_to(end + 1).freeze()));
             }
-            self.searched = self.begun.len();
+            self.searched = self.buffer.len();
             match self.streaming.next().await? {
-                Some(chunk) if chunk.is_sealed() => self.begun.extend_from_slice(&chunk.data),
+                Some(chunk) if chunk.is_sealed() => self.buffer.extend_from_slice(&chunk.data),
                 Some(_) => {}
                 None => return Ok(None),
             }
@@ -53,7 +53,7 @@ impl Lines {
     }
 
     fn line_end(&self) -> Option<usize> {
-        let offset = self.begun[self.searched..].iter().position(|&byte| byte == b'\n')?;
+        let offset = self.buffer[self.searched..].iter().position(|&byte| byte == b'\n')?;
         Some(self.searched + offset)
     }
 
@@ -96,13 +96,13 @@ mod tests {
             streamed
         };
         let reading = async {
-            while lines.begun.is_empty() {
+            while lines.buffer.is_empty() {
                 assert!(timeout(Duration::from_millis(10), lines.next()).await.is_err());
             }
         };
         let (mut streamed, ()) = tokio::join!(node_side, reading);
         // A second search would find this line feed.
-        lines.begun[0] = b'\n';
+        lines.buffer[0] = b'\n';
         streamed.segment("two\n", false).await;
         streamed.interim(|_| {}).await;
         assert_eq!(lines.next().await.unwrap().unwrap(), "\nne two\n");

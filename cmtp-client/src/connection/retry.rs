@@ -10,19 +10,19 @@ use crate::message::error::CallError;
 
 /// Exponential backoff between the attempts of one request.
 #[derive(Debug)]
-pub(crate) struct Pause {
+pub(crate) struct RetryBackoff {
     backoff: ExponentialBackoff,
-    hurried: bool,
+    retried_immediately: bool,
 }
 
-impl Pause {
+impl RetryBackoff {
     pub(crate) fn new() -> Self {
         let backoff = ExponentialBuilder::new()
-            .with_min_delay(FIRST_PAUSE)
-            .with_max_delay(LONGEST_PAUSE)
+            .with_min_delay(MIN_DELAY)
+            .with_max_delay(MAX_DELAY)
             .with_jitter()
             .without_max_times();
-        Self { backoff: backoff.build(), hurried: false }
+        Self { backoff: backoff.build(), retried_immediately: false }
     }
 
     pub(crate) fn next(&mut self) -> Option<Duration> {
@@ -30,13 +30,13 @@ impl Pause {
     }
 
     /// Returns the delay before a retry, or `None` if the response is final.
-    pub(crate) fn after_answer(&mut self, answer: &Answer) -> Option<Duration> {
-        match answer.retry() {
+    pub(crate) fn after_response(&mut self, response: &Answer) -> Option<Duration> {
+        match response.retry() {
             Retry::Never | Retry::New => None,
             Retry::Same => self.next(),
             Retry::Later => {
-                let asked = Duration::from_secs(answer.retry_after().unwrap_or_default());
-                Some(self.next()?.max(asked))
+                let requested = Duration::from_secs(response.retry_after().unwrap_or_default());
+                Some(self.next()?.max(requested))
             }
         }
     }
@@ -48,8 +48,8 @@ impl Pause {
         }
         // [QUI-22] The request can safely be resent on another connection. Only the first such
         // retry is immediate.
-        let at_once = matches!(error, CallError::GoingAway | CallError::NotSent(_));
-        if at_once && !std::mem::replace(&mut self.hurried, true) {
+        let immediate = matches!(error, CallError::GoingAway | CallError::NotSent(_));
+        if immediate && !std::mem::replace(&mut self.retried_immediately, true) {
             return Some(Duration::ZERO);
         }
         self.next()
@@ -58,6 +58,6 @@ impl Pause {
 
 /// About one round trip on most networks. A restarting service is back soon, and an early retry
 /// costs little.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MIN_DELAY: Duration = Duration::from_millis(50);
 /// Maximum backoff, which bounds the delay after a node is back. Jitter can double it.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::message::verifier::Chunk;
 use crate::quic::authentication::Authentication;
-use crate::quic::reading::{Reading, in_time, patience};
+use crate::quic::reading::{ResponseReader, in_time, response_timeout};
 use crate::session::{self, Authenticator};
 
 /// A response that is read as it arrives, such as a subscription. Dropping it cancels the request.
@@ -52,26 +52,26 @@ use crate::session::{self, Authenticator};
 #[derive(Debug)]
 pub struct Streaming {
     authenticator: Arc<Authenticator>,
-    reading: Reading,
-    token: TokenShown,
+    reader: ResponseReader,
+    token: TokenForm,
     /// A token rejection, held back while a new or renewed session might resolve it.
-    refused: Option<Ending>,
+    rejection: Option<Ending>,
     ending: Option<Ending>,
     /// The task that renews the session while segments arrive.
-    keeper: Option<AbortOnDropHandle<()>>,
+    renewal_task: Option<AbortOnDropHandle<()>>,
 }
 
 /// The form in which the AUTH frame carried the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TokenShown {
+enum TokenForm {
     /// Only the digest. The node may request the whole token.
     ByDigest,
     /// The node requested the whole token, which has not been sent yet.
-    Asked,
+    WholeRequested,
     /// The whole token, or no token.
     Whole,
     /// The response is final: this is a handshake request without a token, or the second attempt.
-    Settled,
+    Final,
 }
 
 impl Streaming {
@@ -86,39 +86,40 @@ impl Streaming {
         // that a client SHOULD send only the digest.
         let by_digest = authentication.has_token() && authentication.was_answered();
         let wire = authenticator.wire();
-        let mut reading = Reading::open(wire, request, &authentication, !by_digest, keep).await?;
+        let mut reader =
+            ResponseReader::open(wire, request, &authentication, !by_digest, keep).await?;
         // A retained response has one timeout for all of it instead.
         if !keep {
-            reading.begins_within(patience(request));
+            reader.begins_within(response_timeout(request));
         }
         let is_handshake = || SessionTarget::of(request.target()).is_some();
         let token = match by_digest {
-            true => TokenShown::ByDigest,
-            false if !authentication.has_token() && is_handshake() => TokenShown::Settled,
-            false => TokenShown::Whole,
+            true => TokenForm::ByDigest,
+            false if !authentication.has_token() && is_handshake() => TokenForm::Final,
+            false => TokenForm::Whole,
         };
         let authenticator = Arc::clone(authenticator);
-        Ok(Self { authenticator, reading, token, refused: None, ending: None, keeper: None })
+        Ok(Self { authenticator, reader, token, rejection: None, ending: None, renewal_task: None })
     }
 
     /// Sends a request and waits for the whole response.
-    pub(crate) async fn answer(
+    pub(crate) async fn call(
         authenticator: &Arc<Authenticator>,
         request: &PreparedRequest,
     ) -> Result<Answer, CallError> {
-        let answer = pin!(async {
+        let response = pin!(async {
             let ending = Self::open(authenticator, request, true).await?.finish().await?;
             // The layers were retained, so this cannot fail.
             ending.into_answer().ok_or(CallError::Lost)
         });
-        in_time(request, answer).await
+        in_time(request, response).await
     }
 
     /// Sets the timeout for the start of the response, counted from now. The default is the
     /// request's deadline plus a grace period.
     #[must_use]
-    pub fn begins_within(mut self, patience: Duration) -> Self {
-        self.reading.begins_within(patience);
+    pub fn begins_within(mut self, timeout: Duration) -> Self {
+        self.reader.begins_within(timeout);
         self
     }
 
@@ -126,21 +127,21 @@ impl Streaming {
     /// this before reading.
     #[must_use]
     pub fn keeping(mut self) -> Self {
-        self.reading.keep();
+        self.reader.keep();
         self
     }
 
     /// Undoes [`Streaming::keeping`] and drops the retained layers. Use this if a response turns
     /// out to be large.
     pub fn forget(&mut self) {
-        self.reading.forget();
+        self.reader.forget();
     }
 
     /// Returns the layer with the response's status and fields, once the node has signed it.
     ///
     /// It is available with the first sealed chunk. After the stream has ended, use [`Ending`].
     pub fn deciding(&self) -> Option<&Layer> {
-        self.reading.deciding()
+        self.reader.deciding()
     }
 
     /// Like [`Streaming::deciding`], but also works after the stream has ended.
@@ -150,7 +151,7 @@ impl Streaming {
 
     /// Returns whether the response has ended as an error, without any data.
     pub(crate) fn is_rejected(&self) -> bool {
-        !self.reading.has_segments()
+        !self.reader.has_segments()
             && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
     }
 
@@ -159,12 +160,12 @@ impl Streaming {
     ///
     /// The list is complete and verified once the first sealed chunk has arrived.
     pub fn resolved(&self) -> &[String] {
-        self.reading.resolved()
+        self.reader.resolved()
     }
 
     /// Returns the request.
     pub const fn request(&self) -> &PreparedRequest {
-        self.reading.request()
+        self.reader.request()
     }
 
     /// Returns whether the whole response has arrived. Chunks may still be buffered.
@@ -180,7 +181,7 @@ impl Streaming {
     /// [`CallError`]. The stream yields no more chunks after an error.
     pub async fn next(&mut self) -> Result<Option<Chunk>, CallError> {
         loop {
-            if let Some(chunk) = self.reading.chunk() {
+            if let Some(chunk) = self.reader.chunk() {
                 return Ok(Some(chunk));
             }
             if self.ending.is_some() {
@@ -192,7 +193,7 @@ impl Streaming {
 
     /// Waits until [`Streaming::head`] is final, without consuming a chunk. Cancel safe.
     pub(crate) async fn wait_for_head(&mut self) -> Result<(), CallError> {
-        while self.ending.is_none() && !(self.reading.has_segments() && self.deciding().is_some()) {
+        while self.ending.is_none() && !(self.reader.has_segments() && self.deciding().is_some()) {
             self.advance().await?;
         }
         Ok(())
@@ -200,22 +201,22 @@ impl Streaming {
 
     /// Reads the next part of a response that has not ended, or sends the request again with another token.
     async fn advance(&mut self) -> Result<(), CallError> {
-        if self.refused.is_some() {
-            return Box::pin(self.show_another()).await;
+        if self.rejection.is_some() {
+            return Box::pin(self.retry_with_new_session()).await;
         }
-        if self.token == TokenShown::Asked {
-            Box::pin(self.show_token()).await?;
+        if self.token == TokenForm::WholeRequested {
+            Box::pin(self.resend_whole_token()).await?;
         }
-        let needs_keeper = self.needs_keeper();
+        let needs_renewal_task = self.needs_renewal_task();
         tokio::select! {
             biased;
-            ending = self.reading.advance() => match ending? {
+            ending = self.reader.advance() => match ending? {
                 Some(ending) => self.end(ending),
-                None if self.reading.has_segments() => self.keep_session(),
+                None if self.reader.has_segments() => self.keep_session(),
                 None => {}
             },
             // Renew the session even if the stream stays silent.
-            () = self.authenticator.session_due(), if needs_keeper => self.keep_session(),
+            () = self.authenticator.session_due(), if needs_renewal_task => self.keep_session(),
         }
         Ok(())
     }
@@ -232,67 +233,68 @@ impl Streaming {
     /// Handles the end of a response, which may be a token rejection that can be retried.
     fn end(&mut self, ending: Ending) {
         // [QUI-11] The client then resends the same origin bytes with AUTH form 1, exactly once.
-        let asked = ending.is_about_token() && ending.remedy() == Some(remedies::RESEND_TOKEN.0);
+        let wants_whole_token =
+            ending.is_token_rejection() && ending.remedy() == Some(remedies::RESEND_TOKEN.0);
         match self.token {
-            TokenShown::ByDigest if asked => self.token = TokenShown::Asked,
-            TokenShown::ByDigest | TokenShown::Whole
-                if ending.is_about_token() && !self.ends_session() =>
+            TokenForm::ByDigest if wants_whole_token => self.token = TokenForm::WholeRequested,
+            TokenForm::ByDigest | TokenForm::Whole
+                if ending.is_token_rejection() && !self.is_revocation() =>
             {
-                self.refused = Some(ending);
+                self.rejection = Some(ending);
             }
             _ => self.ending = Some(ending),
         }
     }
 
-    async fn show_token(&mut self) -> Result<(), CallError> {
-        let authentication = Arc::clone(self.reading.authentication());
+    async fn resend_whole_token(&mut self) -> Result<(), CallError> {
+        let authentication = Arc::clone(self.reader.authentication());
         self.send_again(&authentication).await?;
-        self.token = TokenShown::Whole;
+        self.token = TokenForm::Whole;
         Ok(())
     }
 
     /// [SES-19] Opens a session if the user allowed that, and resends the request.
-    async fn show_another(&mut self) -> Result<(), CallError> {
+    async fn retry_with_new_session(&mut self) -> Result<(), CallError> {
         // Leave the rejection in place until the end, for cancel safety.
-        let Some(refused) = &self.refused else { return Ok(()) };
-        let before = self.reading.authentication().token();
+        let Some(rejection) = &self.rejection else { return Ok(()) };
+        let before = self.reader.authentication().token();
         // Boxed, because the future is large and rarely needed.
-        let is_opened = self.authenticator.opens_for(refused, before).boxed().await;
-        self.token = TokenShown::Settled;
+        let is_opened = self.authenticator.recover_from(rejection, before).boxed().await;
+        self.token = TokenForm::Final;
         if !is_opened {
-            self.ending = self.refused.take();
+            self.ending = self.rejection.take();
             return Ok(());
         }
         let authentication = self.authenticator.current();
         let sent = self.send_again(&authentication).await;
-        self.refused = None;
+        self.rejection = None;
         sent
     }
 
     /// [IDM-6] Resends the same origin bytes.
     async fn send_again(&mut self, authentication: &Arc<Authentication>) -> Result<(), CallError> {
-        let (wire, request) = (self.authenticator.wire(), self.reading.request());
-        let keep = self.reading.keeps();
-        self.reading = Reading::open(wire, request, authentication, true, keep).await?;
+        let (wire, request) = (self.authenticator.wire(), self.reader.request());
+        let keep = self.reader.keeps();
+        self.reader = ResponseReader::open(wire, request, authentication, true, keep).await?;
         Ok(())
     }
 
     /// Returns whether the request revokes a session. Such a request never triggers a login.
-    fn ends_session(&self) -> bool {
+    fn is_revocation(&self) -> bool {
         self.request().target() == binding::SESSION_HANGUP
     }
 
     /// Returns whether the stream uses a session token and has no renewal task yet.
-    fn needs_keeper(&self) -> bool {
-        self.keeper.is_none()
-            && self.reading.authentication().token() != Digest::ZERO
+    fn needs_renewal_task(&self) -> bool {
+        self.renewal_task.is_none()
+            && self.reader.authentication().token() != Digest::ZERO
             && self.authenticator.has_session()
     }
 
     fn keep_session(&mut self) {
-        if self.needs_keeper() {
+        if self.needs_renewal_task() {
             let keeping = keep_session(Arc::clone(&self.authenticator));
-            self.keeper = Some(AbortOnDropHandle::new(tokio::spawn(keeping)));
+            self.renewal_task = Some(AbortOnDropHandle::new(tokio::spawn(keeping)));
         }
     }
 }
@@ -307,13 +309,13 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
     let keeping = async move {
         loop {
             tokio::time::sleep(authenticator.time_left()).await;
-            authenticator.renew_in_time().await;
+            authenticator.renew_if_due().await;
             // Another request may have sent the new token already.
             if !authenticator.current().was_answered()
-                && let Err(error) = show_now(&authenticator).await
+                && let Err(error) = send_token(&authenticator).await
             {
                 tracing::debug!(%error, "the renewed token is not shown");
-                tokio::time::sleep(SHOW_AGAIN).await;
+                tokio::time::sleep(RESEND_DELAY).await;
             }
         }
     };
@@ -321,12 +323,12 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
 }
 
 /// [SES-5] Sends the current token with a session list request, which needs no scope.
-async fn show_now(authenticator: &Arc<Authenticator>) -> Result<Answer, CallError> {
+async fn send_token(authenticator: &Arc<Authenticator>) -> Result<Answer, CallError> {
     let request = authenticator.prepare(session::list_request()?)?;
-    Streaming::answer(authenticator, &request).await
+    Streaming::call(authenticator, &request).await
 }
 
-const SHOW_AGAIN: Duration = Duration::from_secs(1);
+const RESEND_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -387,7 +389,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_are_provisional_until_the_node_signed_for_them() {
+    async fn bytes_are_provisional_until_sealed() {
         // [HSH-5] [RCP-14] [QUI-20]
         let (_client, connection, peer, _control) = connect().await;
         let (mut streaming, mut streamed) = opened(&connection, &peer).await;
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_is_kept_ends_as_a_call_does() {
+    async fn call_collects_a_streamed_response() {
         let (_client, connection, peer, _control) = connect().await;
         let script = async {
             let mut streamed = Streamed::begin(peer.request().await, &peer).await;
@@ -416,11 +418,11 @@ mod tests {
             streamed.segment("two", true).await;
             streamed.seal(|_| {}).await;
         };
-        let (answer, ()) = tokio::join!(connection.call(ticks()), script);
-        let answer = answer.unwrap();
-        assert_eq!(answer.body().as_deref(), Some(&b"one two"[..]));
-        assert_eq!(answer.replay().message.interims.len(), 1);
-        let file = answer.to_saved().to_stored();
+        let (response, ()) = tokio::join!(connection.call(ticks()), script);
+        let response = response.unwrap();
+        assert_eq!(response.body().as_deref(), Some(&b"one two"[..]));
+        assert_eq!(response.replay().message.interims.len(), 1);
+        let file = response.to_saved().to_stored();
         let root = connection.node();
         let read = Unverified::from_stored(file).unwrap().verify(Some(&root)).unwrap();
         assert_eq!(read.verdict, Verdict::Authentic);
@@ -459,7 +461,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interim_of_another_connection_seals_nothing_unless_the_answer_is_recorded() {
+    async fn interim_from_another_connection_seals_nothing_unless_recorded() {
         // [QUI-21]
         for recorded in [true, false] {
             let (_client, connection, peer, _control) = connect().await;
@@ -490,14 +492,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_stops_waiting_while_a_session_is_opened_can_begin_again() {
+    async fn next_is_cancel_safe_during_login() {
         // [SES-19]
         let login = |config| ClientConfig { login: Some(Login::default()), ..config };
         let (_client, connection, peer, _control) = connect_with(login).await;
         let mut streaming = connection.open(ticks()).await.unwrap();
-        let refusal = |status| Sample { status, refused: true, unlogged: true, ..peer.answer() };
+        let rejection = |status| Sample { status, refused: true, unlogged: true, ..peer.answer() };
         let script = async {
-            peer.request().await.answer(&refusal(Status::IDENTITY_REQUIRED)).await;
+            peer.request().await.answer(&rejection(Status::IDENTITY_REQUIRED)).await;
             peer.request().await
         };
         let _hello = tokio::select! {
@@ -505,7 +507,7 @@ mod tests {
             hello = script => hello,
         };
         let script = async {
-            peer.request().await.answer(&refusal(Status::FORBIDDEN)).await;
+            peer.request().await.answer(&rejection(Status::FORBIDDEN)).await;
         };
         let (next, ()) = tokio::join!(streaming.next(), script);
         assert_eq!(next.unwrap(), None);
@@ -534,7 +536,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_is_not_sealed_counts_against_the_limit() {
+    async fn only_unsealed_bytes_count_against_the_limit() {
         // [LIM-1]
         let small = |config| ClientConfig { answer_max: 2_000, ..config };
         let (_client, connection, peer, _control) = connect_with(small).await;

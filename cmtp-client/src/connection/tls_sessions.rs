@@ -24,26 +24,26 @@ use crate::quic::tls::{self, NodeVerifier, TlsError};
 pub(crate) struct TlsSessions {
     provider: Arc<CryptoProvider>,
     authorities: OnceLock<Option<Arc<WebPkiServerVerifier>>>,
-    ways: Mutex<[Option<Arc<Way>>; 3]>,
+    profiles: Mutex<[Option<Arc<TlsProfile>>; 3]>,
     address_tokens: Arc<TokenMemoryCache>,
 }
 
 /// The role of certificate authorities in a TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Judges {
+pub(crate) enum CaCheck {
     /// No CA check. The node's key list authenticates the certificate later.
-    Nobody,
+    Skip,
     /// Try the CAs, and fall back to the key list.
-    Authorities,
+    Optional,
     /// The CAs must accept the certificate.
-    AuthoritiesAlone,
+    Required,
 }
 
 /// The TLS configuration and session cache for one [`CaCheck`].
-pub(crate) struct Way {
+pub(crate) struct TlsProfile {
     pub(crate) verifier: Arc<NodeVerifier>,
     crypto: Arc<QuicClientConfig>,
-    tickets: Arc<Tickets>,
+    tickets: Arc<TicketCache>,
     address_tokens: Arc<TokenMemoryCache>,
 }
 
@@ -52,7 +52,7 @@ impl TlsSessions {
         Self {
             provider: Arc::new(aws_lc_rs::default_provider()),
             authorities: OnceLock::new(),
-            ways: Mutex::default(),
+            profiles: Mutex::default(),
             // [IDY-7] A client MUST NOT send one persona's ticket or address token on a connection
             // of another.
             address_tokens: Arc::new(TokenMemoryCache::new(NODES, TOKENS)),
@@ -60,43 +60,43 @@ impl TlsSessions {
     }
 
     /// Returns the profile for `ca_check`, and creates it on first use.
-    pub(crate) fn way(&self, judges: Judges) -> Result<Arc<Way>, TlsError> {
+    pub(crate) fn profile(&self, ca_check: CaCheck) -> Result<Arc<TlsProfile>, TlsError> {
         let system = || tls::system_authorities(self.provider.clone());
         // Loading the system's CAs is slow, so it is done lazily.
-        let authorities = match judges {
-            Judges::Nobody => None,
+        let authorities = match ca_check {
+            CaCheck::Skip => None,
             _ => self.authorities.get_or_init(system).clone(),
         };
-        let mut ways = self.ways();
-        let slot = &mut ways[judges as usize];
-        if let Some(way) = slot {
-            return Ok(Arc::clone(way));
+        let mut profiles = self.profiles();
+        let slot = &mut profiles[ca_check as usize];
+        if let Some(profile) = slot {
+            return Ok(Arc::clone(profile));
         }
-        let required = judges == Judges::AuthoritiesAlone;
+        let required = ca_check == CaCheck::Required;
         let verifier = Arc::new(NodeVerifier::new(&self.provider, authorities, required));
-        let tickets = Arc::new(Tickets::new());
+        let tickets = Arc::new(TicketCache::new());
         // [IDY-9] A session MUST NOT be resumed under another certificate check, so each profile
         // has its own tickets.
         let resumption = Resumption::store(Arc::clone(&tickets) as Arc<dyn ClientSessionStore>);
         let crypto = tls::quic_config(self.provider.clone(), verifier.clone(), resumption)?;
         let address_tokens = Arc::clone(&self.address_tokens);
-        let way = Way { verifier, crypto: Arc::new(crypto), tickets, address_tokens };
-        Ok(Arc::clone(slot.insert(Arc::new(way))))
+        let profile = TlsProfile { verifier, crypto: Arc::new(crypto), tickets, address_tokens };
+        Ok(Arc::clone(slot.insert(Arc::new(profile))))
     }
 
     /// Discards the sessions of `profile` and returns whether one of them may have been resumed.
-    pub(crate) fn forget(&self, way: &Arc<Way>) -> bool {
-        for slot in self.ways().iter_mut() {
-            if slot.as_ref().is_some_and(|kept| Arc::ptr_eq(kept, way)) {
+    pub(crate) fn forget(&self, profile: &Arc<TlsProfile>) -> bool {
+        for slot in self.profiles().iter_mut() {
+            if slot.as_ref().is_some_and(|cache| Arc::ptr_eq(cache, profile)) {
                 *slot = None;
             }
         }
-        way.tickets.were_shown()
+        profile.tickets.were_used()
     }
 
-    fn ways(&self) -> MutexGuard<'_, [Option<Arc<Way>>; 3]> {
+    fn profiles(&self) -> MutexGuard<'_, [Option<Arc<TlsProfile>>; 3]> {
         // Each slot is updated in one step, so a poisoned lock is safe to use.
-        self.ways.lock().unwrap_or_else(PoisonError::into_inner)
+        self.profiles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -106,7 +106,7 @@ impl fmt::Debug for TlsSessions {
     }
 }
 
-impl Way {
+impl TlsProfile {
     /// Builds the QUIC client configuration.
     pub(crate) fn config(&self, transport: TransportConfig) -> quinn::ClientConfig {
         let mut config = quinn::ClientConfig::new(self.crypto.clone());
@@ -118,28 +118,28 @@ impl Way {
 
 /// A TLS session cache that records whether it has ever handed out a ticket.
 #[derive(Debug)]
-struct Tickets {
-    kept: ClientSessionMemoryCache,
-    shown: AtomicBool,
+struct TicketCache {
+    cache: ClientSessionMemoryCache,
+    used: AtomicBool,
 }
 
-impl Tickets {
+impl TicketCache {
     fn new() -> Self {
-        Self { kept: ClientSessionMemoryCache::new(SESSIONS), shown: AtomicBool::new(false) }
+        Self { cache: ClientSessionMemoryCache::new(SESSIONS), used: AtomicBool::new(false) }
     }
 
-    fn were_shown(&self) -> bool {
-        self.shown.load(Ordering::Relaxed)
+    fn were_used(&self) -> bool {
+        self.used.load(Ordering::Relaxed)
     }
 }
 
-impl ClientSessionStore for Tickets {
+impl ClientSessionStore for TicketCache {
     fn set_kx_hint(&self, node: ServerName<'static>, group: NamedGroup) {
-        self.kept.set_kx_hint(node, group);
+        self.cache.set_kx_hint(node, group);
     }
 
     fn kx_hint(&self, node: &ServerName<'_>) -> Option<NamedGroup> {
-        self.kept.kx_hint(node)
+        self.cache.kx_hint(node)
     }
 
     // CMTP uses only TLS 1.3.
@@ -152,12 +152,12 @@ impl ClientSessionStore for Tickets {
     fn remove_tls12_session(&self, _: &ServerName<'static>) {}
 
     fn insert_tls13_ticket(&self, node: ServerName<'static>, ticket: Tls13ClientSessionValue) {
-        self.kept.insert_tls13_ticket(node, ticket);
+        self.cache.insert_tls13_ticket(node, ticket);
     }
 
     fn take_tls13_ticket(&self, node: &ServerName<'static>) -> Option<Tls13ClientSessionValue> {
-        let taken = self.kept.take_tls13_ticket(node);
-        self.shown.fetch_or(taken.is_some(), Ordering::Relaxed);
+        let taken = self.cache.take_tls13_ticket(node);
+        self.used.fetch_or(taken.is_some(), Ordering::Relaxed);
         taken
     }
 }

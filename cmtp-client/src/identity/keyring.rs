@@ -15,7 +15,7 @@ use cmtp_base::entropy::NoEntropy;
 use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::{Digest, PublicKey, RecoveryCommitment, Revocation, Root, SigningKey};
 pub use error::KeyringError;
-use form::{Form, Imported, Source};
+use form::{Imported, KeyringFile, Source};
 pub use name::{PersonaName, PersonaNameError};
 pub use passphrase::Passphrase;
 pub use persona_keys::PersonaKeys;
@@ -99,8 +99,8 @@ impl Identity {
     /// # Errors
     /// As [`Keyring::load`].
     pub fn load(home: &Home) -> Result<Option<Self>, KeyringError> {
-        let kept = Keyring::load(home, Passphrase::from_env)?;
-        kept.map(|keyring| keyring.identity(None)).transpose()
+        let loaded = Keyring::load(home, Passphrase::from_env)?;
+        loaded.map(|keyring| keyring.identity(None)).transpose()
     }
 }
 
@@ -136,10 +136,10 @@ impl Keyring {
         passphrase: Option<Passphrase>,
         existing: Existing,
     ) -> Result<Self, KeyringError> {
-        let mut made = Self::generate()?;
-        made.protect(passphrase);
-        made.keep(home, existing)?;
-        Ok(made)
+        let mut keyring = Self::generate()?;
+        keyring.protect(passphrase);
+        keyring.keep(home, existing)?;
+        Ok(keyring)
     }
 
     /// Loads the keyring from `home`. Returns `None` if there is none.
@@ -159,7 +159,8 @@ impl Keyring {
         let seen = Some(Digest::of(&bytes));
         let (text, passphrase) = file::open(&path, bytes, passphrase)?;
         let malformed = |what| KeyringError::Malformed { path: path.clone(), what };
-        let Form { root, personas, default } = Form::parse(&text).map_err(malformed)?;
+        let KeyringFile { root, personas, default } =
+            KeyringFile::parse(&text).map_err(malformed)?;
         let mut read = Self { root, personas: Vec::new(), default: 0, passphrase, seen };
         for (name, source) in personas {
             match read.push(name, source) {
@@ -171,9 +172,9 @@ impl Keyring {
                 pushed => pushed?,
             };
         }
-        let place = read.personas.iter().position(|persona| persona.name == default);
+        let index = read.personas.iter().position(|persona| persona.name == default);
         let missing = || malformed(format!("its default, {default}, is none of its personas"));
-        read.default = place.ok_or_else(missing)?;
+        read.default = index.ok_or_else(missing)?;
         Ok(Some(read))
     }
 
@@ -247,7 +248,7 @@ impl Keyring {
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
     pub fn persona(&self, name: Option<&str>) -> Result<&Persona, KeyringError> {
-        Ok(&self.personas[self.place(name)?])
+        Ok(&self.personas[self.index_of(name)?])
     }
 
     /// Returns whether `persona` is the default.
@@ -260,7 +261,7 @@ impl Keyring {
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
     pub fn set_default(&mut self, name: &str) -> Result<(), KeyringError> {
-        self.default = self.place(Some(name))?;
+        self.default = self.index_of(Some(name))?;
         Ok(())
     }
 
@@ -318,9 +319,9 @@ impl Keyring {
         name: Option<PersonaName>,
         passphrase: impl FnOnce(&Path) -> Result<Passphrase, KeyringError>,
     ) -> Result<Self, KeyringError> {
-        let mut made = Self::empty(None);
-        made.import(path, name, passphrase)?;
-        Ok(made)
+        let mut keyring = Self::empty(None);
+        keyring.import(path, name, passphrase)?;
+        Ok(keyring)
     }
 
     /// Returns the [`Identity`] of the named persona, or of the default persona for `None`.
@@ -388,11 +389,11 @@ impl Keyring {
     }
 
     fn of_root(root: Root, count: u32) -> Result<Self, KeyringError> {
-        let mut made = Self::empty(Some(root));
+        let mut keyring = Self::empty(Some(root));
         for number in 0..count.max(1) {
-            made.push(PersonaName::restored(number), Source::Derived(number))?;
+            keyring.push(PersonaName::restored(number), Source::Derived(number))?;
         }
-        Ok(made)
+        Ok(keyring)
     }
 
     const fn empty(root: Option<Root>) -> Self {
@@ -430,21 +431,21 @@ impl Keyring {
         }
     }
 
-    fn place(&self, name: Option<&str>) -> Result<usize, KeyringError> {
-        name.map_or(Ok(self.default), |name| place(&self.personas, name))
+    fn index_of(&self, name: Option<&str>) -> Result<usize, KeyringError> {
+        name.map_or(Ok(self.default), |name| index_of(&self.personas, name))
     }
 
-    fn to_form(&self) -> Form {
+    fn to_form(&self) -> KeyringFile {
         let root = self.root.as_ref().map(|root| Root::new(*root.bytes()));
         let entry = |persona: &Persona| (persona.name.clone(), persona.source.clone());
         let default = self.personas[self.default].name.clone();
-        Form { root, personas: self.personas.iter().map(entry).collect(), default }
+        KeyringFile { root, personas: self.personas.iter().map(entry).collect(), default }
     }
 }
 
-fn place(personas: &[Persona], name: &str) -> Result<usize, KeyringError> {
-    let place = personas.iter().position(|persona| persona.name.as_str() == name);
-    place.ok_or_else(|| KeyringError::NoSuchPersona { name: name.to_owned() })
+fn index_of(personas: &[Persona], name: &str) -> Result<usize, KeyringError> {
+    let index = personas.iter().position(|persona| persona.name.as_str() == name);
+    index.ok_or_else(|| KeyringError::NoSuchPersona { name: name.to_owned() })
 }
 
 fn read_exported(

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_has_a_length_and_a_hint() {
+    fn token_has_length_limits_and_unverified_claims() {
         let claims = BASE64URL_NOPAD.encode(br#"{"sub":"did:key:zX","exp":1}"#);
         let token = Token::new(&format!(" e30.{claims}.c2ln\n")).unwrap();
         assert_eq!(token.unverified_subject().as_deref(), Some("did:key:zX"));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_taken_as_people_copy_it() {
+    fn token_is_cleaned_of_copy_and_paste_artifacts() {
         let clean = Token::new("e30.e30.c2-n_").unwrap();
         for copied in [
             "e30.e30.c2-n_\r\n",

@@ -16,17 +16,17 @@ use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step, remedies};
 pub struct Answer {
     replay: Verified<Replay>,
     /// Whether an earlier attempt of the same request may have taken effect.
-    unsettled: bool,
+    has_unknown_attempt: bool,
 }
 
 impl Answer {
     pub(crate) const fn new(replay: Verified<Replay>) -> Self {
-        Self { replay, unsettled: false }
+        Self { replay, has_unknown_attempt: false }
     }
 
     /// Records that an earlier attempt of the request has an unknown outcome.
-    pub(crate) const fn after_unknown(mut self, unknown: bool) -> Self {
-        self.unsettled |= unknown;
+    pub(crate) const fn with_unknown_attempt(mut self, unknown: bool) -> Self {
+        self.has_unknown_attempt |= unknown;
         self
     }
 
@@ -42,7 +42,7 @@ impl Answer {
 
     /// Returns the body: that of the serving layer, followed by those of its segments.
     pub fn body(&self) -> Option<Bytes> {
-        answer_body(&self.replay.message)
+        response_body(&self.replay.message)
     }
 
     /// Returns whether this is a stream that ended early. See [`crate::Ending::is_cut`].
@@ -158,7 +158,7 @@ impl Answer {
     }
 
     fn follows_unknown(&self) -> bool {
-        self.unsettled && !self.is_success() && !self.is_recorded()
+        self.has_unknown_attempt && !self.is_success() && !self.is_recorded()
     }
 
     pub(crate) fn status_details(&self) -> StatusDetails<'_> {
@@ -235,12 +235,12 @@ pub(crate) fn deciding_layer(message: &Message) -> Option<&Layer> {
 }
 
 /// Returns the response body.
-pub(crate) fn answer_body(message: &Message) -> Option<Bytes> {
+pub(crate) fn response_body(message: &Message) -> Option<Bytes> {
     // Chapter 7: the body is that of the serve or assemble layer, followed by those of the
     // segments.
-    let answers =
+    let has_body =
         |layer: &&Layer| matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
-    let layers = message.links.iter().skip(1).filter_map(Link::layer).filter(answers);
+    let layers = message.links.iter().skip(1).filter_map(Link::layer).filter(has_body);
     let mut bodies = layers.filter_map(Layer::data);
     let first = bodies.next()?;
     let Some(second) = bodies.next() else { return Some(first.clone()) };

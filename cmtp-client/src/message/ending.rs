@@ -58,7 +58,7 @@ impl Ending {
     }
 
     /// Returns whether the node rejected the token or requires one.
-    pub(crate) fn is_about_token(&self) -> bool {
+    pub(crate) fn is_token_rejection(&self) -> bool {
         // [QUI-11] Only the node's own admit layer, which is layer 1, can reject a token.
         self.refused_at() == Some(Step::ADMIT)
             && self.layers() == 2

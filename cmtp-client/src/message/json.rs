@@ -10,7 +10,7 @@ use cmtp_view::value;
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
-use crate::message::answer::{answer_body, deciding_layer};
+use crate::message::answer::{deciding_layer, response_body};
 
 /// Converts a message to JSON.
 ///
@@ -18,14 +18,14 @@ use crate::message::answer::{answer_body, deciding_layer};
 /// `seal` hold the evidence. A body that is not UTF-8 is in `body_base64`.
 ///
 /// ```no_run
-/// # fn example(answer: &cmtp_client::Answer) {
-/// let view = cmtp_client::json(answer.replay());
+/// # fn example(response: &cmtp_client::Answer) {
+/// let view = cmtp_client::json(response.replay());
 /// println!("{} {}", view["headers"]["status"], view["verdict"]);
 /// # }
 /// ```
 pub fn json(replay: &Replay) -> Value {
     let message = &replay.message;
-    let body = answer_body(message);
+    let body = response_body(message);
     let origin = message.origin();
     let mut view = Map::new();
     view.insert(
@@ -211,7 +211,7 @@ mod tests {
     use crate::testing::{NODE, Sample, signing_key};
 
     #[test]
-    fn an_answer_has_the_shape_of_a_mesh_message() {
+    fn response_has_the_shape_of_a_mesh_message() {
         let view = json(&Sample::answer().replay());
         assert_eq!(view["headers"]["status"], 200);
         assert_eq!(view["headers"]["version"], "CMTP/0");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_withheld_is_marked() {
+    fn withheld_parts_are_marked() {
         let withheld = Sample::answer().replay().withhold(&[
             Withheld::Field { layer: 0, field: 0 },
             Withheld::Body(2),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_no_text_is_base64() {
+    fn binary_body_is_base64() {
         let view = json(&Sample { body: vec![0xff, 0], ..Sample::answer() }.replay());
         assert_eq!(view["body_base64"], "/wA=");
         assert_eq!(view.get("body"), None);

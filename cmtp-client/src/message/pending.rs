@@ -90,9 +90,9 @@ impl PreparedRequest {
 ///         Pending::keep(file, channel.prepare(order).await?)?
 ///     }
 /// };
-/// let answer = channel.send(pending.request()).await?;
-/// println!("{}", answer.status());
-/// pending.settle(&answer)?;
+/// let response = channel.send(pending.request()).await?;
+/// println!("{}", response.status());
+/// pending.settle(&response)?;
 /// # Ok(())
 /// # }
 /// ```
@@ -134,13 +134,13 @@ impl Pending {
         &self.request
     }
 
-    /// Removes the file if `answer` is final, and returns whether it did. Otherwise a retry may get
+    /// Removes the file if `response` is final, and returns whether it did. Otherwise a retry may get
     /// a different response.
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn settle(self, answer: &Answer) -> io::Result<bool> {
-        if !answer.is_final() {
+    pub fn settle(self, response: &Answer) -> io::Result<bool> {
+        if !response.is_final() {
             return Ok(false);
         }
         fs::remove_file(&self.path)?;
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_or_is_somebody_elses_is_not_sent() {
+    fn modified_or_foreign_request_is_rejected() {
         let bytes = Sample::request().to_bytes();
         let read = |bytes: Vec<u8>| PreparedRequest::from_bytes(bytes, &identity());
         for length in 0..bytes.len() {
@@ -308,8 +308,8 @@ mod tests {
         let script = async {
             let (peer, control) = node.greet().await;
             for status in statuses.into_iter().flat_map(|status| [status; 2]) {
-                let refusal = Sample { status, refused: true, remedy: "new-id", ..peer.answer() };
-                peer.request().await.answer(&refusal).await;
+                let rejection = Sample { status, refused: true, remedy: "new-id", ..peer.answer() };
+                peer.request().await.answer(&rejection).await;
             }
             (peer, control)
         };
@@ -329,10 +329,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pending_request_survives_until_its_final_answer() {
+    async fn pending_request_survives_until_its_final_response() {
         // [IDM-6]
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pending");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pending");
         assert!(Pending::load(&path, &identity()).unwrap().is_none());
         let node = FakeNode::listen(NODE, binding::ALPN);
         // Each call simulates a new process.
@@ -353,7 +353,7 @@ mod tests {
             first.send(pending.request()).await
         };
         let origin = tokio::select! {
-            answer = call => unreachable!("{answer:?}"),
+            response = call => unreachable!("{response:?}"),
             (request, ..) = script => request.origin,
         };
         drop(first);
@@ -364,7 +364,7 @@ mod tests {
         }
 
         // The second process gets a `retry-after` beyond its deadline. The third gets the response.
-        let full = Sample { retry_after: Some(300), ..Sample::refusal(Status::UNAVAILABLE) };
+        let full = Sample { retry_after: Some(300), ..Sample::rejection(Status::UNAVAILABLE) };
         for (sample, settled) in [(full, false), (Sample::answer(), true)] {
             let pending = Pending::load(&path, &identity()).unwrap().unwrap();
             let again = process();
@@ -376,8 +376,8 @@ mod tests {
                 request.answer(&Sample { exporter, token, ..sample }).await;
                 (peer, control)
             };
-            let (answer, (peer, _control)) = tokio::join!(again.send(pending.request()), script);
-            assert_eq!(pending.settle(&answer.unwrap()).unwrap(), settled);
+            let (response, (peer, _control)) = tokio::join!(again.send(pending.request()), script);
+            assert_eq!(pending.settle(&response.unwrap()).unwrap(), settled);
             assert_eq!(path.exists(), !settled);
             peer.quic.close(quic::varint(CloseCode::NO_ERROR), b"");
         }

@@ -71,7 +71,7 @@ impl Request {
     }
 
     /// Adds fields with text values.
-    pub(crate) fn saying(
+    pub(crate) fn text_fields(
         self,
         fields: impl IntoIterator<Item = (&'static str, String)>,
     ) -> Result<Self, PrepareError> {
@@ -264,31 +264,31 @@ impl PrepareError {
 
 /// The source of an origin's salts.
 enum Salts<'a> {
-    Drawn,
+    Random,
     Derived { identity: &'a Identity, request: Digest, count: u64 },
 }
 
 impl<'a> Salts<'a> {
     fn of(request: &Request, identity: &'a Identity) -> Self {
-        let Some(id) = request.id else { return Self::Drawn };
+        let Some(id) = request.id else { return Self::Random };
         // [IDM-8] The salts MUST depend on the id and on the whole content of the request.
-        let mut said = id.as_bytes().to_vec();
-        let mut say = |part: &[u8]| {
-            said.extend_from_slice(&(part.len() as u64).to_be_bytes());
-            said.extend_from_slice(part);
+        let mut content = id.as_bytes().to_vec();
+        let mut append = |part: &[u8]| {
+            content.extend_from_slice(&(part.len() as u64).to_be_bytes());
+            content.extend_from_slice(part);
         };
-        say(request.target.to_string().as_bytes());
+        append(request.target.to_string().as_bytes());
         for field in &request.fields {
-            say(field.name.as_str().as_bytes());
-            say(&field.value);
+            append(field.name.as_str().as_bytes());
+            append(&field.value);
         }
-        say(request.body.as_ref().map(|body| Digest::of(body).0).as_ref().map_or(&[], |it| it));
-        Self::Derived { identity, request: Digest::of(&said), count: 0 }
+        append(request.body.as_ref().map(|body| Digest::of(body).0).as_ref().map_or(&[], |it| it));
+        Self::Derived { identity, request: Digest::of(&content), count: 0 }
     }
 
     fn next(&mut self) -> Result<Salt, NoEntropy> {
         match self {
-            Self::Drawn => entropy::salt(),
+            Self::Random => entropy::salt(),
             Self::Derived { identity, request, count } => {
                 *count += 1;
                 Ok(Salt(identity.derive(REPEATED, &[&request.0, &count.to_be_bytes()])))
@@ -304,13 +304,13 @@ fn id_time(id: &Uuid) -> u64 {
 }
 
 fn message_id(now: u64) -> Result<[u8; 16], NoEntropy> {
-    const MOST: u64 = limits::ID_SHIFT_MAX * 1_000;
+    const SHIFT_MAX_MILLIS: u64 = limits::ID_SHIFT_MAX * 1_000;
     let (mut random, mut drawn) = ([0; 10], [0; 8]);
     entropy::fill(&mut random)?;
     entropy::fill(&mut drawn)?;
     // [IDY-11] The id's time MUST be shifted by a new random offset for each message.
-    let shift = u64::from_be_bytes(drawn) % (2 * MOST + 1);
-    let time = (now / 1_000).saturating_add(shift).saturating_sub(MOST);
+    let shift = u64::from_be_bytes(drawn) % (2 * SHIFT_MAX_MILLIS + 1);
+    let time = (now / 1_000).saturating_add(shift).saturating_sub(SHIFT_MAX_MILLIS);
     Ok(Builder::from_unix_timestamp_millis(time, &random).into_uuid().into_bytes())
 }
 
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_in_an_id_is_off_by_another_one_each_time() {
+    fn id_time_has_a_uniform_random_shift() {
         // [IDY-11]
         let most = (limits::ID_SHIFT_MAX * 1000).cast_signed();
         let shift = |_| {
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_carries_what_it_must() {
+    fn origin_has_the_required_fields() {
         // [LAY-8] [FQN-8]
         let target = Fqmn::parse("0xS:0x001:a:[ 1 ]").unwrap();
         let field = |name, value: &'static str| Field::new(name, value).unwrap();
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_the_id_gets_the_same_bytes_each_time() {
+    fn repeatable_request_is_deterministic() {
         // [IDM-8] [IDM-6]
         let id = |millis| Builder::from_unix_timestamp_millis(millis, &[7; 10]).into_uuid();
         let made = |millis, body: &'static str| {
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_would_take_is_refused_here() {
+    fn invalid_request_fails_to_prepare() {
         let identity = Identity::from_seed(&[1; 32]).unwrap();
         let request = Request::new(Fqmn::parse("0xS:a").unwrap())
             .field(Field::bytes(FieldIndex::TARGET, "0xS:b"));

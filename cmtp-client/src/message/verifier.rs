@@ -60,7 +60,7 @@ impl Chunk {
 
 /// An incremental verifier for one response.
 #[derive(Debug)]
-pub(crate) struct Judge {
+pub(crate) struct ResponseVerifier {
     expected: Arc<Expected>,
     /// The node's latest key list.
     keys: Arc<Verified<KeyList>>,
@@ -83,7 +83,7 @@ pub(crate) struct Judge {
     ready: VecDeque<Chunk>,
 }
 
-impl Judge {
+impl ResponseVerifier {
     /// Creates a verifier for the response to `request`. If `keep` is set, it retains all layers.
     pub(crate) fn new(
         expected: Arc<Expected>,
@@ -127,7 +127,7 @@ impl Judge {
     }
 
     /// Discards the buffered chunks after a failure.
-    pub(crate) fn silence(&mut self) {
+    pub(crate) fn discard_chunks(&mut self) {
         self.ready.clear();
     }
 
@@ -159,7 +159,7 @@ impl Judge {
             self.begin(false)?;
         }
         if let Some(layer) = link.layer() {
-            self.look_at(layer);
+            self.inspect_layer(layer);
         }
         match &mut self.verifier {
             Some(verifier) => drop(verifier.link(link)?),
@@ -245,11 +245,11 @@ impl Judge {
         Ok(())
     }
 
-    fn look_at(&mut self, layer: &Layer) {
+    fn inspect_layer(&mut self, layer: &Layer) {
         // Chapter 7: the body is that of the serve or assemble layer, followed by those of the
         // segments.
-        let answers = matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
-        if let Some(data) = layer.data().filter(|data| answers && !data.is_empty()) {
+        let has_body = matches!(layer.step, Step::SERVE | Step::ASSEMBLE | Step::SEGMENT);
+        if let Some(data) = layer.data().filter(|data| has_body && !data.is_empty()) {
             let standing = ChunkVerdict::Provisional;
             let chunk = Chunk { layer: self.layers, data: data.clone(), standing };
             self.provisional.push(chunk.clone());
@@ -312,9 +312,9 @@ mod tests {
     use crate::message::request::PreparedRequest;
     use crate::testing::{EXPORTER, NODE, Received, Sample, TOKEN, signing_key};
 
-    fn judge(sample: &Sample) -> Result<Answer, BadAnswer> {
+    fn verify(sample: &Sample) -> Result<Answer, BadAnswer> {
         let request = Sample::request();
-        judge_received(sample.received(request.origin()), &request)
+        verify_received(sample.received(request.origin()), &request)
     }
 
     fn expected() -> Arc<Expected> {
@@ -326,56 +326,56 @@ mod tests {
         })
     }
 
-    fn judge_received(received: Received, request: &PreparedRequest) -> Result<Answer, BadAnswer> {
+    fn verify_received(received: Received, request: &PreparedRequest) -> Result<Answer, BadAnswer> {
         let keys = KeyList::sign_single(&signing_key(NODE)).verify().unwrap();
-        let mut judge = Judge::new(expected(), Arc::new(keys), request, true);
+        let mut verifier = ResponseVerifier::new(expected(), Arc::new(keys), request, true);
         for link in received.links {
-            judge.link(link)?;
+            verifier.link(link)?;
         }
-        Ok(judge.seal(received.seal)?.into_answer().unwrap())
+        Ok(verifier.seal(received.seal)?.into_answer().unwrap())
     }
 
     #[test]
-    fn a_good_answer_is_authentic_and_can_be_kept() {
+    fn valid_response_is_authentic_and_can_be_saved() {
         // [QUI-20]
-        let answer = judge(&Sample::answer()).unwrap();
-        assert_eq!((answer.status(), answer.is_success()), (Status::OK, true));
-        assert_eq!(answer.body().as_deref(), Some(&b"hello"[..]));
-        assert_eq!(answer.fields().next().unwrap().name.as_str(), "content-type");
-        assert_eq!((answer.remedy(), answer.detail()), (None, None));
-        let file = answer.to_saved().to_stored();
+        let response = verify(&Sample::answer()).unwrap();
+        assert_eq!((response.status(), response.is_success()), (Status::OK, true));
+        assert_eq!(response.body().as_deref(), Some(&b"hello"[..]));
+        assert_eq!(response.fields().next().unwrap().name.as_str(), "content-type");
+        assert_eq!((response.remedy(), response.detail()), (None, None));
+        let file = response.to_saved().to_stored();
         let root = signing_key(NODE).public();
         let read = Unverified::from_stored(file).unwrap().verify(Some(&root)).unwrap();
         assert_eq!(read.verdict, Verdict::Authentic);
     }
 
     #[test]
-    fn a_refusal_is_an_answer() {
-        let answer = judge(&Sample::refusal(Status::FORBIDDEN)).unwrap();
-        assert!(!answer.is_success());
-        assert_eq!((answer.remedy(), answer.detail()), (Some("ask-access"), Some("no")));
-        assert_eq!(answer.body(), None);
+    fn rejection_is_a_verified_response() {
+        let response = verify(&Sample::refusal(Status::FORBIDDEN)).unwrap();
+        assert!(!response.is_success());
+        assert_eq!((response.remedy(), response.detail()), (Some("ask-access"), Some("no")));
+        assert_eq!(response.body(), None);
         let unlogged = Sample { unlogged: true, ..Sample::refusal(Status::IDENTITY_REQUIRED) };
         // [RCP-7]
-        assert_eq!(judge(&unlogged).unwrap().verdict(), Verdict::Consistent);
+        assert_eq!(verify(&unlogged).unwrap().verdict(), Verdict::Consistent);
     }
 
     #[test]
-    fn an_answer_for_another_connection_or_token_is_refused() {
+    fn response_for_another_connection_or_token_is_rejected() {
         // [QUI-21]
         let other = Digest([1; 32]);
         let elsewhere = Sample { exporter: other, ..Sample::answer() };
-        assert_eq!(judge(&elsewhere).unwrap_err(), BadAnswer::OtherConnection);
+        assert_eq!(verify(&elsewhere).unwrap_err(), BadAnswer::OtherConnection);
         let token = Sample { token: other, ..Sample::answer() };
-        assert_eq!(judge(&token).unwrap_err(), BadAnswer::OtherToken);
+        assert_eq!(verify(&token).unwrap_err(), BadAnswer::OtherToken);
         let recorded = Sample { recorded: true, ..elsewhere };
-        assert!(judge(&recorded).is_ok());
+        assert!(verify(&recorded).is_ok());
     }
 
     #[test]
-    fn an_answer_to_another_request_is_refused() {
+    fn response_to_another_request_is_rejected() {
         let received = Sample::answer().received(Sample::request().origin());
-        let error = judge_received(received, &Sample::request()).unwrap_err();
+        let error = verify_received(received, &Sample::request()).unwrap_err();
         assert_eq!(
             error,
             BadAnswer::Invalid(Invalid { place: Place::Seal, fault: Fault::OtherSeal })
@@ -383,17 +383,17 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_reading_the_body_closes_the_origin() {
+    fn rejection_with_unread_body_closes_the_origin() {
         // [QUI-17]
         let refusal = Sample { unread: true, ..Sample::refusal(Status::BODY_TOO_LARGE) };
-        let answer = judge(&refusal).unwrap();
-        assert_eq!(answer.replay().message.origin().unwrap().data(), None);
+        let response = verify(&refusal).unwrap();
+        assert_eq!(response.replay().message.origin().unwrap().data(), None);
         let success = Sample { unread: true, ..Sample::answer() };
-        assert_eq!(judge(&success).unwrap_err(), BadAnswer::NothingUnread);
+        assert_eq!(verify(&success).unwrap_err(), BadAnswer::NothingUnread);
     }
 
     #[test]
-    fn the_admit_layer_must_say_what_it_bound() {
+    fn admit_layer_must_have_its_required_fields() {
         // [ADM-8]
         let request = Sample::request();
         let mut received = Sample::answer().received(request.origin());

@@ -55,7 +55,7 @@ impl Authentication {
     }
 
     /// Records that the node now knows the token by its digest.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn mark_token_known(&self) {
         self.answered.store(true, Ordering::Relaxed);
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::quic;
 use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogSeen};
-use crate::trust::{Numbers, Untrusted};
+use crate::trust::{KeyListNumbers, Untrusted};
 
 /// The settings that a node announced. Omitted values have the defaults of
 /// `cmtp-spec/spec/15-limits.md`.
@@ -64,7 +64,7 @@ impl Settings {
 /// Publishes the updates from the node's control stream.
 pub(crate) struct UpdateSender {
     keys: watch::Sender<Arc<Verified<KeyList>>>,
-    numbers: Arc<Numbers>,
+    numbers: Arc<KeyListNumbers>,
     goaway: watch::Sender<Option<u64>>,
     log: watch::Sender<Option<LogSeen>>,
 }
@@ -77,7 +77,10 @@ pub(crate) struct Updates {
 }
 
 impl UpdateSender {
-    pub(crate) fn channels(keys: Arc<Verified<KeyList>>, numbers: Arc<Numbers>) -> (Self, Updates) {
+    pub(crate) fn channels(
+        keys: Arc<Verified<KeyList>>,
+        numbers: Arc<KeyListNumbers>,
+    ) -> (Self, Updates) {
         let (keys, listed) = watch::channel(keys);
         let (goaway, going_away) = watch::channel(None);
         let (log, seen) = watch::channel(None);
@@ -86,7 +89,7 @@ impl UpdateSender {
     }
 
     /// [NKY-7] A client MUST check a later KEYS as the first.
-    fn take_keys(&self, newer: KeyList) -> Result<(), Untrusted> {
+    fn update_keys(&self, newer: KeyList) -> Result<(), Untrusted> {
         let newer = newer.verify()?;
         let root = self.keys.borrow().root;
         if newer.root != root {
@@ -101,16 +104,16 @@ impl UpdateSender {
 }
 
 /// Requests and verifies the node's log checkpoints.
-pub(crate) struct LogKeeper {
+pub(crate) struct LogChecker {
     pub(crate) logs: Arc<KnownLogs>,
     pub(crate) keys: watch::Receiver<Arc<Verified<KeyList>>>,
 }
 
-impl LogKeeper {
+impl LogChecker {
     /// [QUI-27] Opens the client's control stream and announces the known size of the node's log.
     ///
     /// Returns the stream, which must stay open, and the known checkpoint.
-    async fn ask(
+    async fn request_checkpoint(
         &self,
         connection: &quinn::Connection,
     ) -> (Result<SendStream, WriteError>, Option<SignedCheckpoint>) {
@@ -118,10 +121,10 @@ impl LogKeeper {
         let node = self.keys.borrow().root;
         let known = self.logs.last(&node).ok().flatten();
         let size = known.as_ref().map_or(0, |known| known.untrusted().size);
-        (self.say(connection, size).await, known)
+        (self.send_log_size(connection, size).await, known)
     }
 
-    async fn say(
+    async fn send_log_size(
         &self,
         connection: &quinn::Connection,
         known: u64,
@@ -135,11 +138,13 @@ impl LogKeeper {
         Ok(stream)
     }
 
-    async fn take(&self, asked: Option<SignedCheckpoint>, shown: Growth) -> LogSeen {
+    async fn take(&self, known_checkpoint: Option<SignedCheckpoint>, shown: Growth) -> LogSeen {
         let (logs, keys) = (Arc::clone(&self.logs), Arc::clone(&self.keys.borrow()));
         // This writes to disk and may block.
-        let taken =
-            tokio::task::spawn_blocking(move || logs.take(&keys, asked.as_ref(), &shown)).await;
+        let taken = tokio::task::spawn_blocking(move || {
+            logs.take(&keys, known_checkpoint.as_ref(), &shown)
+        })
+        .await;
         taken.unwrap_or_else(|panicked| {
             let (path, source) = (PathBuf::new(), io::Error::other(panicked));
             LogSeen::Unknown(Arc::new(KnownLogsError::Io { path, source }))
@@ -190,12 +195,12 @@ impl Control {
     pub(crate) async fn watch(
         mut self,
         connection: quinn::Connection,
-        keeper: LogKeeper,
+        checker: LogChecker,
         sender: UpdateSender,
     ) {
         let UpdateSender { goaway, log, .. } = &sender;
         // Hold the stream for the life of the connection, because closing it is a protocol error.
-        let (own, asked) = keeper.ask(&connection).await;
+        let (own, known_checkpoint) = checker.request_checkpoint(&connection).await;
         loop {
             let broken = tokio::select! {
                 frame = self.next() => match frame {
@@ -208,7 +213,7 @@ impl Control {
                         ControlError::GoawayRaised
                     }
                     Ok(Frame::Checkpoint(growth)) if own.is_ok() => {
-                        let seen = keeper.take(asked.clone(), *growth).await;
+                        let seen = checker.take(known_checkpoint.clone(), *growth).await;
                         let broken = matches!(seen, LogSeen::Broken(_));
                         log.send_replace(Some(seen));
                         if broken {
@@ -220,7 +225,7 @@ impl Control {
                     }
                     // [QUI-6] A later KEYS announces a newer list.
                     Ok(Frame::Keys(newer)) => {
-                        if let Err(error) = sender.take_keys(newer) {
+                        if let Err(error) = sender.update_keys(newer) {
                             // [NKY-7] The client MUST close the connection if the list is invalid.
                             let code = quic::varint(CloseCode::UNTRUSTED);
                             connection.close(code, error.to_string().as_bytes());
@@ -235,7 +240,7 @@ impl Control {
                 },
                 stream = connection.accept_uni() => {
                     let Ok(stream) = stream else { return };
-                    tokio::spawn(refuse_control(connection.clone(), stream));
+                    tokio::spawn(reject_extra_stream(connection.clone(), stream));
                     continue;
                 }
             };
@@ -249,7 +254,7 @@ impl Control {
             if let Some(frame) = self.reader.next_frame()? {
                 return Ok(frame);
             }
-            match self.stream.read_chunk(READ_AT_ONCE, true).await? {
+            match self.stream.read_chunk(READ_SIZE, true).await? {
                 Some(chunk) => self.reader.push_bytes(chunk.bytes),
                 // [QUI-7] A control stream that ends MUST end the connection.
                 None => return Err(ControlError::Ended),
@@ -343,7 +348,7 @@ async fn is_control(stream: &mut RecvStream) -> Result<bool, ControlError> {
 }
 
 /// Handles a unidirectional stream that arrives after the control stream.
-async fn refuse_control(connection: quinn::Connection, mut stream: RecvStream) {
+async fn reject_extra_stream(connection: quinn::Connection, mut stream: RecvStream) {
     match is_control(&mut stream).await {
         // [QUI-7] A second control stream MUST end the connection.
         Ok(true) => ControlError::SecondStream.close(&connection),
@@ -355,4 +360,4 @@ async fn refuse_control(connection: quinn::Connection, mut stream: RecvStream) {
 /// Encoded length of the control stream's type, in bytes.
 const STREAM_TYPE_LENGTH: u64 = 1;
 /// Read size in bytes. A typical node's SETTINGS and KEYS fit in one read.
-const READ_AT_ONCE: usize = 2_048;
+const READ_SIZE: usize = 2_048;

@@ -12,7 +12,7 @@ use crate::quic::outgoing::Outgoing;
 
 /// Memory limits for a response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AnswerLimits {
+pub(crate) struct ResponseLimits {
     /// Maximum size of one body, in bytes.
     pub(crate) body_max: u64,
     /// Maximum size of a whole response, or of the unsealed part of a stream, in bytes.
@@ -33,7 +33,7 @@ impl Exchange {
         recv: RecvStream,
         auth: Option<Bytes>,
         origin: &Layer,
-        limits: AnswerLimits,
+        limits: ResponseLimits,
     ) -> Self {
         let outgoing = Outgoing::new(send, auth, origin);
         Self { outgoing, incoming: Incoming::new(recv, limits), over: false }
@@ -51,7 +51,7 @@ impl Exchange {
     pub(crate) async fn next(&mut self) -> Result<Part, CallError> {
         let part = loop {
             // No response can precede the first write, which usually sends the whole request.
-            if !self.outgoing.has_begun()
+            if !self.outgoing.has_started()
                 && let Some(Err(error)) = self.outgoing.advance().now_or_never()
             {
                 break Err(error);
@@ -80,8 +80,8 @@ impl Exchange {
     }
 
     /// Restores the full byte budget, after the data so far was sealed and dropped.
-    pub(crate) const fn make_room(&mut self) {
-        self.incoming.room = self.incoming.answer_max;
+    pub(crate) const fn reset_budget(&mut self) {
+        self.incoming.budget = self.incoming.answer_max;
     }
 
     /// Resets the stream in both directions.
@@ -109,18 +109,18 @@ struct Incoming {
     reader: FrameReader,
     assembler: Assembler,
     answer_max: u64,
-    room: u64,
+    budget: u64,
     sealed: Option<Box<Seal>>,
 }
 
 impl Incoming {
-    fn new(stream: RecvStream, limits: AnswerLimits) -> Self {
+    fn new(stream: RecvStream, limits: ResponseLimits) -> Self {
         Self {
             stream,
             reader: FrameReader::new(0),
             assembler: Assembler::new(Source::Answer, limits.body_max),
             answer_max: limits.answer_max,
-            room: limits.answer_max,
+            budget: limits.answer_max,
             sealed: None,
         }
     }
@@ -142,8 +142,8 @@ impl Incoming {
             let Some(chunk) = read(&mut self.stream).await? else { return self.end() };
             // [LIM-1] A receiver MUST check each limit before it allocates memory for an announced
             // length.
-            self.room = self
-                .room
+            self.budget = self
+                .budget
                 .checked_sub(chunk.len() as u64)
                 .ok_or(CallError::TooLarge { max: self.answer_max })?;
             self.reader.push_bytes(chunk);
@@ -168,7 +168,7 @@ impl Incoming {
 }
 
 async fn read(stream: &mut RecvStream) -> Result<Option<Bytes>, CallError> {
-    match stream.read_chunk(READ_AT_ONCE, true).await {
+    match stream.read_chunk(READ_SIZE, true).await {
         Ok(chunk) => Ok(chunk.map(|chunk| chunk.bytes)),
         Err(ReadError::Reset(code)) => Err(CallError::Reset(quic::received(code))),
         Err(ReadError::ConnectionLost(error)) => Err(CallError::Connection(error)),
@@ -177,4 +177,4 @@ async fn read(stream: &mut RecvStream) -> Result<Option<Bytes>, CallError> {
 }
 
 /// Read size in bytes. The reader buffers at most this much plus one frame.
-const READ_AT_ONCE: usize = 65_536;
+const READ_SIZE: usize = 65_536;

@@ -20,7 +20,7 @@ pub(crate) struct Outgoing {
     rest: Bytes,
     /// The END frame that follows the body.
     end: Option<End>,
-    begun: bool,
+    started: bool,
     done: bool,
 }
 
@@ -29,7 +29,7 @@ impl Outgoing {
         // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends none.
         let auth = auth.unwrap_or_default();
         let mut ready = BytesMut::with_capacity(
-            auth.len() + HEAD + origin.data().map_or(0, Bytes::len).min(WRITE_AT),
+            auth.len() + HEAD + origin.data().map_or(0, Bytes::len).min(WRITE_SIZE),
         );
         ready.extend_from_slice(&auth);
         origin.encode_head(&mut ready);
@@ -41,7 +41,7 @@ impl Outgoing {
             _ => (Bytes::new(), None),
         };
         let mut outgoing =
-            Self { stream, ready: Bytes::new(), rest, end, begun: false, done: false };
+            Self { stream, ready: Bytes::new(), rest, end, started: false, done: false };
         outgoing.encode(ready);
         outgoing
     }
@@ -52,8 +52,8 @@ impl Outgoing {
     }
 
     /// Returns whether a write has been attempted.
-    pub(crate) const fn has_begun(&self) -> bool {
-        self.begun
+    pub(crate) const fn has_started(&self) -> bool {
+        self.started
     }
 
     /// Returns whether everything was sent or the stream was stopped.
@@ -63,7 +63,7 @@ impl Outgoing {
 
     /// Writes as much as QUIC accepts. Cancel safe.
     pub(crate) async fn advance(&mut self) -> Result<(), CallError> {
-        self.begun = true;
+        self.started = true;
         match self.stream.write_chunks(std::slice::from_mut(&mut self.ready)).await {
             Ok(_) => {}
             // [QUI-17] The node stopped the stream. Its response gives the reason.
@@ -97,7 +97,7 @@ impl Outgoing {
 
     /// Appends the next frames to `out` and queues the result for sending.
     fn encode(&mut self, mut out: BytesMut) {
-        while !self.rest.is_empty() && out.len() < WRITE_AT {
+        while !self.rest.is_empty() && out.len() < WRITE_SIZE {
             let frame = self.rest.split_to(self.rest.len().min(BODY_FRAME));
             Frame::Body(frame).encode(&mut out);
         }
@@ -115,4 +115,4 @@ const HEAD: usize = 320;
 /// Maximum payload of a BODY frame, in bytes.
 const BODY_FRAME: usize = limits::BODY_FRAME_MAX as usize;
 /// Write size. Four BODY frames fill packets and use little memory.
-const WRITE_AT: usize = 4 * BODY_FRAME;
+const WRITE_SIZE: usize = 4 * BODY_FRAME;

@@ -13,7 +13,7 @@ use crate::message::answer::Answer;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
-use crate::message::verifier::{Chunk, Judge};
+use crate::message::verifier::{Chunk, ResponseVerifier};
 use crate::quic::authentication::Authentication;
 use crate::quic::exchange::Exchange;
 use crate::quic::wire::Wire;
@@ -21,15 +21,15 @@ use crate::quic::wire::Wire;
 /// Reads and verifies one response. It never retries, and treats a rejection like any other
 /// response.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ResponseReader {
     wire: Arc<Wire>,
     request: PreparedRequest,
     authentication: Arc<Authentication>,
     /// Boxed, like the verifier, because a streamed response is moved several times.
     exchange: Box<Exchange>,
-    judge: Box<Judge>,
+    verifier: Box<ResponseVerifier>,
     /// Deadline for the first layer.
-    patience: Option<Instant>,
+    first_layer_deadline: Option<Instant>,
     /// A part whose key is not in the key list yet, and the deadline for a newer list.
     held: Option<(Part, Instant)>,
     has_segments: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Reading {
     cut: Option<Layer>,
 }
 
-impl Reading {
+impl ResponseReader {
     /// Opens a stream for `request`. If `keep` is set, the whole response is retained in memory.
     pub(crate) async fn open(
         wire: &Arc<Wire>,
@@ -53,8 +53,8 @@ impl Reading {
             request: request.clone(),
             authentication: Arc::clone(authentication),
             exchange,
-            judge: Box::new(Judge::new(expected, wire.keys(), request, keep)),
-            patience: None,
+            verifier: Box::new(ResponseVerifier::new(expected, wire.keys(), request, keep)),
+            first_layer_deadline: None,
             held: None,
             has_segments: false,
             cut: None,
@@ -62,51 +62,51 @@ impl Reading {
     }
 
     /// Sends `request` once and waits for the whole response.
-    pub(crate) async fn answer(
+    pub(crate) async fn call(
         wire: &Arc<Wire>,
         request: &PreparedRequest,
         authentication: &Arc<Authentication>,
     ) -> Result<Answer, CallError> {
-        let answer = pin!(async {
-            let mut reading = Self::open(wire, request, authentication, true, true).await?;
+        let response = pin!(async {
+            let mut reader = Self::open(wire, request, authentication, true, true).await?;
             loop {
-                if let Some(ending) = reading.advance().await? {
+                if let Some(ending) = reader.advance().await? {
                     // The layers were retained, so this cannot fail.
                     return ending.into_answer().ok_or(CallError::Lost);
                 }
             }
         });
-        in_time(request, answer).await
+        in_time(request, response).await
     }
 
     /// Sets the timeout for the start of the response, counted from now.
-    pub(crate) fn begins_within(&mut self, patience: Duration) {
-        self.patience = Instant::now().checked_add(patience);
+    pub(crate) fn begins_within(&mut self, timeout: Duration) {
+        self.first_layer_deadline = Instant::now().checked_add(timeout);
     }
 
     /// Retains all layers. Must be called before reading.
     pub(crate) fn keep(&mut self) {
         let expected = Arc::clone(&self.authentication.expected);
-        *self.judge = Judge::new(expected, self.wire.keys(), &self.request, true);
+        *self.verifier = ResponseVerifier::new(expected, self.wire.keys(), &self.request, true);
     }
 
     pub(crate) const fn keeps(&self) -> bool {
-        self.judge.keeps()
+        self.verifier.keeps()
     }
 
     /// Drops the retained layers and stops retaining.
     pub(crate) fn forget(&mut self) {
-        self.judge.forget();
+        self.verifier.forget();
     }
 
     /// Returns the latest layer that set the status, once a seal covers it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
-        self.judge.deciding()
+        self.verifier.deciding()
     }
 
     /// Returns the targets that names have resolved to so far.
     pub(crate) fn resolved(&self) -> &[String] {
-        self.judge.resolved()
+        self.verifier.resolved()
     }
 
     pub(crate) const fn request(&self) -> &PreparedRequest {
@@ -125,7 +125,7 @@ impl Reading {
 
     /// Returns the next buffered chunk.
     pub(crate) fn chunk(&mut self) -> Option<Chunk> {
-        self.judge.chunk()
+        self.verifier.chunk()
     }
 
     /// Reads and verifies the next part. Returns the [`Ending`] after the last one. Cancel safe.
@@ -134,7 +134,7 @@ impl Reading {
             let part = self.part().await?;
             let keys = self.wire.keys();
             if node_key(&part).is_none_or(|key| keys.lists(KeyUse::LAYER, &key)) {
-                self.judge.renew(&keys);
+                self.verifier.renew(&keys);
                 return self.take(part).inspect_err(|error| self.fail(error));
             }
             self.held = Some((part, Instant::now() + KEYS_WAIT));
@@ -146,7 +146,7 @@ impl Reading {
 
     async fn part(&mut self) -> Result<Part, CallError> {
         let id = self.exchange.id();
-        let late = async |patience: Option<Instant>| match patience {
+        let late = async |first_layer_deadline: Option<Instant>| match first_layer_deadline {
             Some(until) => tokio::time::sleep_until(until).await,
             None => std::future::pending().await,
         };
@@ -155,11 +155,11 @@ impl Reading {
             part = self.exchange.next() => match part {
                 Ok(part) => return Ok(part),
                 // [QUI-22] Requests on streams from that id on were not processed, however they ended.
-                Err(_) if self.wire.refuses(id) => CallError::GoingAway,
+                Err(_) if self.wire.is_unprocessed(id) => CallError::GoingAway,
                 Err(error) => error,
             },
             () = self.wire.not_processed(id) => CallError::GoingAway,
-            () = late(self.patience) => CallError::TimedOut,
+            () = late(self.first_layer_deadline) => CallError::TimedOut,
         };
         self.fail(&error);
         Err(error)
@@ -173,30 +173,30 @@ impl Reading {
             // On timeout, the part is verified against the current list.
             let _elapsed = tokio::time::timeout_at(*until, listed).await;
         }
-        self.judge.renew(&self.wire.keys());
+        self.verifier.renew(&self.wire.keys());
     }
 
     fn take(&mut self, part: Part) -> Result<Option<Ending>, CallError> {
-        self.patience = None;
+        self.first_layer_deadline = None;
         match part {
             Part::Link(link) => {
-                if !refuses_token(&link) {
-                    self.authentication.answered();
+                if !rejects_token(&link) {
+                    self.authentication.mark_token_known();
                 }
                 if link.step() == Step::SEGMENT {
                     self.has_segments = true;
                     self.cut = link.layer().filter(|layer| layer.has(LayerFlags::CUT)).cloned();
                 }
-                self.judge.link(*link)?;
+                self.verifier.link(*link)?;
             }
             Part::Interim(seal) => {
-                let released = self.judge.interim(*seal)?;
-                if released && !self.judge.keeps() {
-                    self.exchange.make_room();
+                let released = self.verifier.interim(*seal)?;
+                if released && !self.verifier.keeps() {
+                    self.exchange.reset_budget();
                 }
             }
             Part::Seal(seal) => {
-                return Ok(Some(self.judge.seal(*seal)?.with_cut(self.cut.take())));
+                return Ok(Some(self.verifier.seal(*seal)?.with_cut(self.cut.take())));
             }
             // The assembler rejects AUTH from a node.
             _ => {}
@@ -207,7 +207,7 @@ impl Reading {
     /// Resets the stream and discards the buffered chunks.
     fn fail(&mut self, error: &CallError) {
         self.exchange.reset(error.close_code());
-        self.judge.silence();
+        self.verifier.discard_chunks();
     }
 }
 
@@ -216,15 +216,15 @@ impl Reading {
 /// The future is passed pinned, because it is large and would otherwise be copied.
 pub(crate) async fn in_time<T>(
     request: &PreparedRequest,
-    answer: Pin<&mut impl Future<Output = Result<T, CallError>>>,
+    response: Pin<&mut impl Future<Output = Result<T, CallError>>>,
 ) -> Result<T, CallError> {
     // Dropping the exchange cancels the request at the node.
-    let answered = tokio::time::timeout(patience(request), answer).await;
-    answered.unwrap_or(Err(CallError::TimedOut))
+    let result = tokio::time::timeout(response_timeout(request), response).await;
+    result.unwrap_or(Err(CallError::TimedOut))
 }
 
 /// Returns the time left to wait for the response to `request`.
-pub(crate) fn patience(request: &PreparedRequest) -> Duration {
+pub(crate) fn response_timeout(request: &PreparedRequest) -> Duration {
     let left = request.not_after().saturating_sub(clock::now());
     Duration::from_micros(left).saturating_add(GRACE)
 }
@@ -239,7 +239,7 @@ fn node_key(part: &Part) -> Option<PublicKey> {
 
 /// Returns whether `link` rejects the token. [QUI-10] The whole token is sent until the first
 /// response other than 401.
-fn refuses_token(link: &Link) -> bool {
+fn rejects_token(link: &Link) -> bool {
     link.step() == Step::ADMIT && link.status() == Status::TOKEN_INVALID
 }
 

@@ -44,18 +44,19 @@ impl NodeVerifier {
     /// is the original chain, checked at the current time.
     pub(crate) fn certificate(&self, chain: &[CertificateDer<'_>], host: &str) -> Certificate {
         let Some((end_entity, intermediates)) = chain.split_first() else {
-            return Certificate { key: None, vouched: false };
+            return Certificate { key: None, attested: false };
         };
         let name = ServerName::try_from(host).ok();
         // [IDY-9] A client MUST verify the node again, at the time of the new connection.
-        let vouched = name.is_some_and(|name| {
-            self.ask(end_entity, intermediates, &name, &[], UnixTime::now()).is_ok()
+        let attested = name.is_some_and(|name| {
+            self.verify_with_authorities(end_entity, intermediates, &name, &[], UnixTime::now())
+                .is_ok()
         });
-        Certificate { key: ed25519_key(end_entity).ok().flatten(), vouched }
+        Certificate { key: ed25519_key(end_entity).ok().flatten(), attested }
     }
 
     /// Verifies a certificate against the certificate authorities.
-    fn ask(
+    fn verify_with_authorities(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -81,14 +82,20 @@ impl ServerCertVerifier for NodeVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let judged = self.ask(end_entity, intermediates, server_name, ocsp_response, now);
-        let vouched = judged.is_ok();
+        let verified = self.verify_with_authorities(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        );
+        let attested = verified.is_ok();
         if self.required {
-            judged?;
+            verified?;
         }
         // [QUI-3] A node's certificate has one of its Ed25519 TLS keys, or is attested by an
         // authority.
-        if !vouched && ed25519_key(end_entity)?.is_none() {
+        if !attested && ed25519_key(end_entity)?.is_none() {
             return Err(CertificateError::UnknownIssuer.into());
         }
         Ok(ServerCertVerified::assertion())

@@ -12,11 +12,11 @@ use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::quic;
 use crate::quic::authentication::Authentication;
-use crate::quic::control::{Control, LogKeeper, Settings, UpdateSender, Updates};
+use crate::quic::control::{Control, LogChecker, Settings, UpdateSender, Updates};
 use crate::quic::error::ConnectError;
-use crate::quic::exchange::{AnswerLimits, Exchange};
+use crate::quic::exchange::{Exchange, ResponseLimits};
 use crate::trust::known_logs::{KnownLogs, LogSeen};
-use crate::trust::{Numbers, TrustedBy};
+use crate::trust::{KeyListNumbers, TrustedBy};
 
 /// A QUIC connection to an authenticated node. It opens request streams and tracks the node's
 /// control stream. Dropping it closes the connection.
@@ -27,7 +27,7 @@ pub(crate) struct Wire {
     pub(crate) trusted_by: TrustedBy,
     /// The node's root key.
     pub(crate) node: PublicKey,
-    limits: AnswerLimits,
+    limits: ResponseLimits,
     /// The node's latest key list.
     keys: watch::Receiver<Arc<Verified<KeyList>>>,
     goaway: watch::Receiver<Option<u64>>,
@@ -49,16 +49,16 @@ impl Wire {
     /// Spawns the task that reads the control stream.
     pub(crate) fn new(
         established: Established,
-        limits: AnswerLimits,
+        limits: ResponseLimits,
         logs: Arc<KnownLogs>,
-        numbers: Arc<Numbers>,
+        numbers: Arc<KeyListNumbers>,
     ) -> Self {
         let Established { quic, control, settings, keys, trusted_by } = established;
         let node = keys.root;
         let (sender, updates) = UpdateSender::channels(Arc::new(keys), numbers);
         let Updates { keys, goaway, log } = updates;
-        let log_keeper = LogKeeper { logs, keys: keys.clone() };
-        let watcher = tokio::spawn(control.watch(quic.clone(), log_keeper, sender));
+        let log_checker = LogChecker { logs, keys: keys.clone() };
+        let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender));
         Self { quic, settings, trusted_by, node, limits, keys, goaway, log, watcher }
     }
 
@@ -123,7 +123,7 @@ impl Wire {
     }
 
     /// Returns whether a GOAWAY excludes this request stream from processing.
-    pub(crate) fn refuses(&self, stream: u64) -> bool {
+    pub(crate) fn is_unprocessed(&self, stream: u64) -> bool {
         self.goaway.borrow().is_some_and(|first| stream >= first)
     }
 
@@ -131,8 +131,8 @@ impl Wire {
     pub(crate) async fn not_processed(&self, stream: u64) {
         let mut goaway = self.goaway.clone();
         // [QUI-22] Requests on streams from that id on were not processed.
-        let refused = |first: &Option<u64>| first.is_some_and(|first| stream >= first);
-        if goaway.wait_for(refused).await.is_err() {
+        let is_excluded = |first: &Option<u64>| first.is_some_and(|first| stream >= first);
+        if goaway.wait_for(is_excluded).await.is_err() {
             // The connection is closed, and the stream's reader gets that error.
             std::future::pending().await
         }

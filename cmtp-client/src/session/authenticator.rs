@@ -35,7 +35,7 @@ pub(crate) struct Authenticator {
     /// Time of the next renewal in microseconds since 1970, or `u64::MAX` if there is no session.
     renew_at: AtomicU64,
     /// Held during a login or renewal, so that concurrent calls wait for its result.
-    turn: Mutex<()>,
+    session_lock: Mutex<()>,
 }
 
 impl Authenticator {
@@ -64,7 +64,7 @@ impl Authenticator {
             login,
             has_token: token.is_some(),
             renew_at: AtomicU64::new(u64::MAX),
-            turn: Mutex::default(),
+            session_lock: Mutex::default(),
         };
         if let Some(token) = token {
             authenticator.show(token);
@@ -101,7 +101,7 @@ impl Authenticator {
     }
 
     /// Uses this identity's stored session at the node, if any, and renews it if due.
-    pub(crate) async fn take_up_session(&self) {
+    pub(crate) async fn resume_session(&self) {
         if self.has_token {
             return;
         }
@@ -109,17 +109,17 @@ impl Authenticator {
         let found = found.inspect_err(|error| tracing::warn!(%error, "no session is shown"));
         let Ok(Some(session)) = found else { return };
         if !session.is_over() {
-            self.take_up(&session);
-            self.renew_in_time().await;
+            self.use_session(&session);
+            self.renew_if_due().await;
         }
     }
 
     /// Renews the current session once half of its token's lifetime has passed.
-    pub(crate) async fn renew_in_time(&self) {
+    pub(crate) async fn renew_if_due(&self) {
         if !self.is_due() {
             return;
         }
-        let _turn = self.turn.lock().await;
+        let _guard = self.session_lock.lock().await;
         if !self.is_due() {
             return;
         }
@@ -128,7 +128,7 @@ impl Authenticator {
             renewed.inspect_err(|error| tracing::debug!(%error, "the session is not renewed"));
         if !matches!(renewed, Ok(true)) {
             // The token may still be valid, so back off instead of retrying on every call.
-            let later = clock::now().saturating_add(RENEW_AGAIN);
+            let later = clock::now().saturating_add(RENEW_RETRY_DELAY);
             self.renew_at.store(later, Ordering::Relaxed);
         }
     }
@@ -153,40 +153,40 @@ impl Authenticator {
     /// Returns the time until the renewal, capped because the wall clock can jump.
     pub(crate) fn time_left(&self) -> Duration {
         let left = self.renew_at.load(Ordering::Relaxed).saturating_sub(clock::now());
-        Duration::from_micros(left).min(LOOK_AGAIN)
+        Duration::from_micros(left).min(SLEEP_MAX)
     }
 
     /// Renews or opens a session after the node rejected the token `before`. Returns whether there
     /// is a new token.
-    pub(crate) async fn opens_for(&self, refusal: &Ending, before: Digest) -> bool {
+    pub(crate) async fn recover_from(&self, rejection: &Ending, before: Digest) -> bool {
         if self.has_token {
             return false;
         }
-        let _turn = self.turn.lock().await;
+        let _guard = self.session_lock.lock().await;
         if self.current().token() != before {
             // Another call on this connection has already replaced the token.
             return true;
         }
         // Try a renewal first: the grant may outlast the token, or the clocks may differ.
-        let is_refused = refusal.status() == Status::TOKEN_INVALID;
-        let is_renewed = is_refused && matches!(self.renew_session(true).await, Ok(true));
+        let is_rejected = rejection.status() == Status::TOKEN_INVALID;
+        let is_renewed = is_rejected && matches!(self.renew_session(true).await, Ok(true));
         is_renewed || self.open_session().await
     }
 
     /// Renews the stored session and returns whether there is a new token.
-    async fn renew_session(&self, is_refused: bool) -> Result<bool, LoginError> {
+    async fn renew_session(&self, is_rejected: bool) -> Result<bool, LoginError> {
         let node = self.wire().node;
         let session = self.sessions().find(&node).ok().flatten();
         let Some(session) = session else { return Ok(false) };
         // Another process may have renewed it.
-        let is_it = session.token.digest() == self.current().token();
-        if !session.is_due() && (!is_refused || !is_it) {
-            self.take_up(&session);
+        let is_current = session.token.digest() == self.current().token();
+        if !session.is_due() && (!is_rejected || !is_current) {
+            self.use_session(&session);
             return Ok(true);
         }
         let renewed = self.handshake.renew(&session).await?;
-        self.take_up(&renewed);
-        warn_unless(self.sessions().keep_renewed(&node, renewed));
+        self.use_session(&renewed);
+        warn_if_not_stored(self.sessions().keep_renewed(&node, renewed));
         Ok(true)
     }
 
@@ -208,9 +208,9 @@ impl Authenticator {
         };
         match opened {
             Ok(session) => {
-                self.take_up(&session);
-                let kept = self.sessions().keep(&node, Session { again: again(), ..session });
-                warn_unless(kept);
+                self.use_session(&session);
+                let stored = self.sessions().keep(&node, Session { again: again(), ..session });
+                warn_if_not_stored(stored);
                 true
             }
             Err(error) => {
@@ -220,7 +220,7 @@ impl Authenticator {
         }
     }
 
-    fn take_up(&self, session: &Session) {
+    fn use_session(&self, session: &Session) {
         self.show(&session.token);
         self.sessions().note_clock(&self.wire().node, session.clock_ahead());
         self.renew_at.store(session.renew_at, Ordering::Relaxed);
@@ -231,13 +231,13 @@ impl Authenticator {
     }
 }
 
-fn warn_unless(kept: Result<(), SessionsError>) {
-    if let Err(error) = kept {
+fn warn_if_not_stored(stored: Result<(), SessionsError>) {
+    if let Err(error) = stored {
         tracing::warn!(%error, "the session is not kept");
     }
 }
 
 /// Maximum sleep before the clock is read again. The clock can be set, and the machine can suspend.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const SLEEP_MAX: Duration = Duration::from_secs(30);
 /// Delay after a failed renewal, in microseconds.
-const RENEW_AGAIN: u64 = 10_000_000;
+const RENEW_RETRY_DELAY: u64 = 10_000_000;

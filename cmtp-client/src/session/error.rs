@@ -19,7 +19,7 @@ pub enum LoginError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The node rejected the request.
-    #[error("the node refuses: {} {status}{}", status.0, said(detail.as_deref()))]
+    #[error("the node refuses: {} {status}{}", status.0, detail_suffix(detail.as_deref()))]
     Refused {
         /// The response status.
         status: Status,
@@ -71,6 +71,6 @@ impl LoginError {
     }
 }
 
-fn said(detail: Option<&str>) -> String {
+fn detail_suffix(detail: Option<&str>) -> String {
     detail.map_or(String::new(), |detail| format!(": {}", printable(detail)))
 }

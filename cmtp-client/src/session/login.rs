@@ -22,7 +22,7 @@ use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
-use crate::quic::reading::Reading;
+use crate::quic::reading::ResponseReader;
 use crate::quic::wire::Wire;
 use crate::session::sessions::difference;
 use crate::session::{LoginError, Session, Sessions};
@@ -99,7 +99,7 @@ impl Handshake {
         let nonce = Random(nonce);
         let hello = Hello { versions: vec![VERSION], persona, nonce }.to_bytes();
         let transcript = Transcript::START.then(&hello);
-        let reply = self.say(binding::SESSION_HELLO, hello, None, None).await?;
+        let reply = self.send(binding::SESSION_HELLO, hello, None, None).await?;
         let transcript = transcript.then(&reply.body);
         let cookie = self.check(&reply, &parties, transcript)?;
         let call = Call::from_bytes(&reply.body)?;
@@ -113,16 +113,16 @@ impl Handshake {
             return Err(LoginError::Foreign);
         }
         // [SES-7] It MUST also end it if it lacks a required credential.
-        if let Some(ask) = call.asks.iter().find(|ask| ask.required && !login.gives(&ask.what)) {
+        if let Some(ask) = call.asks.iter().find(|ask| ask.required && !login.provides(&ask.what)) {
             return Err(LoginError::Required { what: ask.what.clone() });
         }
         let recovery = login.recovery.map(|it| Random(it.0));
         let (scope, outside) = (login.scope.clone(), login.outside.clone());
-        let answer = messages::Answer { scope, recovery, outside }.to_bytes();
-        let transcript = transcript.then(&answer);
+        let message = messages::Answer { scope, recovery, outside }.to_bytes();
+        let transcript = transcript.then(&message);
         let signature = parties.sign(transcript, self.identity.key());
         let target = binding::SESSION_ANSWER;
-        let reply = self.say(target, answer, Some(signature), Some(cookie)).await?;
+        let reply = self.send(target, message, Some(signature), Some(cookie)).await?;
         let transcript = transcript.then(&reply.body);
         let cookie = self.check(&reply, &parties, transcript)?;
         let confirm = Confirm::from_bytes(&reply.body)?;
@@ -148,7 +148,7 @@ impl Handshake {
         let parties = self.parties()?;
         let renew = Renew { grant: session.grant }.to_bytes();
         let signature = parties.sign(Transcript::of_renewal(&renew), self.identity.key());
-        let reply = self.say(binding::SESSION_RENEW, renew, Some(signature), None).await?;
+        let reply = self.send(binding::SESSION_RENEW, renew, Some(signature), None).await?;
         let renewed = reply.session(session.grant, &parties)?;
         Ok(Session { again: session.again.clone(), ..renewed })
     }
@@ -156,7 +156,7 @@ impl Handshake {
     /// Submits a revocation signed by a recovery key.
     pub(crate) async fn revoke(&self, statement: &Revocation) -> Result<(), LoginError> {
         let body = statement.to_json().into_bytes();
-        self.say(binding::SESSION_REVOKE, body, None, None).await.map(drop)
+        self.send(binding::SESSION_REVOKE, body, None, None).await.map(drop)
     }
 
     /// Builds the origin layer of a request to the node.
@@ -171,13 +171,13 @@ impl Handshake {
     }
 
     /// Sends one message of the handshake.
-    async fn say(
+    async fn send(
         &self,
         name: &'static str,
         body: Vec<u8>,
         signature: Option<Signature>,
         cookie: Option<Vec<u8>>,
-    ) -> Result<Reply, LoginError> {
+    ) -> Result<HandshakeReply, LoginError> {
         let content = Field::bytes(FieldIndex::CONTENT_TYPE, "application/json");
         let mut request = Request::new(target(name)?).field(content).body(body);
         if let Some(signature) = signature {
@@ -188,20 +188,20 @@ impl Handshake {
         }
         // [SES-1] A handshake request MUST be sent without AUTH.
         let request = self.prepare(request).map_err(CallError::from)?;
-        let answer = Reading::answer(&self.wire, &request, &self.no_token).await?;
-        if !answer.is_success() {
-            let (status, detail) = (answer.status(), answer.detail().map(str::to_owned));
+        let response = ResponseReader::call(&self.wire, &request, &self.no_token).await?;
+        if !response.is_success() {
+            let (status, detail) = (response.status(), response.detail().map(str::to_owned));
             return Err(LoginError::Refused { status, detail });
         }
-        let body = answer.body().unwrap_or_default();
-        let layer = answer.status_details().layer.cloned().ok_or(LoginError::Foreign)?;
-        Ok(Reply { body, layer })
+        let body = response.body().unwrap_or_default();
+        let layer = response.status_details().layer.cloned().ok_or(LoginError::Foreign)?;
+        Ok(HandshakeReply { body, layer })
     }
 
     /// [SES-9] Verifies the node's signature before the message is used, and returns the cookie.
     fn check(
         &self,
-        reply: &Reply,
+        reply: &HandshakeReply,
         parties: &Parties,
         transcript: Transcript,
     ) -> Result<Vec<u8>, LoginError> {
@@ -219,7 +219,7 @@ impl Handshake {
 }
 
 impl Login {
-    fn gives(&self, what: &str) -> bool {
+    fn provides(&self, what: &str) -> bool {
         match what {
             RECOVERY => self.recovery.is_some(),
             // The node determines the issuer of each token.
@@ -244,18 +244,18 @@ impl Offered {
         let transcript = transcript.then(&consent);
         let signature = parties.sign(transcript, handshake.identity.key());
         let target = binding::SESSION_CONSENT;
-        let reply = handshake.say(target, consent, Some(signature), Some(cookie)).await?;
+        let reply = handshake.send(target, consent, Some(signature), Some(cookie)).await?;
         reply.session(GrantName::of(transcript), &parties)
     }
 }
 
 /// A handshake message from the node.
-struct Reply {
+struct HandshakeReply {
     body: Bytes,
     layer: Layer,
 }
 
-impl Reply {
+impl HandshakeReply {
     /// Parses the reply as a token for `grant`.
     fn session(&self, grant: GrantName, parties: &Parties) -> Result<Session, LoginError> {
         let issued = Issued::from_bytes(&self.body)?;

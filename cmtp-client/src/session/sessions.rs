@@ -45,20 +45,20 @@ impl Session {
     /// Creates a session from a newly issued token. Returns `None` if the token is malformed.
     pub(crate) fn begin(token: &str, grant: GrantName, ends: u64) -> Option<Self> {
         let token = Token::new(token).ok()?;
-        let half = half(token.unverified_begin()?, token.unverified_expiry()?)?;
-        let renew_at = clock::now().saturating_add(half);
+        let half_lifetime = half_lifetime(token.unverified_begin()?, token.unverified_expiry()?)?;
+        let renew_at = clock::now().saturating_add(half_lifetime);
         Some(Self { token, grant, ends, renew_at, again: None })
     }
 
     /// Returns how far the node's clock was ahead when the token arrived, in microseconds. The
     /// value comes from `iat`, so it is accurate to one second.
     pub(crate) fn clock_ahead(&self) -> i64 {
-        let said = || {
+        let offset = || {
             let (begin, end) = (self.token.unverified_begin()?, self.token.unverified_expiry()?);
-            let came = self.renew_at.checked_sub(half(begin, end)?)?;
-            Some(difference(begin.checked_mul(1_000_000)?, came))
+            let received_at = self.renew_at.checked_sub(half_lifetime(begin, end)?)?;
+            Some(difference(begin.checked_mul(1_000_000)?, received_at))
         };
-        said().unwrap_or_default()
+        offset().unwrap_or_default()
     }
 
     /// Returns whether the grant has expired, by the local clock.
@@ -85,7 +85,7 @@ impl fmt::Debug for Session {
 /// [IDY-8] The file names reveal neither the persona nor the node.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    kept: Option<Kept>,
+    store: Option<SessionStore>,
     open: Mutex<HashMap<PublicKey, Session>>,
     /// Each node's clock offset in microseconds, as reported to this persona. An offset is used
     /// only for requests to that node, which could otherwise use it to link the personas of a
@@ -95,7 +95,7 @@ pub struct Sessions {
 
 /// The on-disk store for one persona's sessions.
 #[derive(Debug)]
-struct Kept {
+struct SessionStore {
     home: Home,
     persona: Arc<Identity>,
 }
@@ -103,7 +103,7 @@ struct Kept {
 /// The content of a session file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct File {
+struct SessionFile {
     token: String,
     grant: GrantName,
     ends: u64,
@@ -115,8 +115,8 @@ struct File {
 impl Sessions {
     /// Opens the sessions of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
-        let kept = Some(Kept { home: home.clone(), persona });
-        Self { kept, ..Self::default() }
+        let store = Some(SessionStore { home: home.clone(), persona });
+        Self { store, ..Self::default() }
     }
 
     /// Estimates the time on `node`'s clock at the local time `now`, in microseconds since 1970.
@@ -149,9 +149,9 @@ impl Sessions {
     /// # Errors
     /// [`SessionsError`] if the session file can't be read or is malformed.
     pub fn find(&self, node: &PublicKey) -> Result<Option<Session>, SessionsError> {
-        match &self.kept {
+        match &self.store {
             None => Ok(self.open().get(node).cloned()),
-            Some(kept) => kept.find(node),
+            Some(store) => store.find(node),
         }
     }
 
@@ -160,9 +160,9 @@ impl Sessions {
     /// # Errors
     /// [`SessionsError`] if the directory can't be read.
     pub fn all(&self) -> Result<Vec<(PublicKey, Session)>, SessionsError> {
-        let mut all = match &self.kept {
+        let mut all = match &self.store {
             None => self.open().iter().map(|(node, it)| (*node, it.clone())).collect(),
-            Some(kept) => kept.all()?,
+            Some(store) => store.all()?,
         };
         all.sort_unstable_by_key(|(node, _)| *node);
         Ok(all)
@@ -178,22 +178,22 @@ impl Sessions {
     }
 
     fn write(&self, node: &PublicKey, session: Session) -> Result<(), SessionsError> {
-        let Some(kept) = &self.kept else {
+        let Some(store) = &self.store else {
             self.open().insert(*node, session);
             return Ok(());
         };
-        let path = kept.path(node);
-        let file = File {
+        let path = store.path(node);
+        let file = SessionFile {
             token: String::from_utf8_lossy(session.token.as_bytes()).into_owned(),
             grant: session.grant,
             ends: session.ends,
             renew_at: session.renew_at,
             again: session.again,
         };
-        let written = Home::new(kept.folder()).create().and_then(|()| {
+        let written = Home::new(store.directory()).create().and_then(|()| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let text = serde_json::to_string(&file)? + "\n";
-            let text = kept.persona.seal_file(&name, text).map_err(io::Error::other)?;
+            let text = store.persona.seal_file(&name, text).map_err(io::Error::other)?;
             write_whole(&path, text.as_bytes(), Existing::Replace)
         });
         written.map_err(|source| SessionsError::Io { path, source })
@@ -207,8 +207,8 @@ impl Sessions {
         // Another process may be removing the session.
         let _lock = self.lock()?;
         match self.find(node)? {
-            Some(kept) if kept.grant == renewed.grant => {
-                self.write(node, Session { again: kept.again, ..renewed })
+            Some(stored) if stored.grant == renewed.grant => {
+                self.write(node, Session { again: stored.again, ..renewed })
             }
             _ => Ok(()),
         }
@@ -221,8 +221,8 @@ impl Sessions {
     pub fn forget(&self, node: &PublicKey) -> Result<(), SessionsError> {
         let _lock = self.lock()?;
         self.open().remove(node);
-        let Some(kept) = &self.kept else { return Ok(()) };
-        let path = kept.path(node);
+        let Some(store) = &self.store else { return Ok(()) };
+        let path = store.path(node);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(SessionsError::Io { path, source: error })
@@ -233,9 +233,9 @@ impl Sessions {
 
     /// Locks the files against other processes.
     fn lock(&self) -> Result<Option<fs::File>, SessionsError> {
-        let Some(kept) = &self.kept else { return Ok(None) };
-        let lock = kept.home.lock();
-        lock.map(Some).map_err(|source| SessionsError::Io { path: kept.folder(), source })
+        let Some(store) = &self.store else { return Ok(None) };
+        let lock = store.home.lock();
+        lock.map(Some).map_err(|source| SessionsError::Io { path: store.directory(), source })
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<PublicKey, Session>> {
@@ -243,13 +243,13 @@ impl Sessions {
     }
 }
 
-impl Kept {
-    fn folder(&self) -> PathBuf {
-        self.home.file(FOLDER)
+impl SessionStore {
+    fn directory(&self) -> PathBuf {
+        self.home.file(DIRECTORY)
     }
 
     fn path(&self, node: &PublicKey) -> PathBuf {
-        self.folder().join(self.persona.file_name(&[PURPOSE, &node.0]))
+        self.directory().join(self.persona.file_name(&[PURPOSE, &node.0]))
     }
 
     fn find(&self, node: &PublicKey) -> Result<Option<Session>, SessionsError> {
@@ -277,20 +277,20 @@ impl Kept {
         }
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let text = self.persona.open_file(&name, text);
-        let file = text.and_then(|text| serde_json::from_str::<File>(&text).ok());
+        let file = text.and_then(|text| serde_json::from_str::<SessionFile>(&text).ok());
         let session = file.and_then(|file| {
             let token = Token::new(&file.token).ok()?;
-            let File { grant, ends, renew_at, again, .. } = file;
+            let SessionFile { grant, ends, renew_at, again, .. } = file;
             Some(Session { token, grant, ends, renew_at, again })
         });
         session.map(Some).ok_or_else(|| SessionsError::Malformed { path: path.to_owned() })
     }
 
     fn all(&self) -> Result<Vec<(PublicKey, Session)>, SessionsError> {
-        let folder = self.folder();
-        let files = match fs::read_dir(&folder) {
+        let directory = self.directory();
+        let files = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(source) => return Err(SessionsError::Io { path: folder, source }),
+            Err(source) => return Err(SessionsError::Io { path: directory, source }),
             Ok(files) => files,
         };
         let mut all = Vec::new();
@@ -328,7 +328,7 @@ pub enum SessionsError {
 }
 
 /// Returns half of a token's lifetime in microseconds. `begin` and `end` are in seconds.
-fn half(begin: u64, end: u64) -> Option<u64> {
+fn half_lifetime(begin: u64, end: u64) -> Option<u64> {
     Some(end.checked_sub(begin)?.saturating_mul(1_000_000) / 2)
 }
 
@@ -337,7 +337,7 @@ pub(crate) fn difference(later: u64, earlier: u64) -> i64 {
     later.checked_signed_diff(earlier).unwrap_or_default()
 }
 
-const FOLDER: &str = "sessions";
+const DIRECTORY: &str = "sessions";
 const PURPOSE: &[u8] = b"session";
 /// Maximum file size: the longest token plus the other fields, encrypted.
 const FILE_MAX: u64 = 16_384;
@@ -351,7 +351,7 @@ mod tests {
     use crate::testing::signing_key;
 
     #[test]
-    fn sessions_are_kept_by_persona_and_node() {
+    fn sessions_are_stored_by_persona_and_node() {
         // [IDY-8]
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
@@ -379,7 +379,7 @@ mod tests {
             sessions.forget(&nodes[0]).unwrap();
             assert_eq!(sessions.all().unwrap(), [(nodes[1], session(&nodes[1]))]);
         }
-        let path = fs::read_dir(home.file(FOLDER)).unwrap().next().unwrap().unwrap().path();
+        let path = fs::read_dir(home.file(DIRECTORY)).unwrap().next().unwrap().unwrap().path();
         fs::write(&path, "{}").unwrap();
         let error = Sessions::in_home(&home, persona(1)).find(&nodes[1]).unwrap_err();
         assert!(error.to_string().contains("log in again"), "{error}");

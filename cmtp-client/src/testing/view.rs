@@ -6,11 +6,11 @@ use cmtp_view::{SavedFile, Style, fit, page, tree, untrusted_tree, walk};
 use crate::testing::{NODE, Sample, signing_key};
 
 #[test]
-fn the_first_lines_say_what_happened_and_what_it_proves() {
+fn page_starts_with_summary_and_verdict() {
     let replay = Sample::answer().replay();
     let file = SavedFile { name: "a<b.cmtp".to_owned(), digest: Digest([7; 32]) };
     let page = page(&replay, Some(&file));
-    let places = [
+    let parts = [
         "Authentic",
         "somebody asked for",
         "Asked by",
@@ -20,12 +20,12 @@ fn the_first_lines_say_what_happened_and_what_it_proves() {
         "0707",
         "a&lt;b.cmtp",
     ];
-    let found: Vec<_> = places.iter().map(|place| page.find(place)).collect();
+    let found: Vec<_> = parts.iter().map(|part| page.find(part)).collect();
     assert!(found.iter().all(Option::is_some) && found[..6].is_sorted(), "{found:?}\n{page}");
 }
 
 #[test]
-fn a_page_holds_no_markup_of_a_peer() {
+fn page_escapes_peer_markup() {
     let body = b"<script>alert('x')</script>".to_vec();
     let page = page(&Sample { body, ..Sample::answer() }.replay(), None);
     assert!(!page.contains("<script") && page.contains("&lt;script&gt;"), "{page}");
@@ -48,7 +48,7 @@ fn tidy(page: &str) -> Result<(), String> {
 }
 
 #[test]
-fn a_tree_shows_every_layer_and_who_stands_for_it() {
+fn tree_shows_every_layer_and_its_signer() {
     let tree = tree(&Sample::answer().replay(), Style::Plain);
     for part in [
         "message 0xS:echo\n",
@@ -81,7 +81,7 @@ fn without_a_trusted_root_nothing_is_called_authentic() {
 }
 
 #[test]
-fn colours_tell_a_signature_from_the_nodes_word_and_from_nothing() {
+fn colours_distinguish_the_grades() {
     let sample = Sample::answer();
     let shown = tree(&sample.replay(), Style::Coloured);
     let unproved = Unverified::new(sample.message()).verify(None).unwrap();
@@ -99,7 +99,7 @@ fn colours_tell_a_signature_from_the_nodes_word_and_from_nothing() {
 }
 
 #[test]
-fn what_is_withheld_is_said_to_be() {
+fn withheld_parts_are_labelled() {
     let withheld = Sample::answer().replay().withhold(&[
         Withheld::Field { layer: 0, field: 0 },
         Withheld::Body(0),
@@ -115,7 +115,7 @@ fn what_is_withheld_is_said_to_be() {
 }
 
 #[test]
-fn a_message_that_does_not_hold_has_no_grades() {
+fn invalid_message_has_no_grades() {
     let mut message = Sample::answer().message();
     if let Some(Link::Layer(origin)) = message.links.first_mut() {
         origin.public.push(Field::new("accept", "x").unwrap());
@@ -126,7 +126,7 @@ fn a_message_that_does_not_hold_has_no_grades() {
 }
 
 #[test]
-fn each_step_shows_what_is_hashed_and_who_stands_for_it() {
+fn each_step_shows_its_hash_input_and_signer() {
     let replay = Sample::answer().replay();
     let steps = walk(&replay, Style::Plain);
     assert_eq!(steps.len(), 5, "{steps:#?}");

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_list_of_each_node_is_kept() {
+    fn latest_list_of_each_node_is_stored() {
         // [RCP-17]
         let directory = tempfile::tempdir().unwrap();
         let known = KnownKeys::in_home(&Home::new(directory.path().join("home")));

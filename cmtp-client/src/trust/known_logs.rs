@@ -25,22 +25,22 @@ use crate::identity::Identity;
 /// shared size would link two personas.
 #[derive(Debug, Default)]
 pub struct KnownLogs {
-    kept: Option<Kept>,
+    store: Option<CheckpointStore>,
     seen: Mutex<HashMap<PublicKey, SignedCheckpoint>>,
 }
 
 /// The on-disk store for one persona's checkpoints.
 #[derive(Debug)]
-struct Kept {
+struct CheckpointStore {
     home: Home,
     persona: Arc<Identity>,
 }
 
-impl Kept {
+impl CheckpointStore {
     /// [IDY-8] State that a client reveals to a node again MUST be stored separately for each
     /// persona.
     fn path(&self, node: &PublicKey) -> PathBuf {
-        self.home.file(FOLDER).join(self.persona.file_name(&[b"log", &node.0]))
+        self.home.file(DIRECTORY).join(self.persona.file_name(&[b"log", &node.0]))
     }
 }
 
@@ -66,7 +66,7 @@ pub enum LogSeen {
 
 /// A checkpoint that is invalid or conflicts with the known log.
 #[derive(Debug, thiserror::Error)]
-#[error("{fault}{}", kept(evidence.as_ref()))]
+#[error("{fault}{}", evidence_suffix(evidence.as_ref()))]
 pub struct LogBroken {
     /// The inconsistency.
     pub fault: GrowthError,
@@ -74,7 +74,7 @@ pub struct LogBroken {
     pub evidence: Option<PathBuf>,
 }
 
-fn kept(evidence: Option<&PathBuf>) -> String {
+fn evidence_suffix(evidence: Option<&PathBuf>) -> String {
     evidence
         .map_or(String::new(), |path| format!("; both checkpoints are kept in {}", path.display()))
 }
@@ -82,7 +82,10 @@ fn kept(evidence: Option<&PathBuf>) -> String {
 impl KnownLogs {
     /// Opens the checkpoints of `persona` in `home`.
     pub fn in_home(home: &Home, persona: Arc<Identity>) -> Self {
-        Self { kept: Some(Kept { home: home.clone(), persona }), seen: Mutex::default() }
+        Self {
+            store: Some(CheckpointStore { home: home.clone(), persona }),
+            seen: Mutex::default(),
+        }
     }
 
     /// Returns every persona's last checkpoint of `node`. Use them only for checks that send
@@ -129,10 +132,10 @@ impl KnownLogs {
     /// [`KnownLogsError`] if the file can't be read or is not a checkpoint.
     pub fn last(&self, node: &PublicKey) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        match (seen.get(node), &self.kept) {
+        match (seen.get(node), &self.store) {
             (Some(last), _) => Ok(Some(last.clone())),
             (None, None) => Ok(None),
-            (None, Some(kept)) => read(&kept.path(node)),
+            (None, Some(store)) => read(&store.path(node)),
         }
     }
 
@@ -163,13 +166,13 @@ impl KnownLogs {
             return self.broken(&node, shown, CheckpointError::OtherOrigin.into());
         };
         // Held until the file is written: another process may call the same node.
-        let home = self.kept.as_ref().map(|kept| &kept.home);
+        let home = self.store.as_ref().map(|store| &store.home);
         let _lock = home.map(Home::lock).transpose().map_err(|source| {
             let path = home.map(|home| home.file("lock")).unwrap_or_default();
             KnownLogsError::Io { path, source }
         })?;
-        let last = match &self.kept {
-            Some(kept) => read(&kept.path(&node))?,
+        let last = match &self.store {
+            Some(store) => read(&store.path(&node))?,
             None => self.last(&node)?,
         };
         let last = last.map(|note| note.untrusted().clone());
@@ -200,8 +203,8 @@ impl KnownLogs {
             Some(last) if last.size >= now.size => return Ok(LogSeen::Grew(now)),
             _ => {}
         }
-        if let Some(kept) = &self.kept {
-            write(kept, &node, &shown.checkpoint)?;
+        if let Some(store) = &self.store {
+            write(store, &node, &shown.checkpoint)?;
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.insert(node, shown.checkpoint.clone());
@@ -219,9 +222,9 @@ impl KnownLogs {
         fault: GrowthError,
     ) -> Result<LogSeen, KnownLogsError> {
         let mut evidence = None;
-        if let Some(kept) = &self.kept {
-            let home = &kept.home;
-            let known = read(&kept.path(node))?.map(|note| note.to_string()).unwrap_or_default();
+        if let Some(store) = &self.store {
+            let home = &store.home;
+            let known = read(&store.path(node))?.map(|note| note.to_string()).unwrap_or_default();
             let name = format!("{}-{}", node.multibase(), shown.checkpoint.untrusted().size);
             let path = home.file(EVIDENCE).join(name);
             let text = format!("{known}\n{shown}");
@@ -239,9 +242,9 @@ fn files_of(
     home: &Home,
     node: &PublicKey,
 ) -> Result<Vec<(PathBuf, SignedCheckpoint)>, KnownLogsError> {
-    let folder = home.file(FOLDER);
-    let io = |source| KnownLogsError::Io { path: folder.clone(), source };
-    let files = match fs::read_dir(&folder) {
+    let directory = home.file(DIRECTORY);
+    let io = |source| KnownLogsError::Io { path: directory.clone(), source };
+    let files = match fs::read_dir(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         files => files.map_err(io)?,
     };
@@ -272,10 +275,10 @@ pub(crate) fn set_aside(
     let Checkpoint { origin, size, .. } = note.untrusted();
     let number = parse_log_origin(origin).map_or(0, |(_, number)| number);
     create(home, EVIDENCE)?;
-    let kept = home.file(EVIDENCE).join(format!("{}-known-{number}-{size}", node.multibase()));
-    fs::rename(path, &kept)
+    let moved = home.file(EVIDENCE).join(format!("{}-known-{number}-{size}", node.multibase()));
+    fs::rename(path, &moved)
         .map_err(|source| KnownLogsError::Io { path: path.to_owned(), source })?;
-    Ok(kept)
+    Ok(moved)
 }
 
 fn read(path: &Path) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
@@ -294,15 +297,19 @@ fn read(path: &Path) -> Result<Option<SignedCheckpoint>, KnownLogsError> {
         .map_err(|error| KnownLogsError::Malformed { path, error })
 }
 
-fn write(kept: &Kept, node: &PublicKey, note: &SignedCheckpoint) -> Result<(), KnownLogsError> {
-    create(&kept.home, FOLDER)?;
-    let path = kept.path(node);
+fn write(
+    store: &CheckpointStore,
+    node: &PublicKey,
+    note: &SignedCheckpoint,
+) -> Result<(), KnownLogsError> {
+    create(&store.home, DIRECTORY)?;
+    let path = store.path(node);
     write_whole(&path, note.note().as_bytes(), Existing::Replace)
         .map_err(|source| KnownLogsError::Io { path, source })
 }
 
-fn create(home: &Home, folder: &str) -> Result<(), KnownLogsError> {
-    let path = home.file(folder);
+fn create(home: &Home, directory: &str) -> Result<(), KnownLogsError> {
+    let path = home.file(directory);
     fs::create_dir_all(&path).map_err(|source| KnownLogsError::Io { path, source })
 }
 
@@ -328,5 +335,5 @@ pub enum KnownLogsError {
     },
 }
 
-const FOLDER: &str = "logs";
+const DIRECTORY: &str = "logs";
 const EVIDENCE: &str = "evidence";

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_are_kept_and_numbers_only_rise() {
+    fn pins_are_stored_and_numbers_only_rise() {
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
         let mut known = KnownNodes::load(&home).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_did_is_refused_and_both_are_named() {
+    fn changed_did_is_rejected_and_both_are_named() {
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
         let mut known = KnownNodes::load(&home).unwrap();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_of_two_processes_are_both_kept() {
+    fn pins_of_two_processes_are_both_stored() {
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
         let mut one = KnownNodes::load(&home).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_line_is_named() {
+    fn malformed_line_is_reported_by_number() {
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
         fs::write(home.file(FILE), "# mine\n\nh:1 did:key:nonsense 0\n").unwrap();
@@ -253,7 +253,7 @@ mod tests {
         assert!(matches!(error, KnownNodesError::Malformed { line: 3, .. }), "{error}");
     }
     #[test]
-    fn a_file_is_read_as_people_save_it() {
+    fn hand_edited_file_is_accepted() {
         let directory = tempfile::tempdir().unwrap();
         let home = Home::new(directory.path());
         let read = |text: &str| {
@@ -277,7 +277,7 @@ mod tests {
         let twice = read(&format!("h:1 {did} 3\nh:1 {} 0\n", node(2, 0).root)).unwrap_err();
         assert!(matches!(twice, KnownNodesError::Twice { line: 2, .. }), "{twice}");
         fs::write(home.file(FILE), b"\xff\xfeh\0").unwrap();
-        let said = KnownNodes::load(&home).unwrap_err().to_string();
-        assert!(said.contains("known_nodes: it is text in UTF-16"), "{said}");
+        let message = KnownNodes::load(&home).unwrap_err().to_string();
+        assert!(message.contains("known_nodes: it is text in UTF-16"), "{message}");
     }
 }

@@ -26,11 +26,11 @@ impl Outage {
             return false;
         }
         let now = Instant::now();
-        let ongoing = self.span.filter(|(_, latest)| now - *latest < PATIENCE / 3);
+        let ongoing = self.span.filter(|(_, latest)| now - *latest < OUTAGE_TIMEOUT / 3);
         let first = ongoing.map_or(now, |(first, _)| first);
         self.span = Some((first, now));
-        now - first < PATIENCE
+        now - first < OUTAGE_TIMEOUT
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,12 +7,12 @@ use jiff::Timestamp;
 
 /// An event's number and time. A restored node reuses numbers, but not both together.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(super) struct EventPosition {
     pub(super) sequence: u64,
     pub(super) time: Option<Timestamp>,
 }
 
-impl Position {
+impl EventPosition {
     pub(super) fn new(sequence: u64, time: Option<SystemTime>) -> Self {
         Self { sequence, time: time.and_then(|time| time.try_into().ok()) }
     }
@@ -23,7 +23,7 @@ impl Position {
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for EventPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.sequence)?;
         self.time.map_or(Ok(()), |time| write!(f, " {time}"))

@@ -38,7 +38,7 @@ pub struct Member {
     channel: Channel,
     target: Fqmn,
     fields: [(&'static str, String); 2],
-    stream: Option<(Lines, Silence)>,
+    stream: Option<(Lines, SilenceTimer)>,
     join_at: Instant,
     outage: Outage,
 }
@@ -54,7 +54,7 @@ pub enum Delivery {
 
 /// Measures how long a connection has received nothing.
 #[derive(Debug)]
-struct Silence {
+struct SilenceTimer {
     connection: Connection,
     datagrams: u64,
     /// Counted in checks, so that time in which the caller blocked the runtime does not count.
@@ -93,7 +93,7 @@ impl Member {
             },
             () = silence.exceeded() => Some(Ok(format!("the node was silent for {SILENCE_MAX} seconds"))),
         };
-        self.join_at = Instant::now() + PAUSE;
+        self.join_at = Instant::now() + REJOIN_DELAY;
         let cause = match (self.stream.take(), end) {
             (Some((lines, _)), None) => cause_of_end(lines, &mut self.outage).await,
             (_, end) => end.unwrap_or_else(|| Ok(ENDED.to_owned())),
@@ -112,17 +112,17 @@ impl Member {
         self.stream.is_some()
     }
 
-    async fn join(&self) -> Result<(Lines, Silence), ChannelError> {
+    async fn join(&self) -> Result<(Lines, SilenceTimer), ChannelError> {
         sleep_until(self.join_at).await;
-        let request = Request::new(self.target.clone()).saying(self.fields.clone())?;
+        let request = Request::new(self.target.clone()).text_fields(self.fields.clone())?;
         let connection = self.channel.connect_within(request.span()).await?;
         // Older nodes send nothing before the first event.
         let lines = Lines::new(connection.open(request).await?.begins_within(Duration::MAX));
-        Ok((lines, Silence { connection, datagrams: 0, seconds: 0, check_at: Instant::now() }))
+        Ok((lines, SilenceTimer { connection, datagrams: 0, seconds: 0, check_at: Instant::now() }))
     }
 }
 
-impl Silence {
+impl SilenceTimer {
     /// Returns after [`SILENCE_MAX`] seconds without a datagram. A live node acknowledges each
     /// keep-alive.
     async fn exceeded(&mut self) {
@@ -157,4 +157,4 @@ const ENDED: &str = "the node ended the stream";
 /// would end later than that.
 const SILENCE_MAX: u64 = limits::IDLE_TIMEOUT - 5;
 /// Delay before joining again.
-const PAUSE: Duration = Duration::from_millis(200);
+const REJOIN_DELAY: Duration = Duration::from_millis(200);

@@ -10,14 +10,14 @@ use crate::api::state::{KeptRow, State, StateError, read, target};
 use crate::message::request::Request;
 
 #[derive(Deserialize)]
-struct Page {
-    keys: Vec<Row>,
+struct ListPage {
+    keys: Vec<ListRow>,
     next: Option<String>,
 }
 
 /// A row, with its value if the node included that.
 #[derive(Deserialize)]
-pub(super) struct Row {
+pub(super) struct ListRow {
     #[serde(flatten)]
     pub(super) kept: KeptRow,
     data: Option<String>,
@@ -33,7 +33,8 @@ impl State {
 
     /// Collects the rows of all pages.
     pub(super) async fn rows(&self, key: &str, verb: &str) -> Result<Vec<KeptRow>, StateError> {
-        let rows: Vec<Row> = self.pages(key, vec![("verb", verb.to_owned())]).try_concat().await?;
+        let rows: Vec<ListRow> =
+            self.pages(key, vec![("verb", verb.to_owned())]).try_concat().await?;
         Ok(rows.into_iter().map(|row| row.kept).collect())
     }
 
@@ -42,11 +43,11 @@ impl State {
         &self,
         key: &str,
         fields: Vec<(&'static str, String)>,
-    ) -> impl Stream<Item = Result<Vec<Row>, StateError>> {
+    ) -> impl Stream<Item = Result<Vec<ListRow>, StateError>> {
         stream::try_unfold(Some(fields), move |fields| async move {
             let Some(mut fields) = fields else { return Ok(None) };
-            let request = Request::new(target(Opcode::S, key)?).saying(fields.clone());
-            let Page { keys, next } = read(&self.ask(request).await?)?;
+            let request = Request::new(target(Opcode::S, key)?).text_fields(fields.clone());
+            let ListPage { keys, next } = read(&self.call(request).await?)?;
             fields.retain(|(name, _)| *name != AFTER);
             let next = next.map(|next| [fields, vec![(AFTER, next)]].concat());
             Ok(Some((keys, next)))
@@ -54,7 +55,7 @@ impl State {
     }
 }
 
-impl Row {
+impl ListRow {
     pub(super) fn take_value(&mut self) -> Option<Bytes> {
         let bytes = || BASE64.decode(self.base64.take()?.as_bytes()).ok();
         self.data.take().map(String::into_bytes).or_else(bytes).map(Bytes::from)

@@ -62,8 +62,9 @@ impl State {
     /// Makes a journalled read and subscribes to the changes after it.
     async fn changes_from_now(&self, key: &str) -> Result<Events, StateError> {
         let fields = [("verb", "list".to_owned()), ("limit", "1".to_owned())];
-        let now = Request::new(target(Opcode::S, key)?).journal(JournalMode::WAL).saying(fields);
-        let receipt = self.ask(now).await?.to_saved().seal.receipt;
+        let now =
+            Request::new(target(Opcode::S, key)?).journal(JournalMode::WAL).text_fields(fields);
+        let receipt = self.call(now).await?.to_saved().seal.receipt;
         let (channel, feed) =
             (self.channel.clone(), target(Opcode::E, &format!("{}:{key}", Opcode::S))?);
         Ok(match receipt.and_then(|it| Some((it.index()?, it.statement.time))) {
@@ -84,7 +85,7 @@ impl State {
             false => Ok(None),
         };
         let kept = match kept {
-            Err(StateError::Refused(answer)) if answer.status() == Status::ERASED => None,
+            Err(StateError::Refused(response)) if response.status() == Status::ERASED => None,
             kept => kept?,
         };
         let Some(kept) = kept else { return Ok(None) };
@@ -118,7 +119,9 @@ impl State {
             ("after", version.to_string()),
         ];
         match pin!(self.pages(key, fields)).try_next().await {
-            Err(StateError::Refused(answer)) if answer.status() == Status::NOT_FOUND => Ok(None),
+            Err(StateError::Refused(response)) if response.status() == Status::NOT_FOUND => {
+                Ok(None)
+            }
             page => Ok(page?.and_then(|mut rows| rows.pop()).map(|row| row.kept)),
         }
     }

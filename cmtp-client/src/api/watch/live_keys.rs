@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 /// Times are microseconds since 1970.
 #[derive(Debug, Default)]
 pub(super) struct LiveKeys {
-    keys: HashMap<String, Live>,
+    keys: HashMap<String, LiveKey>,
     checks: BTreeSet<(u64, String)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Live {
+pub(super) struct LiveKey {
     pub(super) version: u64,
     pub(super) expires: Option<u64>,
     check_at: Option<u64>,
@@ -21,14 +21,14 @@ impl LiveKeys {
         self.keys.is_empty()
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<Live> {
+    pub(super) fn get(&self, key: &str) -> Option<LiveKey> {
         self.keys.get(key).copied()
     }
 
     /// Records a value and schedules a check for its expiry.
     pub(super) fn put(&mut self, key: &str, version: u64, expires: Option<u64>) {
         self.remove(key);
-        self.keys.insert(key.to_owned(), Live { version, expires, check_at: None });
+        self.keys.insert(key.to_owned(), LiveKey { version, expires, check_at: None });
         self.check_at(key, expires);
     }
 

@@ -9,17 +9,17 @@ use zeroize::Zeroizing;
 
 use crate::identity::keyring::error::KeyringError;
 use crate::identity::keyring::passphrase::Passphrase;
-use crate::identity::keyring::sealed::{self, Sealed};
+use crate::identity::keyring::sealed::{self, DecryptFailure};
 
 /// Reads a file's raw bytes. Returns `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let read = File::open(path).and_then(|file| {
         let metadata = file.metadata()?;
-        let room = usize::try_from(metadata.len().min(FILE_MAX)).unwrap_or_default();
+        let capacity = usize::try_from(metadata.len().min(FILE_MAX)).unwrap_or_default();
         // Read one extra byte to detect an oversized file. Reserve up front, so that the buffer
         // never reallocates.
-        bytes.reserve_exact(room + 1);
+        bytes.reserve_exact(capacity + 1);
         file.take(FILE_MAX + 1).read_to_end(&mut bytes)?;
         Ok(is_exposed(&metadata))
     });
@@ -44,7 +44,7 @@ pub(crate) fn open(
     passphrase: impl FnOnce(&Path) -> Result<Passphrase, KeyringError>,
 ) -> Result<(Zeroizing<String>, Option<Passphrase>), KeyringError> {
     let malformed = |what| KeyringError::Malformed { path: path.to_owned(), what };
-    let bytes = bytes.strip_prefix(MARK).unwrap_or(&bytes);
+    let bytes = bytes.strip_prefix(UTF8_BOM).unwrap_or(&bytes);
     if !sealed::is_sealed(bytes) {
         let text = text::decode(bytes).map_err(|error| malformed(error.to_string()))?;
         let mut text = Zeroizing::new(text.into_owned());
@@ -55,9 +55,11 @@ pub(crate) fn open(
     }
     let passphrase = passphrase(path)?;
     let text = sealed::open(bytes, &passphrase).map_err(|fault| match fault {
-        Sealed::WrongPassphrase => KeyringError::WrongPassphrase { path: path.to_owned() },
-        Sealed::TooMuchWork(factor) => KeyringError::TooMuchWork { path: path.to_owned(), factor },
-        Sealed::Malformed(what) => malformed(what),
+        DecryptFailure::WrongPassphrase => KeyringError::WrongPassphrase { path: path.to_owned() },
+        DecryptFailure::TooMuchWork(factor) => {
+            KeyringError::TooMuchWork { path: path.to_owned(), factor }
+        }
+        DecryptFailure::Malformed(what) => malformed(what),
     })?;
     Ok((text, Some(passphrase)))
 }
@@ -106,7 +108,7 @@ fn own_groups() -> Vec<u32> {
 /// Maximum file size: a thousand imported personas, encrypted and armored.
 pub(crate) const FILE_MAX: u64 = 300_000;
 /// The byte-order mark of UTF-8.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// Permission bits of group and others.
 #[cfg(unix)]
 const OTHERS: u32 = 0o077;

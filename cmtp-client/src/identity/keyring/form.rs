@@ -29,7 +29,7 @@ use crate::identity::keyring::name::PersonaName;
 
 /// The content of a keyring file.
 #[derive(Debug)]
-pub(crate) struct Form {
+pub(crate) struct KeyringFile {
     pub(crate) root: Option<Root>,
     pub(crate) personas: Vec<(PersonaName, Source)>,
     pub(crate) default: PersonaName,
@@ -60,10 +60,10 @@ impl std::fmt::Debug for Source {
     }
 }
 
-impl Form {
+impl KeyringFile {
     /// Parses either version. An error message never quotes the file's content.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        if let Some(seed) = text.strip_prefix(OLD).and_then(|rest| rest.strip_prefix(' ')) {
+        if let Some(seed) = text.strip_prefix(HEADER_V0).and_then(|rest| rest.strip_prefix(' ')) {
             let seed = hex(seed.strip_suffix('\n').unwrap_or(seed));
             let seed = seed.ok_or("expected 64 hexadecimal digits in its only line")?;
             let name = PersonaName::of_old_file();
@@ -73,8 +73,8 @@ impl Form {
         // Ignore trailing white space, which is invisible in an editor.
         let mut lines = text.lines().map(str::trim_end).zip(1..);
         let first = lines.next().map(|(line, _)| line);
-        if first != Some(FORM) {
-            return Err(format!("its first line is not {FORM}"));
+        if first != Some(HEADER) {
+            return Err(format!("its first line is not {HEADER}"));
         }
         let (mut root, mut personas, mut default) = (None, Vec::new(), None);
         for (line, number) in lines {
@@ -90,17 +90,17 @@ impl Form {
                 "default" => read_name(words).map(|name| default = Some(name)),
                 _ => None,
             };
-            read.ok_or_else(|| format!("line {number} is none of the form {FORM}"))?;
+            read.ok_or_else(|| format!("line {number} is none of the form {HEADER}"))?;
         }
         let default = default.ok_or("its last line, `default NAME`, is missing")?;
         Ok(Self { root, personas, default })
     }
 
     pub(crate) fn to_text(&self) -> Zeroizing<String> {
-        let room = FORM.len() + LINE_MAX * (self.personas.len() + 2);
+        let capacity = HEADER.len() + LINE_MAX * (self.personas.len() + 2);
         // Reserve up front, because a reallocation would leave a copy of the secrets in memory.
-        let mut text = Zeroizing::new(String::with_capacity(room));
-        text.push_str(FORM);
+        let mut text = Zeroizing::new(String::with_capacity(capacity));
+        text.push_str(HEADER);
         text.push('\n');
         if let Some(root) = &self.root {
             push(&mut text, &["root", &Zeroizing::new(HEXLOWER.encode(root.bytes()))]);
@@ -120,8 +120,8 @@ impl Form {
 
 /// Parses an exported persona, or a version 0 keyring, which also holds one persona.
 pub(crate) fn parse_exported(text: &str) -> Result<(PersonaName, Imported), String> {
-    if text.starts_with(OLD) {
-        let one = Form::parse(text)?.personas.pop();
+    if text.starts_with(HEADER_V0) {
+        let one = KeyringFile::parse(text)?.personas.pop();
         let (name, source) = one.ok_or("it holds no persona")?;
         return match source {
             Source::Imported(imported) => Ok((name, imported)),
@@ -129,21 +129,21 @@ pub(crate) fn parse_exported(text: &str) -> Result<(PersonaName, Imported), Stri
         };
     }
     let mut lines = text.lines().map(str::trim_end);
-    if lines.next() != Some(EXPORTED) {
-        return Err(format!("its first line is not {EXPORTED}"));
+    if lines.next() != Some(HEADER_EXPORTED) {
+        return Err(format!("its first line is not {HEADER_EXPORTED}"));
     }
     let mut words = lines.next().unwrap_or_default().split(' ');
     let read = if words.next() == Some("imported") { read_imported(words) } else { None };
     match (read, lines.next()) {
         (Some((name, Source::Imported(imported))), None) => Ok((name, imported)),
-        _ => Err(format!("line 2 is none of the form {EXPORTED}")),
+        _ => Err(format!("line 2 is none of the form {HEADER_EXPORTED}")),
     }
 }
 
 /// Formats an exported persona.
 pub(crate) fn exported(name: &PersonaName, imported: &Imported) -> Zeroizing<String> {
-    let mut text = Zeroizing::new(String::with_capacity(EXPORTED.len() + LINE_MAX));
-    text.push_str(EXPORTED);
+    let mut text = Zeroizing::new(String::with_capacity(HEADER_EXPORTED.len() + LINE_MAX));
+    text.push_str(HEADER_EXPORTED);
     text.push('\n');
     push_imported(&mut text, name, imported);
     text
@@ -198,9 +198,9 @@ pub(crate) fn hex(text: &str) -> Option<Zeroizing<[u8; 32]>> {
 }
 
 /// The first line of the file, which identifies the format version.
-const FORM: &str = "cmtp-identity-v1";
-const OLD: &str = "cmtp-identity-v0";
-const EXPORTED: &str = "cmtp-persona-v1";
+const HEADER: &str = "cmtp-identity-v1";
+const HEADER_V0: &str = "cmtp-identity-v0";
+const HEADER_EXPORTED: &str = "cmtp-persona-v1";
 /// Maximum line length: a keyword, a seed, a commitment, a 64-character name, spaces and a newline.
 pub(crate) const LINE_MAX: usize = 8 + 3 * 65 + 2;
 
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_form_is_read_as_it_was_written_and_nothing_else_is() {
+    fn valid_files_round_trip_and_others_are_rejected() {
         let (seed, other) = ("11".repeat(32), "22".repeat(32));
         let root = format!("root {seed}\n");
         let imported = format!("imported {other} {seed} phone\nimported {seed} - old\n");
@@ -240,7 +240,7 @@ mod tests {
             (String::new(), false),
         ];
         for (text, good) in table {
-            let read = Form::parse(&text);
+            let read = KeyringFile::parse(&text);
             assert_eq!(read.is_ok(), good, "{text}");
             match read {
                 Ok(form) => assert_eq!(*form.to_text(), text),
@@ -260,16 +260,16 @@ mod tests {
             (format!("cmtp-identity-v0 {seed}\n\n"), false),
         ];
         for (text, good) in table {
-            assert_eq!(Form::parse(&text).is_ok(), good, "{text}");
+            assert_eq!(KeyringFile::parse(&text).is_ok(), good, "{text}");
             assert_eq!(parse_exported(&text).is_ok(), good, "{text}");
         }
-        let form = Form::parse(&format!("cmtp-identity-v0 {seed}\n")).unwrap();
+        let form = KeyringFile::parse(&format!("cmtp-identity-v0 {seed}\n")).unwrap();
         let written = format!("cmtp-identity-v1\nimported {seed} - default\ndefault default\n");
         assert_eq!(*form.to_text(), written);
     }
 
     #[test]
-    fn one_persona_is_read_as_it_was_written() {
+    fn exported_persona_round_trips() {
         let seed = "11".repeat(32);
         for commitment in ["-", &"22".repeat(32)] {
             let text = format!("cmtp-persona-v1\nimported {seed} {commitment} work\n");

@@ -14,7 +14,7 @@ use crate::home::Home;
 use crate::identity::Identity;
 use crate::identity::keyring::error::KeyringError;
 use crate::identity::keyring::form::{self, Imported, Source};
-use crate::identity::keyring::{FILE, Persona, file, place};
+use crate::identity::keyring::{FILE, Persona, file, index_of};
 
 /// The signing keys of a [`Keyring`](crate::Keyring)'s personas. They can't recover the root,
 /// revoke a persona or be saved as a keyring.
@@ -55,7 +55,7 @@ impl PersonaKeys {
     /// # Errors
     /// [`KeyringError::NoSuchPersona`].
     pub fn persona(&self, name: Option<&str>) -> Result<&Persona, KeyringError> {
-        Ok(&self.personas[self.place(name)?])
+        Ok(&self.personas[self.index_of(name)?])
     }
 
     /// Returns whether `persona` is the default.
@@ -68,9 +68,9 @@ impl PersonaKeys {
     /// # Errors
     /// [`KeyringError::NoSuchPersona`], [`KeyringError::Identity`].
     pub fn identity(&self, name: Option<&str>) -> Result<Identity, KeyringError> {
-        let place = self.place(name)?;
-        let identity = Identity::from_seed(&self.seeds[place])?.sealing_files(self.seals_files);
-        let persona = &self.personas[place];
+        let index = self.index_of(name)?;
+        let identity = Identity::from_seed(&self.seeds[index])?.sealing_files(self.seals_files);
+        let persona = &self.personas[index];
         // Only the device with the root sends the commitment, so an imported persona has none.
         Ok(match persona.commitment.filter(|_| persona.number().is_some()) {
             Some(commitment) => identity.committed(commitment),
@@ -86,7 +86,7 @@ impl PersonaKeys {
     /// [`KeyringError::NoEntropy`].
     pub fn seal(&self) -> Result<Option<Vec<u8>>, KeyringError> {
         let Some(file) = self.file.filter(|_| self.seals_files) else { return Ok(None) };
-        let mut bytes = Zeroizing::new(Vec::with_capacity(self.room()));
+        let mut bytes = Zeroizing::new(Vec::with_capacity(self.buffer_size()));
         bytes.extend_from_slice(self.to_text().as_bytes());
         let sealed = sealing_key(&file)
             .and_then(|key| key.seal_in_place_append_tag(Aad::empty(), &mut *bytes));
@@ -118,7 +118,7 @@ impl PersonaKeys {
     /// Formats one line `NUMBER SEED COMMITMENT NAME` per persona, with `-` for a missing value.
     /// The last line is the default persona's name.
     fn to_text(&self) -> Zeroizing<String> {
-        let mut text = Zeroizing::new(String::with_capacity(self.room()));
+        let mut text = Zeroizing::new(String::with_capacity(self.buffer_size()));
         for (persona, seed) in self.personas.iter().zip(&self.seeds) {
             let or_none = |word: Option<String>| word.unwrap_or_else(|| "-".to_owned());
             let number = or_none(persona.number().map(|number| number.to_string()));
@@ -149,18 +149,18 @@ impl PersonaKeys {
             personas.push(Persona { name: word()?.parse().ok()?, did, commitment, source });
             seeds.push(seed);
         }
-        let default = place(&personas, default).ok()?;
+        let default = index_of(&personas, default).ok()?;
         Some(Self { personas, seeds, default, seals_files: true, file: Some(file) })
     }
 
     /// Returns a buffer size that avoids reallocation, which would leave a copy of the secrets in
     /// memory.
-    fn room(&self) -> usize {
+    fn buffer_size(&self) -> usize {
         LINE_MAX * (self.personas.len() + 1) + AES_256_GCM.tag_len() + NONCE_LEN
     }
 
-    fn place(&self, name: Option<&str>) -> Result<usize, KeyringError> {
-        name.map_or(Ok(self.default), |name| place(&self.personas, name))
+    fn index_of(&self, name: Option<&str>) -> Result<usize, KeyringError> {
+        name.map_or(Ok(self.default), |name| index_of(&self.personas, name))
     }
 }
 

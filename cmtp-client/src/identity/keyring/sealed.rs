@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use crate::identity::keyring::passphrase::Passphrase;
 
 /// An error from decrypting a file.
-pub(crate) enum Sealed {
+pub(crate) enum DecryptFailure {
     /// The passphrase is wrong.
     WrongPassphrase,
     /// The work factor is above [`WORK_MAX`].
@@ -44,32 +44,35 @@ pub(crate) fn seal_under(text: &str, secret: SecretString) -> io::Result<Vec<u8>
 }
 
 /// Decrypts a file from [`seal`] or from another age implementation.
-pub(crate) fn open(bytes: &[u8], passphrase: &Passphrase) -> Result<Zeroizing<String>, Sealed> {
+pub(crate) fn open(
+    bytes: &[u8],
+    passphrase: &Passphrase,
+) -> Result<Zeroizing<String>, DecryptFailure> {
     // Copied text may have more trailing newlines than age accepts.
     let bytes = if bytes.starts_with(ARMOR) { bytes.trim_ascii_end() } else { bytes };
     for secret in passphrase.secrets() {
         match open_under(bytes, secret) {
-            Err(Sealed::WrongPassphrase) => {}
+            Err(DecryptFailure::WrongPassphrase) => {}
             opened => return opened,
         }
     }
-    Err(Sealed::WrongPassphrase)
+    Err(DecryptFailure::WrongPassphrase)
 }
 
-fn open_under(bytes: &[u8], secret: SecretString) -> Result<Zeroizing<String>, Sealed> {
-    let malformed = |error: &dyn std::fmt::Display| Sealed::Malformed(error.to_string());
+fn open_under(bytes: &[u8], secret: SecretString) -> Result<Zeroizing<String>, DecryptFailure> {
+    let malformed = |error: &dyn std::fmt::Display| DecryptFailure::Malformed(error.to_string());
     let decryptor = Decryptor::new(ArmoredReader::new(bytes)).map_err(|error| malformed(&error))?;
     if !decryptor.is_scrypt() {
         let what = "it is encrypted to a key, and not under a passphrase";
-        return Err(Sealed::Malformed(what.to_owned()));
+        return Err(DecryptFailure::Malformed(what.to_owned()));
     }
     let mut identity = scrypt::Identity::new(secret);
     identity.set_max_work_factor(WORK_MAX);
     let reader = decryptor.decrypt(iter::once(&identity as &dyn age::Identity));
     let mut reader = reader.map_err(|error| match error {
-        DecryptError::ExcessiveWork { required, .. } => Sealed::TooMuchWork(required),
+        DecryptError::ExcessiveWork { required, .. } => DecryptFailure::TooMuchWork(required),
         DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => {
-            Sealed::WrongPassphrase
+            DecryptFailure::WrongPassphrase
         }
         error => malformed(&error),
     })?;

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::*;
 
-fn nobody(path: &Path) -> Result<Passphrase, KeyringError> {
+fn no_passphrase(path: &Path) -> Result<Passphrase, KeyringError> {
     Err(KeyringError::NoPassphrase { path: path.to_owned() })
 }
 
@@ -14,7 +14,7 @@ fn passphrase(text: &str) -> Passphrase {
 }
 
 fn load(home: &Home) -> Result<Option<Keyring>, KeyringError> {
-    Keyring::load(home, nobody)
+    Keyring::load(home, no_passphrase)
 }
 
 fn dids(keyring: &Keyring) -> Vec<PublicKey> {
@@ -22,7 +22,7 @@ fn dids(keyring: &Keyring) -> Vec<PublicKey> {
 }
 
 #[test]
-fn a_keyring_is_kept_and_not_lost_by_accident() {
+fn keyring_is_stored_and_not_overwritten_by_accident() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path().join("deep").join("home"));
     assert!(load(&home).unwrap().is_none());
@@ -30,11 +30,11 @@ fn a_keyring_is_kept_and_not_lost_by_accident() {
     made.add("work".parse().unwrap()).unwrap();
     made.set_default("work").unwrap();
     made.save(&home).unwrap();
-    let kept = load(&home).unwrap().unwrap();
-    assert_eq!(dids(&made), dids(&kept));
-    assert_eq!(kept.persona(None).unwrap().name().as_str(), "work");
-    assert_eq!(kept.identity(None).unwrap().did(), dids(&kept)[1]);
-    assert!(!kept.identity(Some("main")).unwrap().is_ephemeral());
+    let loaded = load(&home).unwrap().unwrap();
+    assert_eq!(dids(&made), dids(&loaded));
+    assert_eq!(loaded.persona(None).unwrap().name().as_str(), "work");
+    assert_eq!(loaded.identity(None).unwrap().did(), dids(&loaded)[1]);
+    assert!(!loaded.identity(Some("main")).unwrap().is_ephemeral());
 
     let again = Keyring::create(&home, None, Existing::Keep).unwrap_err();
     assert!(matches!(again, KeyringError::Exists { .. }));
@@ -52,7 +52,7 @@ fn a_keyring_is_kept_and_not_lost_by_accident() {
 }
 
 #[test]
-fn an_old_file_goes_on_and_is_written_anew_only_where_something_changes() {
+fn old_file_loads_and_is_upgraded_only_on_change() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let old = format!("cmtp-identity-v0 {}\n", "11".repeat(32));
@@ -76,7 +76,7 @@ fn an_old_file_goes_on_and_is_written_anew_only_where_something_changes() {
 }
 
 #[test]
-fn a_passphrase_keeps_all_of_it_from_who_has_the_file() {
+fn passphrase_encrypts_the_whole_file() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let made = Keyring::create(&home, Some(passphrase("open sesame")), Existing::Keep);
@@ -89,11 +89,11 @@ fn a_passphrase_keeps_all_of_it_from_who_has_the_file() {
     read.add("work".parse().unwrap()).unwrap();
     read.save(&home).unwrap();
     let error = Keyring::load(&home, |_| Ok(passphrase("open barley"))).unwrap_err();
-    let said = error.to_string();
-    assert!(matches!(error, KeyringError::WrongPassphrase { .. }), "{said}");
-    assert!(said.contains("identity") && said.contains("CMTP_PASSPHRASE"), "{said}");
-    let said = load(&home).unwrap_err().to_string();
-    assert!(said.contains("set CMTP_PASSPHRASE"), "{said}");
+    let message = error.to_string();
+    assert!(matches!(error, KeyringError::WrongPassphrase { .. }), "{message}");
+    assert!(message.contains("identity") && message.contains("CMTP_PASSPHRASE"), "{message}");
+    let message = load(&home).unwrap_err().to_string();
+    assert!(message.contains("set CMTP_PASSPHRASE"), "{message}");
     let mut read = Keyring::load(&home, |_| Ok(passphrase("open sesame"))).unwrap().unwrap();
     assert_eq!(read.personas().len(), 2);
     read.protect(None);
@@ -102,7 +102,7 @@ fn a_passphrase_keeps_all_of_it_from_who_has_the_file() {
 }
 
 #[test]
-fn what_would_take_minutes_to_open_is_not_tried() {
+fn excessive_work_factor_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     Keyring::create(&home, Some(passphrase("x")), Existing::Keep).unwrap();
@@ -120,7 +120,7 @@ fn what_would_take_minutes_to_open_is_not_tried() {
 }
 
 #[test]
-fn words_bring_back_the_same_personas() {
+fn recovery_words_restore_the_same_personas() {
     let mut keyring = Keyring::generate().unwrap();
     keyring.add("work".parse().unwrap()).unwrap();
     keyring.add("play".parse().unwrap()).unwrap();
@@ -138,7 +138,7 @@ fn words_bring_back_the_same_personas() {
 }
 
 #[test]
-fn a_persona_goes_to_another_device_and_its_root_does_not() {
+fn export_moves_a_persona_without_its_root() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("work.persona");
     let mut keyring = Keyring::generate().unwrap();
@@ -147,7 +147,7 @@ fn a_persona_goes_to_another_device_and_its_root_does_not() {
     for secret in [None, Some(passphrase("x"))] {
         let bytes = keyring.export("work", secret.as_ref()).unwrap();
         write_whole(&path, &bytes, Existing::Replace).unwrap();
-        let ask = |path: &Path| secret.clone().map_or_else(|| nobody(path), Ok);
+        let ask = |path: &Path| secret.clone().map_or_else(|| no_passphrase(path), Ok);
         let mut other = Keyring::from_exported(&path, None, ask).unwrap();
         let there = &other.personas()[0];
         assert_eq!((there.name(), there.did()), (work.name(), work.did()));
@@ -164,7 +164,7 @@ fn a_persona_goes_to_another_device_and_its_root_does_not() {
 }
 
 #[test]
-fn a_revocation_is_believed_by_the_commitment_that_the_persona_showed() {
+fn revocation_verifies_against_the_personas_commitment() {
     // [IDY-5]
     let keyring = Keyring::generate().unwrap();
     let main = &keyring.personas()[0];
@@ -177,7 +177,7 @@ fn a_revocation_is_believed_by_the_commitment_that_the_persona_showed() {
 }
 
 #[test]
-fn a_file_that_is_no_keyring_is_named() {
+fn malformed_file_is_rejected_without_leaking_secrets() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let seed = "11".repeat(32);
@@ -194,15 +194,15 @@ fn a_file_that_is_no_keyring_is_named() {
     for text in table {
         write_whole(&home.file(FILE), text.as_bytes(), Existing::Replace).unwrap();
         let error = Keyring::load(&home, |_| Ok(passphrase("x"))).unwrap_err();
-        let said = error.to_string();
-        assert!(matches!(error, KeyringError::Malformed { .. }), "{said}");
-        assert!(!said.contains(&seed), "{said}");
+        let message = error.to_string();
+        assert!(matches!(error, KeyringError::Malformed { .. }), "{message}");
+        assert!(!message.contains(&seed), "{message}");
     }
 }
 
 #[cfg(unix)]
 #[test]
-fn a_secret_that_others_may_read_is_refused() {
+fn file_readable_by_others_is_rejected() {
     use std::os::unix::fs::PermissionsExt;
 
     let directory = tempfile::tempdir().unwrap();
@@ -218,7 +218,7 @@ fn a_secret_that_others_may_read_is_refused() {
 }
 
 #[test]
-fn a_file_of_before_opens_under_the_text_that_closed_it() {
+fn older_file_opens_with_any_spelling_of_its_passphrase() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let mut keyring = Keyring::create(&home, None, Existing::Keep).unwrap();
@@ -247,7 +247,7 @@ fn a_file_of_before_opens_under_the_text_that_closed_it() {
 }
 
 #[test]
-fn what_a_killed_process_left_is_gone_once_the_file_is_encrypted() {
+fn save_removes_leftover_plaintext_files() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path());
     let mut keyring = Keyring::create(&home, None, Existing::Keep).unwrap();
@@ -263,7 +263,7 @@ fn what_a_killed_process_left_is_gone_once_the_file_is_encrypted() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_new_identity_waits_for_who_saves_the_one_before() {
+fn create_waits_for_the_home_lock() {
     use std::os::unix::fs::MetadataExt;
 
     let directory = tempfile::tempdir().unwrap();
@@ -303,14 +303,14 @@ fn a_name_is_short_and_plain() {
 }
 
 #[test]
-fn persona_keys_call_as_the_keyring_does_and_open_beside_its_file_only() {
+fn persona_keys_match_the_keyring_and_need_its_file() {
     let directory = tempfile::tempdir().unwrap();
     let home = Home::new(directory.path().join("home"));
     let mut keyring = Keyring::create(&home, Some(passphrase("x")), Existing::Keep).unwrap();
     let phone = Keyring::generate().unwrap().export("main", None).unwrap();
     let exported = directory.path().join("phone");
     write_whole(&exported, &phone, Existing::Keep).unwrap();
-    keyring.import(&exported, Some("phone".parse().unwrap()), nobody).unwrap();
+    keyring.import(&exported, Some("phone".parse().unwrap()), no_passphrase).unwrap();
     keyring.add("work".parse().unwrap()).unwrap();
     keyring.set_default("work").unwrap();
     let unsaved = keyring.persona_keys().unwrap().seal().unwrap().unwrap();
