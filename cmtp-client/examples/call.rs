@@ -9,7 +9,7 @@ use cmtp_client::{Client, Existing, write_whole};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [url, body, file] = &arguments[..] else { anyhow::bail!("arguments: URL BODY FILE") };
+    let [url, body, file] = &arguments[..] else { anyhow::bail!("usage: call URL BODY FILE") };
 
     let client = Client::from_home()?;
     let response = client.call(url, body.clone()).await?;

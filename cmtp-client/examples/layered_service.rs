@@ -29,10 +29,13 @@ async fn hello(call: Call) -> Result<Reply, Refusal> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let node =
-        env::args().nth(1).or(env::var("CMTP_NODE").ok()).context("argument: DID of the node")?;
+    let node = env::args()
+        .nth(1)
+        .or(env::var("CMTP_NODE").ok())
+        .context("usage: layered_service NODE_DID [NATS_URL]")?;
     let bus = env::args().nth(2).unwrap_or_else(|| "nats://127.0.0.1:4222".to_owned());
-    let identity = Identity::load(&Home::from_env()?)?.context("make one: cmtp id new")?;
+    let identity = Identity::load(&Home::from_env()?)?
+        .context("no identity found; create one: cmtp id new")?;
     println!("actor {}", identity.did());
 
     let service = Service::new("hello", "0.1.0", identity)

@@ -20,10 +20,13 @@ use cmtp_codec::Fqmn;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [url, body, file] = &arguments[..] else { anyhow::bail!("arguments: URL BODY FILE") };
+    let [url, body, file] = &arguments[..] else {
+        anyhow::bail!("usage: safe_retry URL BODY FILE")
+    };
     let (url, file): (NodeUrl, _) = (url.parse()?, Path::new(file));
 
-    let identity = Identity::load(&Home::from_env()?)?.context("make one: cmtp id new")?;
+    let identity = Identity::load(&Home::from_env()?)?
+        .context("no identity found; create one: cmtp id new")?;
     let identity = Arc::new(identity);
     let token = env::var("CMTP_TOKEN").ok();
     // Reconnect after five seconds without a packet.

@@ -15,8 +15,9 @@ use cmtp_codec::Fqmn;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let url: NodeUrl = env::args().nth(1).context("argument: URL")?.parse()?;
-    let identity = Identity::load(&Home::from_env()?)?.context("make one: cmtp id new")?;
+    let url: NodeUrl = env::args().nth(1).context("usage: subscribe URL")?.parse()?;
+    let identity = Identity::load(&Home::from_env()?)?
+        .context("no identity found; create one: cmtp id new")?;
     let token = env::var("CMTP_TOKEN").ok();
     let client = Client::new(ClientConfig { token, ..ClientConfig::new(Arc::new(identity)) })?;
     let trust = url.did.map_or(Trust::FirstUse, Trust::Pinned);
@@ -38,7 +39,7 @@ async fn read(mut streaming: Streaming) -> anyhow::Result<()> {
             io::stdout().write_all(&chunk.data)?;
             io::stdout().flush()?;
         } else {
-            eprintln!("{} bytes that nobody stands for yet", chunk.data.len());
+            eprintln!("{} bytes not signed yet", chunk.data.len());
         }
     }
     let ending = streaming.finish().await?;

@@ -90,7 +90,7 @@ impl Home {
 #[non_exhaustive]
 pub enum HomeError {
     /// No environment variable names a directory.
-    #[error("neither CMTP_HOME nor HOME is set; set CMTP_HOME to a directory of yours")]
+    #[error("neither CMTP_HOME nor HOME is set; set CMTP_HOME to a writable directory")]
     Nowhere,
     /// `CMTP_HOME` needs shell expansion.
     #[error("CMTP_HOME {0}")]

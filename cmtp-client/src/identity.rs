@@ -169,7 +169,7 @@ impl fmt::Debug for Identity {
 #[non_exhaustive]
 pub enum IdentityError {
     /// Random number generation or key generation failed.
-    #[error("no key can be made: {0}")]
+    #[error("failed to create a key: {0}")]
     Crypto(#[from] SignatureError),
 }
 

@@ -106,32 +106,28 @@ impl fmt::Display for NodeUrl {
 #[non_exhaustive]
 pub enum UrlError {
     /// The scheme is not `cmtp`, or the text is not a URL.
-    #[error("a node's URL begins with cmtp://, such as cmtp://127.0.0.1:4433/0xS:echo")]
+    #[error("expected a URL that starts with cmtp://, such as cmtp://127.0.0.1:4433/0xS:echo")]
     Scheme,
     /// The URL has no target.
-    #[error("the URL names no target: add one after the host, such as /0xS:echo")]
+    #[error("the URL has no target; add one after the host, such as /0xS:echo")]
     NoTarget,
     /// The target has white space next to a colon.
-    #[error(
-        "the URL has a blank beside a colon: leave it out (a name that begins or ends with one has %20 there)"
-    )]
+    #[error("the URL has a space next to a colon; remove it, or write %20 if it is part of a name")]
     Blank,
     /// The DID is abbreviated with an ellipsis.
-    #[error(
-        "before @ stands the node's DID, and this one was shortened: take all of it, as `cmtpd did` prints it"
-    )]
+    #[error("the node DID before @ is shortened; use the full DID that `cmtpd did` prints")]
     ShortDid,
     /// The text before `@` is not a DID.
-    #[error("before @ stands the node's DID: {0}")]
+    #[error("invalid node DID before @: {0}")]
     Did(DidError),
     /// The host is empty or has an invalid character.
-    #[error("the URL's host is empty, or has a character that no host name has")]
+    #[error("the URL's host is empty or has an invalid character")]
     Host,
     /// An IPv6 address is malformed or not in brackets.
-    #[error("an IPv6 address stands in brackets, such as cmtp://[::1]:4433/0xS:echo")]
+    #[error("an IPv6 address must be in brackets, such as cmtp://[::1]:4433/0xS:echo")]
     Brackets,
     /// The port is not a number from 1 to 65535.
-    #[error("the port is a number from 1 to 65535")]
+    #[error("the port must be a number from 1 to 65535")]
     Port,
 }
 

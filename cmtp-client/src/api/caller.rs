@@ -107,12 +107,12 @@ impl Caller {
         match known.remember(&url.host, url.port, &connection) {
             // The failure is harmless if the URL pins the node or the node was already known.
             Err(error) if is_known && error.is_retryable() => {
-                tracing::warn!(%error, "the node is not noted");
+                tracing::warn!(%error, "failed to store the node in known_nodes");
             }
             remembered => remembered?,
         }
         if let Err(error) = KnownKeys::in_home(&self.home).keep(&connection.keys()) {
-            tracing::warn!(%error, "the node's key list can't be kept");
+            tracing::warn!(%error, "failed to store the node's key list");
         }
         Ok(channels().entry(key).or_insert(channel).clone())
     }
@@ -129,7 +129,7 @@ pub enum FromHomeError {
     #[error(transparent)]
     Keyring(#[from] KeyringError),
     /// The home directory has no identity.
-    #[error("no identity yet; make one: cmtp id new")]
+    #[error("no identity found; create one: cmtp id new")]
     NoIdentity,
     /// `CMTP_TOKEN` names a file that can't be read.
     #[error("CMTP_TOKEN: {0}")]
@@ -147,14 +147,14 @@ pub enum CallUrlError {
     #[error(transparent)]
     Url(#[from] UrlError),
     /// The URL's target is invalid.
-    #[error("the URL's target: {0}")]
+    #[error("invalid target in the URL: {0}")]
     Target(#[from] FqmnError),
     /// The known nodes can't be read or written.
     #[error(transparent)]
     Known(#[from] KnownNodesError),
     /// The node is unknown and could not be authenticated. The request was not sent.
     #[error(
-        "nothing vouches for the node at {place}; if its operator says that {node} is its DID, put it before the host: cmtp://{node}@{place}/…"
+        "unknown node at {place}; if its operator confirms that its DID is {node}, pin it in the URL: cmtp://{node}@{place}/…"
     )]
     Unknown {
         /// The node's `host:port`.

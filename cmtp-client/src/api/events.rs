@@ -96,7 +96,7 @@ pub enum EventsError {
     #[error(transparent)]
     Channel(#[from] ChannelError),
     /// The node rejected the subscription.
-    #[error("{}", .0.detail().unwrap_or("the node refuses"))]
+    #[error("{}", .0.detail().unwrap_or("the node rejected the subscription"))]
     Refused(Box<Ending>),
     /// The position is not in the node's history (412), usually because the node was restored from a backup.
     ///
@@ -108,7 +108,7 @@ pub enum EventsError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The node sent a malformed event.
-    #[error("an event can't be read: {0}")]
+    #[error("malformed event: {0}")]
     Malformed(String),
 }
 
@@ -322,8 +322,9 @@ impl Event {
     pub(crate) fn read(line: &[u8]) -> Result<Self, EventsError> {
         let malformed = |reason: String| EventsError::Malformed(reason);
         let json: Value = serde_json::from_slice(line).map_err(|it| malformed(it.to_string()))?;
-        let sequence =
-            json["sequence"].as_u64().ok_or_else(|| malformed("no number".to_owned()))?;
+        let sequence = json["sequence"]
+            .as_u64()
+            .ok_or_else(|| malformed("missing sequence number".to_owned()))?;
         Ok(Self { sequence, json, expired_before: None })
     }
 

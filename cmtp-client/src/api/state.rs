@@ -87,16 +87,16 @@ pub struct KeptRow {
 #[non_exhaustive]
 pub enum StateError {
     /// The key is invalid.
-    #[error("{0:?} is no key, such as 0x001:color: {1}")]
+    #[error("invalid key {0:?}: {1}; expected a key such as 0x001:color")]
     Key(String, FqmnError),
     /// The node is unreachable, or its response failed verification.
     #[error(transparent)]
     Channel(#[from] ChannelError),
     /// The node rejected the request. The status is 412 if a condition failed.
-    #[error("{}", .0.detail().unwrap_or("the node refuses"))]
+    #[error("{}", .0.detail().unwrap_or("the node rejected the request"))]
     Refused(Box<Answer>),
     /// The response is malformed.
-    #[error("the node's answer can't be read: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(String),
 }
 
@@ -288,7 +288,7 @@ fn write_request(key: &str) -> Result<Result<Request, PrepareError>, StateError>
 fn version_of(response: &Answer) -> Result<u64, StateError> {
     let version = response.number(FieldIndex::STATE_VERSION);
     version.ok_or_else(|| {
-        StateError::Malformed("it has no version, so a service answered and not State".to_owned())
+        StateError::Malformed("no version, so it came from a service instead of State".to_owned())
     })
 }
 

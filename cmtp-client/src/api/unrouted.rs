@@ -18,6 +18,6 @@ pub fn unrouted_warning(target: &Fqmn) -> Option<String> {
     prefix(target)?;
     let (target, (_, key)) = (target.target(), target.target().split_once(':')?);
     Some(format!(
-        "no service takes {target}: the node keeps it in its own State, where 0xS:{key} reads it"
+        "no service has a route for {target}, so the node stored it in State; read it at 0xS:{key}"
     ))
 }

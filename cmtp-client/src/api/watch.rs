@@ -184,7 +184,7 @@ impl Watch {
         let json = event.json();
         let changes = json["changes"].as_array().map_or(slice::from_ref(json), Vec::as_slice);
         let applied = changes.iter().try_for_each(|change| self.apply_change(change));
-        applied.ok_or_else(|| EventsError::Malformed("no change of State".to_owned()))
+        applied.ok_or_else(|| EventsError::Malformed("expected a State change".to_owned()))
     }
 
     fn apply_change(&mut self, change: &Value) -> Option<()> {

@@ -426,7 +426,7 @@ mod tests {
         let (attempt, ()) = tokio::join!(attempt, client.close());
         attempt.unwrap_err();
         let endpoint = client.endpoint(silent).unwrap();
-        assert!(endpoint.open_connections() > 0, "they are not forgotten yet");
+        assert!(endpoint.open_connections() > 0, "close did not wait for draining");
         assert_eq!(peer.close_code().await, CloseCode::NO_ERROR);
     }
 }

@@ -314,7 +314,7 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
             if !authenticator.current().was_answered()
                 && let Err(error) = send_token(&authenticator).await
             {
-                tracing::debug!(%error, "the renewed token is not shown");
+                tracing::debug!(%error, "failed to send the renewed token");
                 tokio::time::sleep(RESEND_DELAY).await;
             }
         }

@@ -173,7 +173,7 @@ impl Keyring {
             };
         }
         let index = read.personas.iter().position(|persona| persona.name == default);
-        let missing = || malformed(format!("its default, {default}, is none of its personas"));
+        let missing = || malformed(format!("the default persona {default} is not in the file"));
         read.default = index.ok_or_else(missing)?;
         Ok(Some(read))
     }
@@ -455,9 +455,9 @@ fn read_exported(
     let file = |source| KeyringError::File { path: path.to_owned(), source };
     let bytes = match file::read(path) {
         Err(KeyringError::Io { source, .. }) => return Err(file(source)),
-        read => read?.ok_or_else(|| {
-            file(io::Error::new(io::ErrorKind::NotFound, "there is no such file"))
-        })?,
+        read => {
+            read?.ok_or_else(|| file(io::Error::new(io::ErrorKind::NotFound, "no such file")))?
+        }
     };
     let (text, _) = file::open(path, bytes, passphrase)?;
     let malformed = |what| KeyringError::Malformed { path: path.to_owned(), what };

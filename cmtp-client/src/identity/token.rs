@@ -109,7 +109,7 @@ pub enum TokenError {
     #[error("the token is empty")]
     Empty,
     /// The token exceeds the protocol's size limit.
-    #[error("the token has {length} bytes; no node takes more than {}", limits::TOKEN_MAX)]
+    #[error("the token is {length} bytes long; the limit is {}", limits::TOKEN_MAX)]
     TooLong {
         /// The token's length in bytes.
         length: usize,

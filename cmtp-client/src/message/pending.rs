@@ -166,31 +166,33 @@ pub enum PendingError {
 #[non_exhaustive]
 pub enum RestoreError {
     /// The bytes are not a serialized request, or its header is truncated.
-    #[error("it holds no request that was kept")]
+    #[error("not a saved request")]
     NoRequest,
     /// The format version is not supported.
-    #[error("it was kept in version {version} of the format; this program knows {VERSION}")]
+    #[error(
+        "the saved request has format version {version}; this program supports version {VERSION}"
+    )]
     OtherVersion {
         /// The version.
         version: u8,
     },
     /// The frames could not be decoded.
-    #[error("the request that was kept is damaged: {0}")]
+    #[error("the saved request is damaged: {0}")]
     Malformed(#[from] DecodeError),
     /// The request belongs to another identity.
-    #[error("the request was made by {actor}, which is not your identity")]
+    #[error("the saved request belongs to another identity: {actor}")]
     OtherCaller {
         /// The identity that made the request.
         actor: PublicKey,
     },
     /// The signature is invalid.
-    #[error("the request that was kept is damaged: {0}")]
+    #[error("the saved request is damaged: {0}")]
     Link(#[from] LinkError),
     /// The bytes do not match their stored hash.
-    #[error("the request that was kept is damaged: its hash is another")]
+    #[error("the saved request is damaged: hash mismatch")]
     OtherHead,
     /// A required field is missing.
-    #[error("the request that was kept is damaged: it lacks the field {0}")]
+    #[error("the saved request is damaged: missing field {0}")]
     Lacks(FieldIndex),
 }
 

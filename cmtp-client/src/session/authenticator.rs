@@ -106,7 +106,7 @@ impl Authenticator {
             return;
         }
         let found = self.sessions().find(&self.wire().node);
-        let found = found.inspect_err(|error| tracing::warn!(%error, "no session is shown"));
+        let found = found.inspect_err(|error| tracing::warn!(%error, "failed to load the session"));
         let Ok(Some(session)) = found else { return };
         if !session.is_over() {
             self.use_session(&session);
@@ -125,7 +125,7 @@ impl Authenticator {
         }
         let renewed = Box::pin(self.renew_session(false)).await;
         let renewed =
-            renewed.inspect_err(|error| tracing::debug!(%error, "the session is not renewed"));
+            renewed.inspect_err(|error| tracing::debug!(%error, "failed to renew the session"));
         if !matches!(renewed, Ok(true)) {
             // The token may still be valid, so back off instead of retrying on every call.
             let later = clock::now().saturating_add(RENEW_RETRY_DELAY);
@@ -214,7 +214,7 @@ impl Authenticator {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "no session could be opened");
+                tracing::warn!(%error, "failed to open a session");
                 false
             }
         }
@@ -233,7 +233,7 @@ impl Authenticator {
 
 fn warn_if_not_stored(stored: Result<(), SessionsError>) {
     if let Err(error) = stored {
-        tracing::warn!(%error, "the session is not kept");
+        tracing::warn!(%error, "failed to store the session");
     }
 }
 

@@ -19,7 +19,7 @@ pub enum LoginError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The node rejected the request.
-    #[error("the node refuses: {} {status}{}", status.0, detail_suffix(detail.as_deref()))]
+    #[error("the node rejected the request: {} {status}{}", status.0, detail_suffix(detail.as_deref()))]
     Refused {
         /// The response status.
         status: Status,
@@ -27,27 +27,27 @@ pub enum LoginError {
         detail: Option<String>,
     },
     /// The node sent a malformed handshake message.
-    #[error("the node's message can't be read: {0}")]
+    #[error("malformed handshake message from the node: {0}")]
     Malformed(#[from] MessageError),
     /// The node's signature over the handshake is missing or invalid.
     #[error(
-        "the node did not sign this handshake: somebody may stand between, or the node is broken"
+        "the node's handshake signature is missing or invalid; the connection may be intercepted, or the node is faulty"
     )]
     Signature,
     /// The message names another node or grant, or a version that was not offered.
-    #[error("the node's message is not one of this handshake")]
+    #[error("the node's message does not belong to this handshake")]
     Foreign,
     /// The node requires a credential that the login lacks.
-    #[error("the node demands {}, which is not given", printable(what))]
+    #[error("the node requires {}, which the login did not provide", printable(what))]
     Required {
         /// The required credential.
         what: String,
     },
     /// The offered scope is wider than the requested scope.
-    #[error("the node offers more than was asked for")]
+    #[error("the node offered a wider scope than requested")]
     Wider,
     /// The issued token is malformed or has the wrong subject or issuer.
-    #[error("the node's token is none, or somebody else's")]
+    #[error("the node issued a token that is malformed or for another identity")]
     Token,
     /// The random number generator failed.
     #[error(transparent)]

@@ -320,7 +320,7 @@ pub enum SessionsError {
         source: io::Error,
     },
     /// The file is not a valid session.
-    #[error("{} is no session; remove it, and log in again", path.display())]
+    #[error("{} is not a valid session file; remove it and log in again", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,

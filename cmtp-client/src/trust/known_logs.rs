@@ -326,7 +326,7 @@ pub enum KnownLogsError {
         source: io::Error,
     },
     /// A file is not a valid checkpoint.
-    #[error("{}: {error}; restore it, or remove it to begin with what the node shows next", path.display())]
+    #[error("{}: {error}; restore the file, or remove it to accept the node's next checkpoint", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,

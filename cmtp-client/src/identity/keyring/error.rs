@@ -15,19 +15,19 @@ use crate::identity::keyring::name::PersonaName;
 #[non_exhaustive]
 pub enum KeyringError {
     /// A keyring already exists.
-    #[error("{} holds an identity already; --force replaces it, and it is lost for good", path.display())]
+    #[error("{} already holds an identity; --force replaces it permanently", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// The file's permissions give other users access.
-    #[error("others may read {0}; run: chmod 600 {0} (a secret that is mounted: defaultMode 0400)", path.display())]
+    #[error("{0} is accessible to other users; run: chmod 600 {0} (for a mounted secret, set defaultMode 0400)", path.display())]
     Exposed {
         /// The file.
         path: PathBuf,
     },
     /// The file is not a valid keyring or exported persona.
-    #[error("{} holds no identity: {what}; restore it from a copy, or from its words: cmtp id restore --force", path.display())]
+    #[error("{} is not a valid identity file: {what}; restore it from a backup or from its recovery words: cmtp id restore --force", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -35,7 +35,7 @@ pub enum KeyringError {
         what: String,
     },
     /// The file is encrypted and no passphrase is available.
-    #[error("{} is encrypted, and there is no terminal to ask for its passphrase; set CMTP_PASSPHRASE", path.display())]
+    #[error("{} is encrypted and there is no terminal to prompt for its passphrase; set CMTP_PASSPHRASE", path.display())]
     NoPassphrase {
         /// The file.
         path: PathBuf,
@@ -44,15 +44,15 @@ pub enum KeyringError {
     #[error(transparent)]
     Variable(#[from] BadVariable),
     /// The passphrase is wrong.
-    #[error("that passphrase does not open {}; look at CMTP_PASSPHRASE, or type it again", path.display())]
+    #[error("wrong passphrase for {}; check CMTP_PASSPHRASE or type it again", path.display())]
     WrongPassphrase {
         /// The file.
         path: PathBuf,
     },
     /// Decrypting the file would take minutes and gigabytes of memory.
     #[error(
-        "{} was encrypted with work factor {factor}, which takes minutes to open; decrypt it with `age -d`, and let \
-         `cmtp id passphrase` encrypt it again", path.display()
+        "{} was encrypted with work factor {factor}, which takes minutes to decrypt; decrypt it with `age -d`, then \
+         encrypt it again with `cmtp id passphrase`", path.display()
     )]
     TooMuchWork {
         /// The file.
@@ -61,13 +61,13 @@ pub enum KeyringError {
         factor: u8,
     },
     /// Another process changed the file since it was read.
-    #[error("{} was changed meanwhile; do it again", path.display())]
+    #[error("{} was changed by another process; try again", path.display())]
     Changed {
         /// The file.
         path: PathBuf,
     },
     /// The file can't be read or written.
-    #[error("identity {}: {source}; CMTP_HOME may name another directory", path.display())]
+    #[error("identity {}: {source}; set CMTP_HOME to use another directory", path.display())]
     Io {
         /// The file.
         path: PathBuf,
@@ -83,37 +83,39 @@ pub enum KeyringError {
         source: io::Error,
     },
     /// No persona has this name.
-    #[error("no persona is called {name}; `cmtp id list` shows them")]
+    #[error("no persona named {name}; list the personas: cmtp id list")]
     NoSuchPersona {
         /// The name.
         name: String,
     },
     /// Another persona has the name.
-    #[error("a persona is called {name} already; choose another name (to import: --as NAME)")]
+    #[error(
+        "a persona named {name} already exists; choose another name (for an import: --as NAME)"
+    )]
     NameTaken {
         /// The name.
         name: PersonaName,
     },
     /// The imported persona is already in the keyring.
-    #[error("that persona is here already, and called {name}")]
+    #[error("this persona already exists under the name {name}")]
     Known {
         /// Its name in the keyring.
         name: PersonaName,
     },
     /// The keyring is full.
-    #[error("a file of identities holds {most} personas at most")]
+    #[error("an identity file can hold at most {most} personas")]
     TooMany {
         /// The maximum number of personas.
         most: u32,
     },
     /// There is no root to derive from.
     #[error(
-        "there is no root here, only what was imported; to have one: cmtp id export, cmtp id new --force, and \
+        "the identity file has only imported personas and no root; to add one, run cmtp id export, cmtp id new --force, then \
          cmtp id import"
     )]
     NoRoot,
     /// The persona was imported, so its recovery key is on the device that has the root.
-    #[error("{name} was imported: its recovery key is derived where its root is; do it there")]
+    #[error("{name} was imported and has no recovery key here; use the device that has its root")]
     NoRecovery {
         /// The persona.
         name: PersonaName,
@@ -125,7 +127,7 @@ pub enum KeyringError {
     #[error(transparent)]
     Revocation(#[from] RevocationError),
     /// Key derivation failed.
-    #[error("no key can be made: {0}")]
+    #[error("failed to create a key: {0}")]
     Crypto(#[from] SignatureError),
     /// The persona's identity could not be created.
     #[error(transparent)]

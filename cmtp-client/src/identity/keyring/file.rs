@@ -28,10 +28,9 @@ pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, KeyringErr
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(KeyringError::Io { path, source }),
         Ok(true) => Err(KeyringError::Exposed { path }),
-        Ok(false) if bytes.len() as u64 > FILE_MAX => Err(KeyringError::Malformed {
-            path,
-            what: format!("it has more than {FILE_MAX} bytes"),
-        }),
+        Ok(false) if bytes.len() as u64 > FILE_MAX => {
+            Err(KeyringError::Malformed { path, what: format!("larger than {FILE_MAX} bytes") })
+        }
         Ok(false) => Ok(Some(bytes)),
     }
 }

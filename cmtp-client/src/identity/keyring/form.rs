@@ -65,7 +65,7 @@ impl KeyringFile {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some(seed) = text.strip_prefix(HEADER_V0).and_then(|rest| rest.strip_prefix(' ')) {
             let seed = hex(seed.strip_suffix('\n').unwrap_or(seed));
-            let seed = seed.ok_or("expected 64 hexadecimal digits in its only line")?;
+            let seed = seed.ok_or("expected 64 hexadecimal digits after the header")?;
             let name = PersonaName::of_old_file();
             let source = Source::Imported(Imported { seed, commitment: None });
             return Ok(Self { root: None, personas: vec![(name.clone(), source)], default: name });
@@ -74,7 +74,7 @@ impl KeyringFile {
         let mut lines = text.lines().map(str::trim_end).zip(1..);
         let first = lines.next().map(|(line, _)| line);
         if first != Some(HEADER) {
-            return Err(format!("its first line is not {HEADER}"));
+            return Err(format!("the first line is not {HEADER}"));
         }
         let (mut root, mut personas, mut default) = (None, Vec::new(), None);
         for (line, number) in lines {
@@ -90,9 +90,9 @@ impl KeyringFile {
                 "default" => read_name(words).map(|name| default = Some(name)),
                 _ => None,
             };
-            read.ok_or_else(|| format!("line {number} is none of the form {HEADER}"))?;
+            read.ok_or_else(|| format!("line {number} is not valid in the format {HEADER}"))?;
         }
-        let default = default.ok_or("its last line, `default NAME`, is missing")?;
+        let default = default.ok_or("the last line, `default NAME`, is missing")?;
         Ok(Self { root, personas, default })
     }
 
@@ -122,21 +122,21 @@ impl KeyringFile {
 pub(crate) fn parse_exported(text: &str) -> Result<(PersonaName, Imported), String> {
     if text.starts_with(HEADER_V0) {
         let one = KeyringFile::parse(text)?.personas.pop();
-        let (name, source) = one.ok_or("it holds no persona")?;
+        let (name, source) = one.ok_or("no persona found")?;
         return match source {
             Source::Imported(imported) => Ok((name, imported)),
-            Source::Derived(_) => Err("it holds no persona".to_owned()),
+            Source::Derived(_) => Err("no persona found".to_owned()),
         };
     }
     let mut lines = text.lines().map(str::trim_end);
     if lines.next() != Some(HEADER_EXPORTED) {
-        return Err(format!("its first line is not {HEADER_EXPORTED}"));
+        return Err(format!("the first line is not {HEADER_EXPORTED}"));
     }
     let mut words = lines.next().unwrap_or_default().split(' ');
     let read = if words.next() == Some("imported") { read_imported(words) } else { None };
     match (read, lines.next()) {
         (Some((name, Source::Imported(imported))), None) => Ok((name, imported)),
-        _ => Err(format!("line 2 is none of the form {HEADER_EXPORTED}")),
+        _ => Err(format!("line 2 is not valid in the format {HEADER_EXPORTED}")),
     }
 }
 

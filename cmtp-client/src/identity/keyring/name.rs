@@ -50,7 +50,7 @@ impl fmt::Display for PersonaName {
 /// An error from parsing a [`PersonaName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a persona's name is 1 to {NAME_MAX} characters of a-z, 0-9, '.', '_' and '-', such as work"
+    "a persona name must be 1 to {NAME_MAX} characters of a-z, 0-9, '.', '_' and '-', such as work"
 )]
 pub struct PersonaNameError;
 

@@ -63,7 +63,7 @@ fn open_under(bytes: &[u8], secret: SecretString) -> Result<Zeroizing<String>, D
     let malformed = |error: &dyn std::fmt::Display| DecryptFailure::Malformed(error.to_string());
     let decryptor = Decryptor::new(ArmoredReader::new(bytes)).map_err(|error| malformed(&error))?;
     if !decryptor.is_scrypt() {
-        let what = "it is encrypted to a key, and not under a passphrase";
+        let what = "encrypted to a key instead of a passphrase";
         return Err(DecryptFailure::Malformed(what.to_owned()));
     }
     let mut identity = scrypt::Identity::new(secret);

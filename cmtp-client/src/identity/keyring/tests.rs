@@ -314,7 +314,7 @@ fn persona_keys_match_the_keyring_and_need_its_file() {
     keyring.add("work".parse().unwrap()).unwrap();
     keyring.set_default("work").unwrap();
     let unsaved = keyring.persona_keys().unwrap().seal().unwrap().unwrap();
-    assert!(PersonaKeys::open(&home, &unsaved).unwrap().is_some(), "of the file that was read");
+    assert!(PersonaKeys::open(&home, &unsaved).unwrap().is_some(), "the file is unchanged");
     keyring.save(&home).unwrap();
     assert!(PersonaKeys::open(&home, &unsaved).unwrap().is_none(), "the file was changed");
 
@@ -340,5 +340,5 @@ fn persona_keys_match_the_keyring_and_need_its_file() {
     assert!(PersonaKeys::open(&home, &sealed).unwrap().is_none());
 
     let plain = Keyring::create(&home, None, Existing::Keep).unwrap();
-    assert!(plain.persona_keys().unwrap().seal().unwrap().is_none(), "it opens by itself");
+    assert!(plain.persona_keys().unwrap().seal().unwrap().is_none(), "the file is not encrypted");
 }
