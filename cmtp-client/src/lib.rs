@@ -14,7 +14,8 @@
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! # #[cfg(feature = "keyring")] {
-//! let response = cmtp_client::Client::from_home()?.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
+//! let client = cmtp_client::Client::from_home()?;
+//! let response = client.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
 //! std::fs::write("response.cmtp", response.to_saved().to_stored())?;
 //! # }
 //! # Ok(())

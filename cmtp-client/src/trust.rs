@@ -63,13 +63,13 @@ pub struct KnownNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrustedBy {
-    /// Its root key matches the pin.
+    /// The root key matches the pin.
     Pin,
-    /// It was seen at this address before.
+    /// The node was seen at this address before.
     Known,
-    /// A certificate authority attests it.
+    /// A certificate authority attests the node.
     Authorities,
-    /// It was trusted on first use, without other evidence.
+    /// The node was trusted on first use, without other evidence.
     FirstUse,
 }
 

@@ -29,7 +29,8 @@ use crate::url::{NodeUrl, UrlError};
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let response = cmtp_client::Client::from_home()?.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
+/// let client = cmtp_client::Client::from_home()?;
+/// let response = client.call("cmtp://127.0.0.1:4433/0xS:echo", "hi").await?;
 /// println!("{}", response.status());
 /// # Ok(())
 /// # }

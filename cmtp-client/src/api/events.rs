@@ -23,8 +23,8 @@ use crate::message::request::Request;
 
 /// A subscription to an event channel or to a change feed.
 ///
-/// A stream that breaks is resumed after the last event. If the node has lost that event, because it was restored from a
-/// backup, [`Events::next`] fails with [`EventsError::Diverged`].
+/// A stream that breaks is resumed after the last event. If the node has lost that event, because
+/// it was restored from a backup, [`Events::next`] fails with [`EventsError::Diverged`].
 ///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
@@ -98,10 +98,11 @@ pub enum EventsError {
     /// The node rejected the subscription.
     #[error("{}", .0.detail().unwrap_or("the node rejected the subscription"))]
     Refused(Box<Ending>),
-    /// The position is not in the node's history (412), usually because the node was restored from a backup.
+    /// The position is not in the node's history (412), usually because the node was restored from
+    /// a backup.
     ///
-    /// Some events that were received may no longer exist, and their numbers are reused. Rebuild what was derived from them,
-    /// and follow again from a time or from the start.
+    /// Some events that were received may no longer exist, and their numbers are reused. Rebuild
+    /// what was derived from them, and follow again from a time or from the start.
     #[error("{}", .0.detail().unwrap_or("this position is not in the node's history"))]
     Diverged(Box<Ending>),
     /// A [`Watch`](crate::Watch) could not read a key.
@@ -131,8 +132,9 @@ impl Events {
     /// Resumes a subscription after an earlier event, given its [`Event::sequence`] and
     /// [`Event::time`].
     ///
-    /// Store both with the result of each event. With the time, the node detects that a restore has given the number to
-    /// another event. Without it, the node only checks that the number exists. Older nodes check neither.
+    /// Store both with the result of each event. With the time, the node detects that a restore has
+    /// given the number to another event. Without it, the node only checks that the number exists.
+    /// Older nodes check neither.
     pub fn resume(channel: Channel, target: Fqmn, sequence: u64, time: Option<SystemTime>) -> Self {
         let from = Beginning::Event(sequence.saturating_add(1));
         Self {
@@ -169,7 +171,8 @@ impl Events {
         self
     }
 
-    /// Waits until the node has confirmed the subscription. [`Events::next`] does this too, if needed.
+    /// Waits until the node has confirmed the subscription. [`Events::next`] does this too, if
+    /// needed.
     ///
     /// Call it to be sure that [`Beginning::Now`] is before an event that you are about to cause.
     /// Older nodes confirm only with the first event. This method is cancel safe.
@@ -182,7 +185,8 @@ impl Events {
                 Some(lines) => lines,
                 None => {
                     let streaming = self.channel.open(self.request()?).await?;
-                    // Older nodes send nothing before the first event. QUIC's idle timeout detects a dead node.
+                    // Older nodes send nothing before the first event. QUIC's idle timeout detects
+                    // a dead node.
                     self.lines.insert(Lines::new(streaming.begins_within(Duration::MAX)))
                 }
             };
@@ -232,7 +236,8 @@ impl Events {
     /// [confirmed](Events::subscribe) the subscription. Returns `None` if it is unknown, and in a
     /// group.
     ///
-    /// It is 0 on an empty channel. If [`Beginning::Event`] is in the future, it is the number of the newest event.
+    /// It is 0 on an empty channel. If [`Beginning::Event`] is in the future, it is the number of
+    /// the newest event.
     pub fn previous(&self) -> Option<u64> {
         self.previous.map(|previous| previous.sequence)
     }
@@ -293,7 +298,8 @@ impl Events {
         }
     }
 
-    /// Drops a stream whose connection was lost, so that the next request reconnects. Other errors are final.
+    /// Drops a stream whose connection was lost, so that the next request reconnects. Other errors
+    /// are final.
     async fn recover(&mut self, error: CallError) -> Result<(), EventsError> {
         if !error.is_of_connection() {
             return Err(ChannelError::from(error).into());

@@ -104,7 +104,8 @@ impl Group {
 
     /// Deletes the group's progress and dead letters. The channel keeps its events.
     ///
-    /// The node responds with 412 if the group has members, and with 404 if there is no such group. Older nodes reject this with 400.
+    /// The node responds with 412 if the group has members, and with 404 if there is no such group.
+    /// Older nodes reject this with 400.
     ///
     /// # Errors
     /// As [`Group::ack`].

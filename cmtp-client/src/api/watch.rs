@@ -22,9 +22,10 @@ use crate::clock;
 ///
 /// It yields the existing keys, then [`Watched::CaughtUp`], then each change once and in order.
 ///
-/// A key that is erased or reaches the end of its `ttl` is reported as [`Watched::Delete`], once the node confirms that it is
-/// gone. Older nodes report no erasures, and a `ttl` only for the keys of the first list. If the node is restored from a
-/// backup, the watch fails with [`EventsError::Diverged`]; start a new one.
+/// A key that is erased or reaches the end of its `ttl` is reported as [`Watched::Delete`], once
+/// the node confirms that it is gone. Older nodes report no erasures, and a `ttl` only for the keys
+/// of the first list. If the node is restored from a backup, the watch fails with
+/// [`EventsError::Diverged`]; start a new one.
 ///
 /// ```no_run
 /// # async fn example(state: cmtp_client::State) -> Result<(), Box<dyn std::error::Error>> {
@@ -84,9 +85,11 @@ pub enum Watched {
 pub struct Update {
     /// The change.
     pub watched: Watched,
-    /// The value of a [`Watched::Put`], if the watch is from [`State::watch_with_values`] and the node still has it.
+    /// The value of a [`Watched::Put`], if the watch is from [`State::watch_with_values`] and the
+    /// node still has it.
     pub value: Option<Bytes>,
-    /// Set if a key was removed without a write, or the value of a [`Watched::Put`] was gone before it could be read.
+    /// Set if a key was removed without a write, or the value of a [`Watched::Put`] was gone before
+    /// it could be read.
     pub cause: Option<RemovalCause>,
 }
 
@@ -151,7 +154,8 @@ impl Watch {
     /// [`EventsError`].
     pub async fn next_update(&mut self) -> Result<Option<Update>, EventsError> {
         while self.ready.is_empty() {
-            // Changes that have arrived go first: they may renew a key, or bring further erasure notices.
+            // Changes that have arrived go first: they may renew a key, or bring further erasure
+            // notices.
             let is_idle = !self.changes.is_at_hand();
             if is_idle && self.must_list {
                 self.find_missing().await?;
@@ -240,7 +244,8 @@ impl Watch {
             let watched = Watched::Delete { key, version: live.version };
             self.ready.push_back(Update { cause, ..Update::new(watched) });
         }
-        // These keys stay due until the feed brings their renewal, so the checks must leave time to read it.
+        // These keys stay due until the feed brings their renewal, so the checks must leave time to
+        // read it.
         if self.ready.is_empty() {
             self.checks_resume = Instant::now() + CHECK_PAUSE;
         }

@@ -199,7 +199,8 @@ impl Streaming {
         Ok(())
     }
 
-    /// Reads the next part of a response that has not ended, or sends the request again with another token.
+    /// Reads the next part of a response that has not ended, or sends the request again with
+    /// another token.
     async fn advance(&mut self) -> Result<(), CallError> {
         if self.rejection.is_some() {
             return Box::pin(self.retry_with_new_session()).await;

@@ -224,7 +224,8 @@ pub(crate) fn is_success(status: Status) -> bool {
 fn known(status: Status) -> Status {
     match status.name() {
         Some(_) => status,
-        // [STA-4] A client MUST treat a status that it does not know as the x00 status of its class.
+        // [STA-4] A client MUST treat a status that it does not know as the x00 status of its
+        // class.
         None => Status(status.0 / 100 * 100),
     }
 }

@@ -74,8 +74,9 @@ impl PreparedRequest {
 /// After a crash, load the file and resend its request instead of building a new one. The node then
 /// executes the write only once.
 ///
-/// The request can be sent only until its not-after. If [`PreparedRequest::is_over`], an earlier attempt may have succeeded:
-/// check the result by a read before you remove the file and make a new request.
+/// The request can be sent only until its not-after. If [`PreparedRequest::is_over`], an earlier
+/// attempt may have succeeded: check the result by a read before you remove the file and make a new
+/// request.
 ///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel, identity: cmtp_client::Identity) -> Result<(), Box<dyn std::error::Error>> {
@@ -134,8 +135,8 @@ impl Pending {
         &self.request
     }
 
-    /// Removes the file if `response` is final, and returns whether it did. Otherwise a retry may get
-    /// a different response.
+    /// Removes the file if `response` is final, and returns whether it did. Otherwise a retry may
+    /// get a different response.
     ///
     /// # Errors
     /// Any I/O error.

@@ -148,7 +148,8 @@ impl Request {
         origin.public = vec![
             Field::bytes(FieldIndex::MESSAGE_ID, message_id.to_vec()),
             Field::key(FieldIndex::AUDIENCE, audience),
-            // [FQN-8] On the wire `target` MUST be the normal form without arguments; they travel in `args`.
+            // [FQN-8] On the wire `target` MUST be the normal form without arguments; they travel
+            // in `args`.
             Field::bytes(FieldIndex::TARGET, self.target.target().to_owned()),
             Field::number(FieldIndex::NOT_AFTER, not_after),
         ];

@@ -276,8 +276,8 @@ impl Expected {
             Some(Link::Layer(layer)) if layer.step == Step::ADMIT => layer,
             _ => return Err(BadAnswer::NoAdmit),
         };
-        // [ADM-8] An admit layer MUST carry `connection-kind`, `exporter-digest`, `token-digest` and `policy-digest`; one
-        // that passes carries `policies`.
+        // [ADM-8] An admit layer MUST carry `connection-kind`, `exporter-digest`, `token-digest`
+        // and `policy-digest`; one that passes carries `policies`.
         let needed = [
             Some(FieldIndex::CONNECTION_KIND),
             Some(FieldIndex::EXPORTER_DIGEST),

@@ -336,7 +336,8 @@ impl ControlError {
 async fn is_control(stream: &mut RecvStream) -> Result<bool, ControlError> {
     match read_stream_type(stream).await {
         Ok(StreamType::CONTROL) => Ok(true),
-        // [QUI-5] A receiver of an unknown type MUST NOT treat it as an error; it stops reading it (STOP_SENDING).
+        // [QUI-5] A receiver of an unknown type MUST NOT treat it as an error; it stops reading it
+        // (STOP_SENDING).
         Ok(_) | Err(StreamTypeError::Ended | StreamTypeError::Read(ReadError::Reset(_))) => {
             // This fails harmlessly if the stream is already closed.
             let _over = stream.stop(quic::varint(CloseCode::STREAM_CREATION));

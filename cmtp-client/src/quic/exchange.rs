@@ -87,7 +87,8 @@ impl Exchange {
     /// Resets the stream in both directions.
     pub(crate) fn reset(&mut self, code: CloseCode) {
         self.over = true;
-        // [QUI-8] An error on a request stream ends that stream, in both directions, with the code that names it.
+        // [QUI-8] An error on a request stream ends that stream, in both directions, with the code
+        // that names it.
         self.outgoing.reset(code);
         // This fails harmlessly if the stream is already closed.
         let _over = self.incoming.stream.stop(quic::varint(code));

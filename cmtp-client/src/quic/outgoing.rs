@@ -26,7 +26,8 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     pub(crate) fn new(stream: SendStream, auth: Option<Bytes>, origin: &Layer) -> Self {
-        // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends none.
+        // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends
+        // none.
         let auth = auth.unwrap_or_default();
         let mut ready = BytesMut::with_capacity(
             auth.len() + HEAD + origin.data().map_or(0, Bytes::len).min(WRITE_SIZE),

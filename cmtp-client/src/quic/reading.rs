@@ -154,7 +154,8 @@ impl ResponseReader {
             biased;
             part = self.exchange.next() => match part {
                 Ok(part) => return Ok(part),
-                // [QUI-22] Requests on streams from that id on were not processed, however they ended.
+                // [QUI-22] Requests on streams from that id on were not processed, however they
+                // ended.
                 Err(_) if self.wire.is_unprocessed(id) => CallError::GoingAway,
                 Err(error) => error,
             },

@@ -48,7 +48,8 @@ pub struct Member {
 pub enum Delivery {
     /// An event, which the member now holds.
     Event(Event),
-    /// The member no longer holds any event, for this reason. The next call of [`Member::next`] joins again.
+    /// The member no longer holds any event, for this reason. The next call of [`Member::next`]
+    /// joins again.
     ClaimsLost(String),
 }
 
@@ -153,8 +154,8 @@ fn connection_lost(error: CallError) -> Result<String, EventsError> {
 }
 
 const ENDED: &str = "the node ended the stream";
-/// The node frees a member's events after `idle-timeout`. The client's own timeout restarts with its next keep-alive, so it
-/// would end later than that.
+/// The node frees a member's events after `idle-timeout`. The client's own timeout restarts with
+/// its next keep-alive, so it would end later than that.
 const SILENCE_MAX: u64 = limits::IDLE_TIMEOUT - 5;
 /// Delay before joining again.
 const REJOIN_DELAY: Duration = Duration::from_millis(200);

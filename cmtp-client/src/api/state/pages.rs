@@ -25,7 +25,8 @@ pub(super) struct ListRow {
 }
 
 impl State {
-    /// Like [`State::list`], but yields each page of up to 1,000 keys as it arrives. A page may be empty.
+    /// Like [`State::list`], but yields each page of up to 1,000 keys as it arrives. A page may be
+    /// empty.
     pub fn list_pages(&self, above: &str) -> impl Stream<Item = Result<Vec<KeptRow>, StateError>> {
         let pages = self.pages(above, vec![("verb", "list".to_owned())]);
         pages.map_ok(|rows| rows.into_iter().map(|row| row.kept).collect())

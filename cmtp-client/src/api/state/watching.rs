@@ -35,7 +35,8 @@ impl State {
         self.start_watch(key, false).await
     }
 
-    /// Like [`State::watch`], but [`Watch::next_update`] returns each value too. Small values arrive with the list of keys.
+    /// Like [`State::watch`], but [`Watch::next_update`] returns each value too. Small values
+    /// arrive with the list of keys.
     ///
     /// # Errors
     /// [`StateError`].

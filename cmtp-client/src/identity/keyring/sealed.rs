@@ -85,7 +85,8 @@ fn open_under(bytes: &[u8], secret: SecretString) -> Result<Zeroizing<String>, D
 
 const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 const BINARY: &[u8] = b"age-encryption.org/v1";
-/// Binary logarithm of scrypt's N: with r = 8 a guess costs 2^17 × 1 KiB = 128 MiB, and about half a second.
+/// Binary logarithm of scrypt's N: with r = 8 a guess costs 2^17 × 1 KiB = 128 MiB, and about half
+/// a second.
 const WORK: u8 = if cfg!(test) { 2 } else { 17 };
 /// Maximum work factor: 1 GiB and a few seconds. From N = 2^24 it would take minutes.
 const WORK_MAX: u8 = 20;
