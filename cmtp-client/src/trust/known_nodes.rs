@@ -142,7 +142,7 @@ pub enum KnownNodesError {
         shown: PublicKey,
     },
     /// A line is malformed.
-    #[error("{}, line {line}: expected `host:port did number`; fix or remove the line", path.display())]
+    #[error("{}, line {line}: expected `host:port did number`; correct the line, or remove it", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -150,7 +150,7 @@ pub enum KnownNodesError {
         line: usize,
     },
     /// The file lists two different nodes at one address.
-    #[error("{}, line {line}: an earlier line has another node for this address; remove the wrong line", path.display())]
+    #[error("{}, line {line}: a line above names another node for this place; remove the wrong one", path.display())]
     Twice {
         /// The file.
         path: PathBuf,
