@@ -84,7 +84,7 @@ impl Sample {
         }
     }
 
-    pub(crate) fn refusal(status: Status) -> Self {
+    pub(crate) fn rejection(status: Status) -> Self {
         Self { status, refused: true, ..Self::answer() }
     }
 
@@ -147,14 +147,14 @@ impl Sample {
     fn layers(&self, node: &SigningKey) -> Vec<Layer> {
         let admit = admit(node, self.exporter, self.token);
         if self.refused {
-            let refusal = admit
+            let rejection = admit
                 .with_status(self.status)
                 .with_public(Field::bytes(FieldIndex::REMEDY, self.remedy))
                 .with_public(Field::bytes(FieldIndex::DETAIL, "no"));
             let after = |after| Field::number(FieldIndex::RETRY_AFTER, after);
             return vec![match self.retry_after.map(after) {
-                Some(field) => refusal.with_public(field),
-                None => refusal,
+                Some(field) => rejection.with_public(field),
+                None => rejection,
             }];
         }
         let serve = Layer::new(Step::SERVE, node.public(), NOW + 2, Salt([4; 16]))

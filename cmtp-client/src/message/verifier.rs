@@ -351,11 +351,11 @@ mod tests {
 
     #[test]
     fn rejection_is_a_verified_response() {
-        let response = verify(&Sample::refusal(Status::FORBIDDEN)).unwrap();
+        let response = verify(&Sample::rejection(Status::FORBIDDEN)).unwrap();
         assert!(!response.is_success());
         assert_eq!((response.remedy(), response.detail()), (Some("ask-access"), Some("no")));
         assert_eq!(response.body(), None);
-        let unlogged = Sample { unlogged: true, ..Sample::refusal(Status::IDENTITY_REQUIRED) };
+        let unlogged = Sample { unlogged: true, ..Sample::rejection(Status::IDENTITY_REQUIRED) };
         // [RCP-7]
         assert_eq!(verify(&unlogged).unwrap().verdict(), Verdict::Consistent);
     }
@@ -385,8 +385,8 @@ mod tests {
     #[test]
     fn rejection_with_unread_body_closes_the_origin() {
         // [QUI-17]
-        let refusal = Sample { unread: true, ..Sample::refusal(Status::BODY_TOO_LARGE) };
-        let response = verify(&refusal).unwrap();
+        let rejection = Sample { unread: true, ..Sample::rejection(Status::BODY_TOO_LARGE) };
+        let response = verify(&rejection).unwrap();
         assert_eq!(response.replay().message.origin().unwrap().data(), None);
         let success = Sample { unread: true, ..Sample::answer() };
         assert_eq!(verify(&success).unwrap_err(), BadAnswer::NothingUnread);
