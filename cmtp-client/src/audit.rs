@@ -8,12 +8,12 @@ mod decisions;
 mod error;
 mod export;
 mod journal;
-mod kept;
+mod checkpoints;
 mod log;
 mod order;
-mod reached;
+mod indirect_targets;
 mod rows;
-mod served;
+mod http_log;
 mod subjects;
 
 use std::fs::{self, File, TryLockError};
@@ -32,7 +32,7 @@ pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
 pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
-pub use crate::audit::kept::{accept, keep};
+pub use crate::audit::checkpoints::{accept, keep};
 use crate::audit::log::Log;
 use crate::audit::order::Order;
 pub use crate::audit::rows::{Filter, Row, rows};
@@ -161,7 +161,7 @@ impl Audit {
             auditor.promise(name, replay);
         }
         let kept = match &options.home {
-            Some(home) => kept::load(home, &node)?,
+            Some(home) => checkpoints::load(home, &node)?,
             None => Vec::new(),
         };
         let checkpoint = match &log {

@@ -3,12 +3,12 @@
 //! The door signs each HTTP request with its own identity and verifies the node's response. It does
 //! not listen: serve [`Gateway::router`] on a listener that only trusted programs can reach.
 
-mod answer;
+mod response;
 mod gateway;
 mod guard;
 mod location;
 mod problem;
-mod question;
+mod request;
 mod recent;
 mod scope;
 mod target;

@@ -3,7 +3,7 @@
 //! [`Load`] says what is called and for how long, [`Running`] is one that was started, and [`Report`] what came of it.
 
 mod report;
-mod unjudged;
+mod unverified;
 
 use std::fmt;
 use std::io;

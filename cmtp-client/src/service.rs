@@ -6,7 +6,7 @@
 //! nothing for longer than its deadline.
 
 mod admission;
-mod answering;
+mod responder;
 mod call;
 mod counters;
 mod instance;

@@ -8,11 +8,11 @@
 #[cfg(feature = "cedar")]
 mod cedar;
 #[cfg(not(feature = "cedar"))]
-#[path = "scope_alone.rs"]
+#[path = "cedar_disabled.rs"]
 mod cedar;
 mod decider;
 mod error;
-mod folder;
+mod directory;
 mod question;
 mod representatives;
 #[cfg(feature = "cedar")]
@@ -29,7 +29,7 @@ use cmtp_codec::{Digest, PolicyFiles};
 use crate::cedar::Judge;
 pub use crate::decider::Decider;
 pub use crate::error::{Misspelling, PolicyError};
-pub use crate::folder::{is_policy_file, passed_over, read_policy_folder};
+pub use crate::directory::{is_policy_file, passed_over, read_policy_folder};
 pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };

@@ -12,7 +12,7 @@ use cmtp_policy::{Decider, Decision, Policies, Question, is_judged, is_policy_fi
 use cmtp_spec::{EntryType, FieldIndex, Status, Step, binding};
 
 use crate::audit::error::AuditError;
-use crate::audit::reached::Reached;
+use crate::audit::indirect_targets::Reached;
 use crate::audit::subjects::Subjects;
 
 /// The policies that an audit judges by: those that it was given, and those that the journal notes.

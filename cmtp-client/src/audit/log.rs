@@ -8,7 +8,7 @@ use cmtp_codec::log::{SignedCheckpoint, Tile};
 use cmtp_codec::{Digest, Entry};
 
 use crate::audit::error::AuditError;
-use crate::audit::served::Served;
+use crate::audit::http_log::Served;
 
 /// Where a log's checkpoint and tiles are.
 #[derive(Clone, Debug)]

@@ -19,11 +19,11 @@ use uuid::Uuid;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::streaming::Streaming;
 use crate::door::problem::Problem;
-use crate::door::question::{Question, allowed};
+use crate::door::request::{Question, allowed};
 use crate::door::recent::{Exchange, ONE_MAX, Recent};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
-use crate::door::{answer, guard, target};
+use crate::door::{guard, response, target};
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
@@ -122,7 +122,7 @@ impl Gateway {
         self.scope.check_resolved(came.resolved())?;
         let mut response = match came {
             Came::Whole(answer) => {
-                let mut response = answer::whole(&answer, &question);
+                let mut response = response::whole(&answer, &question);
                 self.warnings.check_token(&answer);
                 self.warnings.add(&target, &answer, response.headers_mut());
                 let (method, status) = (question.method.as_str(), response.status().as_u16());
@@ -196,7 +196,7 @@ impl Gateway {
         });
         let first = stream::once(async { Ok::<_, io::Error>(first) });
         let body = Body::from_stream(futures::StreamExt::chain(first, rest));
-        answer::streamed(status, deciding.iter().flat_map(Layer::fields), body)
+        response::streamed(status, deciding.iter().flat_map(Layer::fields), body)
     }
 
     /// Gives out nothing more of a node whose log is not what it was.

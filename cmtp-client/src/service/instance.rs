@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::admission::{Admission, Readable};
-use super::answering::Answering;
+use super::responder::Answering;
 use super::call::{Call, Refusal, Reply};
 use super::counters::{Counters, Counts, add};
 use super::keyring::{Keyring, RouteKeys, node_subject};

@@ -11,7 +11,7 @@ use futures::stream;
 
 use crate::door::location;
 use crate::door::problem::{Problem, http_status};
-use crate::door::question::{EXCHANGE, Question, STATE_TAG};
+use crate::door::request::{EXCHANGE, Question, STATE_TAG};
 use crate::message::answer::Answer;
 
 /// The answer's body, or the stored exchange where that is asked for.
