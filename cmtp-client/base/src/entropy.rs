@@ -1,25 +1,25 @@
-//! Random bytes for salts, ids and keys, drawn ahead of need.
+//! Buffered random bytes for salts, ids and keys.
 
 use std::cell::RefCell;
 
 use aws_lc_rs::rand;
 use cmtp_codec::Salt;
 
-/// Fills `bytes` with random bytes that nobody else gets.
+/// Fills `bytes` with cryptographically secure random bytes.
 ///
-/// They come from the crypto library's generator, a few hundred at a time for each thread, because one call of it costs as
-/// much as that many bytes; what was handed out is wiped.
+/// Each thread buffers the output of the crypto library's generator, because one call costs as much
+/// as generating a few hundred bytes. Bytes are wiped from the buffer once they are used.
 ///
 /// # Errors
 /// [`NoEntropy`].
 pub fn fill(bytes: &mut [u8]) -> Result<(), NoEntropy> {
-    if bytes.len() > DRAWN {
+    if bytes.len() > POOL_SIZE {
         return draw(bytes);
     }
     POOL.with_borrow_mut(|pool| {
         if pool.left < bytes.len() {
             draw(&mut pool.bytes)?;
-            pool.left = DRAWN;
+            pool.left = POOL_SIZE;
         }
         let (rest, taken) = pool.bytes[..pool.left].split_at_mut(pool.left - bytes.len());
         bytes.copy_from_slice(taken);
@@ -29,7 +29,7 @@ pub fn fill(bytes: &mut [u8]) -> Result<(), NoEntropy> {
     })
 }
 
-/// A fresh salt.
+/// Generates a random salt.
 ///
 /// # Errors
 /// [`NoEntropy`].
@@ -40,27 +40,27 @@ pub fn salt() -> Result<Salt, NoEntropy> {
     Ok(Salt(salt))
 }
 
-/// The system has no randomness, without which nothing can be hidden or told apart.
+/// The system's random number generator failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the system has no randomness")]
 pub struct NoEntropy;
 
 struct Pool {
-    bytes: [u8; DRAWN],
-    /// Bytes at the front that were not handed out.
+    bytes: [u8; POOL_SIZE],
+    /// Number of unused bytes at the front.
     left: usize,
 }
 
 thread_local! {
-    static POOL: RefCell<Pool> = const { RefCell::new(Pool { bytes: [0; DRAWN], left: 0 }) };
+    static POOL: RefCell<Pool> = const { RefCell::new(Pool { bytes: [0; POOL_SIZE], left: 0 }) };
 }
 
 fn draw(bytes: &mut [u8]) -> Result<(), NoEntropy> {
     rand::fill(bytes).map_err(|aws_lc_rs::error::Unspecified| NoEntropy)
 }
 
-/// Salts and keys of a few requests.
-const DRAWN: usize = 1024;
+/// Size of the buffer: enough for the salts and keys of a few requests.
+const POOL_SIZE: usize = 1024;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -70,19 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_bytes_are_handed_out_twice() {
+    fn salts_never_repeat() {
         // [HSH-6]
         let mut seen = HashSet::new();
         for _ in 0..1_000 {
             assert!(seen.insert(salt().unwrap().0));
         }
-        let elsewhere = std::thread::spawn(|| salt().unwrap().0).join().unwrap();
-        assert!(seen.insert(elsewhere));
+        let other_thread = std::thread::spawn(|| salt().unwrap().0).join().unwrap();
+        assert!(seen.insert(other_thread));
     }
 
     #[test]
     fn any_length_is_filled() {
-        for length in [0, 1, 16, 1_000, DRAWN, DRAWN + 1, 5 * DRAWN] {
+        for length in [0, 1, 16, 1_000, POOL_SIZE, POOL_SIZE + 1, 5 * POOL_SIZE] {
             let (mut one, mut other) = (vec![0; length], vec![0; length]);
             fill(&mut one).unwrap();
             fill(&mut other).unwrap();

@@ -4,39 +4,41 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Whether a file that is there is replaced. Closed: a file is there or not.
+/// Behaviour of [`write_whole`] if the file already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// It stays, and writing fails.
+    /// Leave the file unchanged and fail.
     Keep,
-    /// It is replaced.
+    /// Replace the file.
     Replace,
 }
 
-/// Writes a file whole or not at all, readable by its owner only, and durable once this returns.
+/// Writes a file atomically and durably. Only its owner can read it.
 ///
-/// With [`Existing::Replace`] a link stays, and what it leads to is replaced; a device or a pipe is written to.
+/// With [`Existing::Replace`], a symbolic link is preserved and its target is replaced. A device or
+/// a pipe is written to directly.
 ///
 /// # Errors
-/// The file system's; [`io::ErrorKind::AlreadyExists`] with [`Existing::Keep`].
+/// Any I/O error. With [`Existing::Keep`], [`io::ErrorKind::AlreadyExists`] if the file exists.
 pub fn write_whole(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
     if existing == Existing::Keep {
-        return make(path, bytes, existing);
+        return write_and_rename(path, bytes, existing);
     }
-    let path = match behind(path)? {
-        Behind::File(path) => path,
-        Behind::Open(mut file) => return file.write_all(bytes),
+    let path = match destination(path)? {
+        Destination::File(path) => path,
+        Destination::Open(mut file) => return file.write_all(bytes),
     };
-    match make(&path, bytes, existing) {
-        // A file that is mounted by itself, as containers have them, can't be replaced; nor one in a folder of others.
+    match write_and_rename(&path, bytes, existing) {
+        // A rename can't replace a bind-mounted file, which is common in containers, or a file in a
+        // directory that we can't write to.
         Err(error) if CAN_NOT_REPLACE.contains(&error.kind()) && path.is_file() => {
-            write_over(&path, bytes).map_err(|_nor_this| error)
+            write_in_place(&path, bytes).map_err(|_fallback_error| error)
         }
-        made => made,
+        result => result,
     }
 }
 
-fn make(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
+fn write_and_rename(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
     let directory = directory_of(path);
     // `tempfile` makes files with mode 0600.
     let mut file = tempfile::Builder::new().prefix(HALF_WRITTEN).tempfile_in(directory)?;
@@ -50,54 +52,54 @@ fn make(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
     sync_directory(directory)
 }
 
-fn write_over(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_in_place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).truncate(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
-/// What stands behind a path that is to be written to.
-enum Behind {
-    /// A file, or nothing yet: it is replaced.
+/// The destination of a write, after following symbolic links.
+enum Destination {
+    /// A regular file, or a path that does not exist yet. It is replaced.
     File(PathBuf),
-    /// What is no file, or is open elsewhere: it is written to.
+    /// A device, a pipe or a file that is open elsewhere. It is written to directly.
     Open(File),
 }
 
-fn behind(path: &Path) -> io::Result<Behind> {
+fn destination(path: &Path) -> io::Result<Destination> {
     let kind = fs::symlink_metadata(path).map(|metadata| metadata.file_type());
     let Some(kind) = kind.ok().filter(|kind| !kind.is_file() && !kind.is_dir()) else {
-        return Ok(Behind::File(path.to_owned()));
+        return Ok(Destination::File(path.to_owned()));
     };
-    // The system opens it, which follows no link that a stranger put into a folder for all.
+    // Let the kernel follow the link: it rejects another user's link in a world-writable directory.
     let file = File::options().append(true).create(kind.is_symlink()).open(path)?;
     let is_open_elsewhere =
         is_descriptor(path) || fs::read_link(path).is_ok_and(|to| is_descriptor(&to));
     if is_open_elsewhere || !file.metadata()?.is_file() {
-        return Ok(Behind::Open(file));
+        return Ok(Destination::Open(file));
     }
-    opened(&file).or_else(|_unnamed| fs::canonicalize(path)).map(Behind::File)
+    path_of(&file).or_else(|_unnamed| fs::canonicalize(path)).map(Destination::File)
 }
 
-/// Where a file is that was opened, on systems that say so.
+/// Returns the path of an open file, on systems that have `/proc`.
 #[cfg(unix)]
-fn opened(file: &File) -> io::Result<PathBuf> {
+fn path_of(file: &File) -> io::Result<PathBuf> {
     use std::os::fd::AsRawFd;
 
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 #[cfg(not(unix))]
-fn opened(_file: &File) -> io::Result<PathBuf> {
+fn path_of(_file: &File) -> io::Result<PathBuf> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Whether a path stands for what a process has open: somebody else writes there, too.
+/// Whether a path names a process's file descriptor, which may have other writers.
 fn is_descriptor(path: &Path) -> bool {
     ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"].iter().any(|it| path.starts_with(it))
 }
 
-/// The directory that a file stands in.
+/// Returns the directory that contains `path`.
 pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -105,12 +107,12 @@ pub fn directory_of(path: &Path) -> &Path {
     }
 }
 
-/// Makes durable which files a directory has: a new name, or that one is gone.
+/// Syncs a directory, so that the creation or removal of a file in it is durable.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
-/// How the name of a file begins that is not whole yet.
+/// Name prefix of the temporary files that [`write_whole`] creates.
 pub const HALF_WRITTEN: &str = ".cmtp-";
 const CAN_NOT_REPLACE: [io::ErrorKind; 3] = [
     io::ErrorKind::ResourceBusy,
@@ -127,9 +129,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_stays_and_what_it_leads_to_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+    fn writing_to_a_symlink_replaces_its_target() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
         fs::create_dir(at("deep")).unwrap();
         fs::write(at("deep/file"), "a longer text").unwrap();
         symlink("deep/file", at("link")).unwrap();
@@ -140,23 +142,23 @@ mod tests {
         assert_eq!(fs::read(at("deep/file")).unwrap(), b"two");
         assert_eq!(fs::read(at("deep/new")).unwrap(), b"new");
         assert!(["link", "second", "dangling"].iter().all(|name| at(name).is_symlink()));
-        let kept = write_whole(&at("link"), b"x", Existing::Keep).unwrap_err();
-        assert_eq!(kept.kind(), io::ErrorKind::AlreadyExists);
+        let error = write_whole(&at("link"), b"x", Existing::Keep).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
         assert!(write_whole(&at("deep"), b"x", Existing::Replace).is_err());
     }
 
     #[test]
-    fn what_is_no_file_is_written_to() {
-        let folder = tempfile::tempdir().unwrap();
-        let pipe = folder.path().join("pipe");
+    fn pipes_and_devices_are_written_directly() {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        // A reader whom nobody writes to would wait for ever.
+        // Without a writer, the reader would block indefinitely.
         let mut reader = Command::new("timeout");
         let reader = reader.args(["20", "cat"]).arg(&pipe).stdout(Stdio::piped()).spawn().unwrap();
         write_whole(&pipe, b"hello", Existing::Replace).unwrap();
         assert_eq!(reader.wait_with_output().unwrap().stdout, b"hello");
-        // A link to a device, so that no device is at stake.
-        let null = folder.path().join("null");
+        // Use a link, so that a bug can't replace the device itself.
+        let null = dir.path().join("null");
         symlink("/dev/null", &null).unwrap();
         write_whole(&null, b"hello", Existing::Replace).unwrap();
         assert!(null.is_symlink() && fs::read(null).unwrap().is_empty());

@@ -1,10 +1,10 @@
-//! What binds an outside issuer's token to a persona: `cmtp-spec/spec/24-issuers.md`.
+//! Binding of an identity provider's token to a persona: `cmtp-spec/spec/24-issuers.md`.
 
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::tags;
 use data_encoding::BASE64URL_NOPAD;
 
-/// The `nonce` to ask an outside issuer for, so that its token is this persona's and nobody else's.
+/// Returns the `nonce` to request from an identity provider, which binds its token to `persona`.
 ///
 /// ```
 /// let persona = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK".parse()?;

@@ -1,4 +1,4 @@
-//! What programs say of themselves, made from the definition of their command line: help, manual pages, completions.
+//! Help, manual pages and shell completions, generated from a command-line definition.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -8,7 +8,7 @@ use clap::{Arg, Command, CommandFactory, Parser};
 pub use clap_complete::Shell;
 use clap_mangen::Man;
 
-/// Reads the command line; what it says in answer to a wrong one, or to `--help`, ends the program.
+/// Parses the command line. Exits the process on a usage error or after printing `--help`.
 ///
 /// An environment variable that is set but empty counts as unset.
 pub fn parse<P: Parser>() -> P {
@@ -17,41 +17,41 @@ pub fn parse<P: Parser>() -> P {
         .unwrap_or_else(|error| error.format(&mut command::<P>()).exit())
 }
 
-/// The definition, whose texts are as wide as the terminal and not as the source.
+/// Returns the command-line definition, with help texts that wrap at the terminal's width.
 pub fn command<P: CommandFactory>() -> Command {
-    flowing(P::command())
+    reflow(P::command())
 }
 
-/// Writes the page of `command` into `folder`, which is made, and those of the commands under it.
+/// Writes the manual pages of `command` and its subcommands to `folder`, creating it if needed.
 ///
 /// # Errors
-/// What the disk says.
+/// Any I/O error.
 pub fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
-    write_under(command, folder)
+    write_recursively(command, folder)
 }
 
-fn write_under(command: &Command, folder: &Path) -> io::Result<()> {
+fn write_recursively(command: &Command, folder: &Path) -> io::Result<()> {
     let (name, text) = page(command);
     fs::write(folder.join(name), text)?;
     let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
-    commands.into_iter().try_for_each(|command| write_under(command, folder))
+    commands.into_iter().try_for_each(|command| write_recursively(command, folder))
 }
 
-/// The name of a command's page, and its text.
+/// Returns the file name and the contents of a command's manual page.
 pub fn page(command: &Command) -> (String, Vec<u8>) {
     let program = command.get_bin_name().unwrap_or(command.get_name());
     let program = program.split(' ').next().unwrap_or_default();
-    // The version stands where the date would, so that the same program always makes the same pages.
+    // The version replaces the date, so that the pages are reproducible.
     let version = format!("{program} {}", env!("CARGO_PKG_VERSION"));
     let page = Man::new(command.clone()).date(version).source("CMTP");
     let mut text = Vec::new();
-    // Memory takes whatever is written.
+    // Writing to a `Vec` can't fail.
     let _infallible = page.render(&mut text);
     (page.get_filename(), text)
 }
 
-/// What completes the command line in a shell.
+/// Generates the completion script for `shell`.
 pub fn completions(shell: Shell, command: &mut Command) -> Vec<u8> {
     let mut script = Vec::new();
     let name = command.get_name().to_owned();
@@ -67,37 +67,37 @@ fn without_empty_variables(command: Command) -> Command {
     command.mut_args(unless_empty).mut_subcommands(without_empty_variables)
 }
 
-fn flowing(mut command: Command) -> Command {
+fn reflow(mut command: Command) -> Command {
     if let Some(about) = command.get_about().map(paragraphs) {
         command = command.about(about);
     }
     if let Some(about) = command.get_long_about().map(paragraphs) {
         command = command.long_about(about);
     }
-    command.mut_args(flowing_argument).mut_subcommands(flowing)
+    command.mut_args(reflow_argument).mut_subcommands(reflow)
 }
 
-fn flowing_argument(mut argument: Arg) -> Arg {
+fn reflow_argument(mut argument: Arg) -> Arg {
     if let Some(help) = argument.get_long_help().map(paragraphs) {
         argument = argument.long_help(help);
     }
     argument
 }
 
-/// A text whose lines go on until a paragraph ends. Examples and tables, which are indented, stay as they are.
+/// Joins the lines of each paragraph. Indented lines, such as examples and tables, are unchanged.
 fn paragraphs(text: &StyledStr) -> String {
     let text = text.ansi().to_string();
-    let mut flowing = String::with_capacity(text.len());
-    let mut goes_on = false;
+    let mut joined = String::with_capacity(text.len());
+    let mut in_paragraph = false;
     for line in text.lines() {
         let is_prose = line.starts_with(|first: char| !first.is_whitespace());
-        if !flowing.is_empty() {
-            flowing.push(if goes_on && is_prose { ' ' } else { '\n' });
+        if !joined.is_empty() {
+            joined.push(if in_paragraph && is_prose { ' ' } else { '\n' });
         }
-        flowing += line;
-        goes_on = is_prose;
+        joined += line;
+        in_paragraph = is_prose;
     }
-    flowing
+    joined
 }
 
 #[cfg(test)]
@@ -105,9 +105,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_paragraph_is_as_wide_as_the_terminal() {
+    fn lines_of_a_paragraph_are_joined() {
         let text = "Start the\nnode.\n\nIt says\nwhere:\n\n  cmtpd serve\n  cmtpd serve --log json\n\nExit codes: 0,\nor 1.";
-        let flowing = "Start the node.\n\nIt says where:\n\n  cmtpd serve\n  cmtpd serve --log json\n\nExit codes: 0, or 1.";
-        assert_eq!(paragraphs(&text.into()), flowing);
+        let joined = "Start the node.\n\nIt says where:\n\n  cmtpd serve\n  cmtpd serve --log json\n\nExit codes: 0, or 1.";
+        assert_eq!(paragraphs(&text.into()), joined);
     }
 }

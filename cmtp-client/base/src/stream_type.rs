@@ -1,13 +1,13 @@
-//! The type that a unidirectional stream begins with: `cmtp-spec/spec/09-quic.md`, "Streams". Both ends read it so.
+//! The type prefix of a unidirectional stream: `cmtp-spec/spec/09-quic.md`, "Streams".
 
 use cmtp_codec::{DecodeErrorKind, varint};
 use cmtp_spec::StreamType;
 use quinn::{ReadError, RecvStream};
 
-/// Reads the type, and not a byte more.
+/// Reads the stream type without consuming any bytes after it.
 ///
 /// # Errors
-/// [`StreamTypeError`]; the stream can't be read on after it.
+/// [`StreamTypeError`]. The stream is unusable afterwards.
 pub async fn read_stream_type(stream: &mut RecvStream) -> Result<StreamType, StreamTypeError> {
     let mut bytes = Vec::with_capacity(1);
     loop {
@@ -24,18 +24,18 @@ pub async fn read_stream_type(stream: &mut RecvStream) -> Result<StreamType, Str
     }
 }
 
-/// Why a unidirectional stream has no type.
+/// An error from [`read_stream_type`].
 ///
 /// Exhaustive, because the client maps each variant to an error of its own.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamTypeError {
-    /// It begins with bytes that are no varint.
-    #[error("the type of a stream: {0}")]
+    /// The stream does not start with a valid varint.
+    #[error("malformed stream type: {0}")]
     Malformed(DecodeErrorKind),
-    /// It ended before its type was whole.
-    #[error("a stream ended before its type was whole")]
+    /// The stream finished before its type was complete.
+    #[error("the stream finished before its type was complete")]
     Ended,
-    /// It was reset, or the connection was lost.
-    #[error("the type of a stream: {0}")]
+    /// The stream was reset, or the connection was lost.
+    #[error("can't read the stream type: {0}")]
     Read(#[from] ReadError),
 }

@@ -1,10 +1,11 @@
-//! TLS for what is asked over HTTP by threads that block: witnesses, served logs, key sets.
+//! TLS for blocking HTTP requests to witnesses, logs and key sets.
 
 use std::sync::Arc;
 
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// A TLS configuration with the certificate authorities that the system trusts; `SSL_CERT_FILE` names others.
+/// Returns a TLS configuration that trusts the system's root certificates, or those in
+/// `SSL_CERT_FILE`.
 pub fn system_tls() -> TlsConfig {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();

@@ -1,10 +1,10 @@
-//! Texts as people have them: files, variables, paths and values that were saved, copied or typed somewhere else.
+//! Lenient parsing of user input: text files, environment variables, paths and pasted values.
 //!
-//! An ordinary one reads as its clean twin does: with a byte-order mark, with the line ends of Windows, in quotes. One of which
-//! nobody can say what it means is refused, and the message names what it is and what to do. Nothing here is for the wire,
-//! where each text has one form.
+//! Harmless variations are accepted, such as a byte-order mark, Windows line endings or surrounding
+//! quotes. Ambiguous input is rejected with a message that gives the cause and the fix. Do not use
+//! this module for wire data, where each text has exactly one form.
 //!
-//! Start from [`read`] for a file, [`decode`] for bytes that came another way, and [`variable`] for the environment.
+//! Use [`read`] for a file, [`decode`] for other bytes, and [`variable`] for the environment.
 
 mod lines;
 mod time;
@@ -23,10 +23,10 @@ use zeroize::Zeroizing;
 pub use self::lines::{Line, LineFault, LineReader};
 pub use self::time::{BadDuration, BadTime, duration, format_duration, seconds, time};
 
-/// Reads a file of text that has `max` bytes at most; each line ends with a line feed alone.
+/// Reads a text file of at most `max` bytes and normalizes its line endings to LF.
 ///
 /// # Errors
-/// [`TextError`] names the file, what is wrong with it, and the cure.
+/// [`TextError`] if the file is unreadable, too long or not text.
 pub fn read(path: &Path, max: u64) -> Result<String, TextError> {
     let failed = |fault| TextError { path: path.to_owned(), fault };
     let bytes = bytes(path, max).map_err(failed)?;
@@ -44,7 +44,7 @@ fn bytes(path: &Path, max: u64) -> Result<Vec<u8>, TextFault> {
     if bytes.len() as u64 > max { Err(TextFault::TooLong { max }) } else { Ok(bytes) }
 }
 
-/// The text that bytes are: UTF-8, without byte-order marks, each line ended by a line feed alone.
+/// Decodes UTF-8, removes byte-order marks and normalizes line endings to LF.
 ///
 /// ```
 /// use cmtp_base::text::{NotText, decode};
@@ -56,7 +56,7 @@ fn bytes(path: &Path, max: u64) -> Result<Vec<u8>, TextFault> {
 /// ```
 ///
 /// # Errors
-/// [`NotText`] says what they are instead.
+/// [`NotText`] identifies what the bytes are instead.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     if let Some(other) = NotText::recognise(bytes) {
         return Err(other);
@@ -69,12 +69,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     if !text.contains(['\r', MARK]) {
         return Ok(Cow::Borrowed(text));
     }
-    // Files that were joined have a mark where each of them begins.
+    // Concatenated files have a mark at the start of each part.
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
     Ok(Cow::Owned(text))
 }
 
-/// A value without what people copy along with it: white space, quotes or angle brackets around it.
+/// Strips surrounding whitespace, quotes or angle brackets from a pasted value.
 ///
 /// ```
 /// assert_eq!(cmtp_base::text::value(" “did:key:z6Mk” \n"), "did:key:z6Mk");
@@ -90,7 +90,7 @@ fn trim(text: &str) -> &str {
     text.trim_matches(|it: char| it.is_whitespace() || INVISIBLE.contains(&it))
 }
 
-/// A token without what people copy along with it: quotes, `Bearer`, `NAME=` before it, the breaks of long lines.
+/// Strips quotes, a `Bearer` or `NAME=` prefix, and line breaks from a pasted token.
 ///
 /// ```
 /// assert_eq!(cmtp_base::text::token("export CMTP_TOKEN=\"e30.e3\n0.c2ln\"\n"), "e30.e30.c2ln");
@@ -114,14 +114,15 @@ pub fn token(text: &str) -> String {
     {
         text = value(token);
     }
-    // A terminal or a letter breaks long lines.
+    // Terminals and email clients wrap long lines.
     text.split_whitespace().collect()
 }
 
-/// What may have been typed where a file was sealed under this passphrase, the likeliest first. It is sealed under the first.
+/// Returns the forms of a passphrase to try when opening a file, most likely first. New files are
+/// sealed with the first.
 ///
-/// The letters count, and not how a keyboard or a file spells them: `é` is one character (Unicode's form NFC) or two, and secrets
-/// from files have a line end behind them. Releases of before took the text as it came.
+/// The same passphrase can have different bytes: `é` is one code point (NFC) or two, and a secret
+/// read from a file ends with a newline. Older versions used the text without normalizing it.
 ///
 /// ```
 /// let spellings = cmtp_base::text::spellings("cafe\u{301}\n");
@@ -141,10 +142,10 @@ pub fn spellings(passphrase: &str) -> Vec<Zeroizing<String>> {
     spellings
 }
 
-/// An environment variable; `None` where it is not set, or empty.
+/// Reads an environment variable. Returns `None` if it is unset or empty.
 ///
 /// # Errors
-/// [`BadVariable`] where it is set and no UTF-8: it is never taken for one that is not set.
+/// [`BadVariable`] if the value is not UTF-8. Such a variable is never treated as unset.
 pub fn variable(name: &'static str) -> Result<Option<String>, BadVariable> {
     match env::var(name) {
         Ok(value) => Ok(Some(value).filter(|value| !value.is_empty())),
@@ -153,12 +154,14 @@ pub fn variable(name: &'static str) -> Result<Option<String>, BadVariable> {
     }
 }
 
-/// A path that no shell read: `~` and `$HOME` at its beginning are the home directory.
+/// Expands a leading `~` or `$HOME` in a path that did not pass through a shell.
 ///
-/// What is there already under the name as it stands is meant: releases of before made folders that are called `~`.
+/// A path that exists as written is not expanded, because older versions created directories named
+/// `~`.
 ///
 /// # Errors
-/// [`BadPath`] where it begins with another's home, or another variable.
+/// [`BadPath`] if the path starts with `~user` or another variable, or if `HOME` is needed and
+/// unset.
 pub fn path(typed: &Path) -> Result<PathBuf, BadPath> {
     let mut parts = typed.iter();
     let first = parts.next().and_then(OsStr::to_str).unwrap_or_default();
@@ -177,23 +180,23 @@ pub fn path(typed: &Path) -> Result<PathBuf, BadPath> {
     Ok(PathBuf::from(home.ok_or_else(|| bad(PathFault::NoHome))?).join(parts.as_path()))
 }
 
-/// A DID as it is typed or copied.
+/// Parses a typed or pasted DID.
 ///
 /// # Errors
-/// [`BadDid`], where it was shortened, too.
+/// [`BadDid`] if the DID is invalid or abbreviated.
 pub fn did(text: &str) -> Result<PublicKey, BadDid> {
     let text = value(text);
     let is_short = text.contains('…') || text.contains("..");
     text.parse().map_err(|error| if is_short { BadDid::Shortened } else { BadDid::Other(error) })
 }
 
-/// A whole number as it is typed.
+/// Parses a non-negative integer.
 ///
 /// # Errors
-/// [`BadNumber`] for anything but digits: what a point or a comma means depends on who wrote it.
+/// [`BadNumber`] for anything but digits. The meaning of a point or a comma depends on the locale.
 pub fn number(text: &str) -> Result<u64, BadNumber> {
     let digits = value(text);
-    // `parse` would take a sign.
+    // `parse` would accept a sign.
     let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
     let number = digits.parse().ok().filter(|_| is_plain);
     number.ok_or_else(|| BadNumber { text: text.to_owned() })
@@ -203,49 +206,49 @@ fn is_header(name: &str) -> bool {
     name.trim_end().eq_ignore_ascii_case("authorization")
 }
 
-/// Why a file can't be read as text.
+/// An error reading a text file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}{}: {fault}", if matches!(fault, TextFault::Io(_)) { "can't read " } else { "" }, path.display())]
 pub struct TextError {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// The cause.
     pub fault: TextFault,
 }
 
 impl TextError {
-    /// Whether there is no such file.
+    /// Whether the file does not exist.
     pub fn is_missing(&self) -> bool {
         matches!(&self.fault, TextFault::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
 }
 
-/// What is wrong with a file of text.
+/// The cause of a [`TextError`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextFault {
-    /// The system can't read it.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A folder.
-    #[error("it is a folder; name a file in it")]
+    /// The path is a directory.
+    #[error("it is a directory; specify a file")]
     Folder,
-    /// More than is ever needed.
-    #[error("it has more than {max} bytes; is it the file that you mean?")]
+    /// The file exceeds the size limit.
+    #[error("it has more than {max} bytes; check that this is the right file")]
     TooLong {
-        /// How many it may have.
+        /// The limit, in bytes.
         max: u64,
     },
-    /// Other bytes.
+    /// The file is not UTF-8 text.
     #[error(transparent)]
     NotText(#[from] NotText),
 }
 
-/// What bytes are that are no text in UTF-8.
+/// The detected format of bytes that are not UTF-8 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotText {
-    /// UTF-16, or UTF-32.
+    /// UTF-16 or UTF-32.
     #[error("it is text in UTF-16, which Windows calls Unicode; save it as UTF-8")]
     Utf16,
     /// Another encoding.
@@ -253,94 +256,90 @@ pub enum NotText {
         "line {line}: it is not UTF-8; if it is text (in Latin-1 or Windows-1252, say), save it as UTF-8"
     )]
     Encoding {
-        /// Where, counted from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// A file of a word processor, a browser and the like.
+    /// A document format, such as a word processor file or a web page.
     #[error("it is {what}; save it as plain text (UTF-8)")]
     Document {
-        /// What it is, with its article.
+        /// A description with its article, such as "a PDF".
         what: &'static str,
     },
 }
 
 impl NotText {
     fn recognise(bytes: &[u8]) -> Option<Self> {
-        let begins = |with: &[u8]| bytes.starts_with(with);
-        // Without a mark every other byte of plain letters is 0.
+        let starts = |with: &[u8]| bytes.starts_with(with);
+        // Without a mark, every other byte of ASCII is 0.
         let is_wide = matches!(bytes, [0, 1..=255, 0, 1..=255, ..] | [1..=255, 0, 1..=255, 0, ..]);
-        if is_wide || begins(b"\xff\xfe") || begins(b"\xfe\xff") || begins(b"\0\0\xfe\xff") {
+        if is_wide || starts(b"\xff\xfe") || starts(b"\xfe\xff") || starts(b"\0\0\xfe\xff") {
             return Some(Self::Utf16);
         }
         if bytes.windows(COLOUR.len()).any(|it| it == COLOUR) {
             return Some(Self::Document { what: "copied from a terminal, with its colours" });
         }
-        let document = DOCUMENTS.iter().find(|(beginning, _)| begins(beginning));
+        let document = DOCUMENTS.iter().find(|(magic, _)| starts(magic));
         document.map(|&(_, what)| Self::Document { what })
     }
 }
 
-/// A variable that is set, and that nobody can read.
+/// An environment variable whose value is not UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{name} is set, and is not UTF-8: set it again from a terminal or a file in UTF-8, or unset it"
-)]
+#[error("{name} is not valid UTF-8; set it to a UTF-8 value, or unset it")]
 pub struct BadVariable {
-    /// Its name.
+    /// The name of the variable.
     pub name: &'static str,
 }
 
-/// A path that only a shell could read.
+/// A path that needs shell expansion.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}: {fault} (what has that very name is ./{0})", path.display())]
+#[error("{0}: {fault} (for a file with this literal name, use ./{0})", path.display())]
 pub struct BadPath {
-    /// As it was typed.
+    /// The path as given.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// The cause.
     pub fault: PathFault,
 }
 
-/// Why a path can't be read without a shell.
+/// The cause of a [`BadPath`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PathFault {
-    /// `~name`.
-    #[error("only ~/ is known here, and no other's home; write the path out")]
+    /// The path starts with `~name`.
+    #[error("~user is not expanded, only ~/; use the full path")]
     User,
-    /// `$NAME`.
-    #[error("no variable but $HOME is known here; write the path out")]
+    /// The path starts with a variable other than `$HOME`.
+    #[error("only $HOME is expanded, not other variables; use the full path")]
     Variable,
     /// `HOME` is not set.
-    #[error("HOME is not set; write the path out")]
+    #[error("HOME is not set; use the full path")]
     NoHome,
 }
 
-/// A text that is no DID.
+/// An invalid DID.
 ///
 /// Exhaustive, because the client maps each variant to an error of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadDid {
-    /// Dots stand for a part of it.
-    #[error("it was shortened; a DID is taken whole, as `cmtp id show` and `cmtpd did` print it")]
+    /// Part of the DID was replaced by an ellipsis.
+    #[error("the DID is shortened; use the full DID, as printed by `cmtp id show` or `cmtpd did`")]
     Shortened,
-    /// Something else.
+    /// Any other syntax error.
     #[error(transparent)]
     Other(#[from] DidError),
 }
 
-/// A text that is no whole number.
+/// An invalid integer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{text:?}: expected a whole number in digits alone, such as 1000, without unit, point or comma"
-)]
+#[error("{text:?}: expected a whole number such as 1000, without a unit, point or comma")]
 pub struct BadNumber {
-    /// What stands there.
+    /// The input.
     pub text: String,
 }
 
 /// The byte-order mark.
 const MARK: char = '\u{feff}';
-/// What is no white space by its class, and can't be seen either.
+/// Invisible characters that Unicode does not classify as whitespace.
 const INVISIBLE: [char; 4] = [MARK, '\u{200b}', '\u{200e}', '\u{2060}'];
 const QUOTES: [(char, char); 8] = [
     ('"', '"'),
@@ -352,9 +351,9 @@ const QUOTES: [(char, char); 8] = [
     ('‘', '’'),
     ('«', '»'),
 ];
-/// How a terminal's colours begin.
+/// Start of an ANSI colour sequence.
 const COLOUR: &[u8] = b"\x1b[";
-/// How files begin that people take for text.
+/// Magic bytes of formats that users mistake for plain text.
 const DOCUMENTS: [(&[u8], &str); 7] = [
     (b"{\\rtf", "a rich-text file"),
     (b"PK\x03\x04", "a document or an archive (.docx, .odt, .zip)"),
@@ -373,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ordinary_text_reads_as_its_clean_twin() {
+    fn marks_and_line_endings_are_normalized() {
         for (bytes, text) in [
             ("a\nb\n", "a\nb\n"),
             ("\u{feff}a\nb\n", "a\nb\n"),
@@ -385,16 +384,16 @@ mod tests {
         ] {
             assert_eq!(decode(bytes.as_bytes()).unwrap(), text, "{bytes:?}");
         }
-        // What the codec alone refuses.
+        // The codec rejects CRLF unless the text is decoded first.
         let policy = "# mine\r\nquorum none\r\n";
         assert!(policy.parse::<Policy>().is_err());
         assert!(decode(policy.as_bytes()).unwrap().parse::<Policy>().is_ok());
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn errors_identify_other_formats() {
         let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-        for (bytes, says) in [
+        for (bytes, expected) in [
             (wide("\u{feff}a = 1"), "UTF-16"),
             (wide("a = 1"), "UTF-16"),
             (wide("a = 1").into_iter().skip(1).collect(), "UTF-16"),
@@ -404,32 +403,32 @@ mod tests {
             (b"<!DOCTYPE html>".to_vec(), "a web page"),
             (b"\x1b[32mquorum\x1b[0m none".to_vec(), "with its colours"),
         ] {
-            let said = decode(&bytes).unwrap_err().to_string();
-            assert!(said.contains(says) && said.contains("save it as"), "{said}");
+            let message = decode(&bytes).unwrap_err().to_string();
+            assert!(message.contains(expected) && message.contains("save it as"), "{message}");
         }
-        let folder = tempfile::tempdir().unwrap();
-        let said = read(folder.path(), 9).unwrap_err().to_string();
-        assert!(said.contains("it is a folder"), "{said}");
-        let missing = read(&folder.path().join("x"), 9).unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        let message = read(dir.path(), 9).unwrap_err().to_string();
+        assert!(message.contains("it is a directory"), "{message}");
+        let missing = read(&dir.path().join("x"), 9).unwrap_err();
         assert!(missing.is_missing() && missing.to_string().starts_with("can't read /"));
-        std::fs::write(folder.path().join("x"), "0123456789").unwrap();
-        let said = read(&folder.path().join("x"), 9).unwrap_err().to_string();
-        assert!(said.contains("/x: it has more than 9 bytes"), "{said}");
+        std::fs::write(dir.path().join("x"), "0123456789").unwrap();
+        let message = read(&dir.path().join("x"), 9).unwrap_err().to_string();
+        assert!(message.contains("/x: it has more than 9 bytes"), "{message}");
     }
 
     #[test]
-    fn a_value_is_what_stands_in_the_quotes() {
+    fn quotes_and_whitespace_are_stripped() {
         for typed in ["a b", " a b\r\n", "\"a b\"", "'a b' ", "<a b>", "“a b”", "\u{200b}a b\u{a0}"]
         {
             assert_eq!(value(typed), "a b", "{typed:?}");
         }
-        for kept in ["\"a", "a\"b", "\""] {
-            assert_eq!(value(kept), kept);
+        for unchanged in ["\"a", "a\"b", "\""] {
+            assert_eq!(value(unchanged), unchanged);
         }
     }
 
     #[test]
-    fn a_did_and_a_number_are_taken_whole_or_not_at_all() {
+    fn shortened_dids_and_formatted_numbers_are_rejected() {
         let key = cmtp_codec::SigningKey::from_seed(&[1; 32]).unwrap().public();
         assert_eq!(did(&format!(" <{key}>\n")), Ok(key));
         let long = key.to_string();
@@ -446,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_no_shell_read_is_the_same_or_refused() {
+    fn only_the_home_directory_is_expanded() {
         let home = PathBuf::from(env::var_os("HOME").unwrap());
         for typed in ["~/a/b", "$HOME/a/b", "${HOME}/a/b"] {
             assert_eq!(path(Path::new(typed)).unwrap(), home.join("a/b"), "{typed}");
@@ -455,9 +454,9 @@ mod tests {
         for typed in ["a/~/b", "/a/$HOME", "./~/b", "", "a"] {
             assert_eq!(path(Path::new(typed)).unwrap(), Path::new(typed));
         }
-        for (typed, says) in [("~ann/b", "no other's home"), ("$DATA/b", "no variable but $HOME")] {
-            let said = path(Path::new(typed)).unwrap_err().to_string();
-            assert!(said.contains(typed) && said.contains(says), "{said}");
+        for (typed, expected) in [("~ann/b", "~user is not expanded"), ("$DATA/b", "only $HOME")] {
+            let message = path(Path::new(typed)).unwrap_err().to_string();
+            assert!(message.contains(typed) && message.contains(expected), "{message}");
         }
         assert!(
             BadPath { path: "~/a".into(), fault: PathFault::NoHome }.to_string().contains("HOME")

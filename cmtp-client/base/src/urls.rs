@@ -1,7 +1,8 @@
 //! Removal of passwords from URLs.
 
-/// A text that holds a URL which is no node's, for logs and people: `…` stands for all between scheme and `@`, which may be a
-/// password.
+/// Redacts a non-CMTP URL for logs and messages.
+///
+/// Everything between the scheme and the last `@` may be a password, and is replaced by `…`.
 ///
 /// ```
 /// assert_eq!(cmtp_base::without_password("https://ann:secret@host/log"), "https://…@host/log");

@@ -1,4 +1,5 @@
-//! The bus behind nodes: how it is reached, and how keys travel over it. `cmtp-spec/spec/11-nats.md`.
+//! NATS connections and key transport, for the CMTP node and its services:
+//! `cmtp-spec/spec/11-nats.md`.
 
 mod credentials;
 mod sealing;
@@ -14,20 +15,23 @@ use data_encoding::HEXLOWER;
 
 pub use self::sealing::{OpenedKeys, SealError, SealingKey, seal_keys};
 pub use self::url::{BusUrl, BusUrlError, without_credentials};
-use self::url::{Reach, has_encoded_login};
+use self::url::{ParsedUrl, has_encoded_login};
 
-/// Connects to a bus; `url` is as [`BusUrl`] has it, and `name` is what the servers' operator sees.
+/// Connects to NATS. `url` has the syntax of [`BusUrl`], and `name` is the client name that the
+/// server's operator sees.
 ///
-/// The connection mends itself afterwards, by credentials that are read anew, and never without TLS where it had it. Replies come to a
-/// prefix of this connection's own, which can't be guessed.
+/// The client reconnects automatically and rereads its credentials each time. A connection that
+/// used TLS never falls back to plain text. Replies use a random [`inbox_prefix`].
 ///
 /// # Errors
-/// [`ConnectError`] where there is no server within five seconds, or it lets nobody in with these credentials.
+/// [`ConnectError`] if no server responds within five seconds, or the server rejects the
+/// credentials.
 pub async fn connect(url: &str, name: &str) -> Result<Client, ConnectError> {
     connect_with(url, |options| options.name(name).custom_inbox_prefix(inbox_prefix(url))).await
 }
 
-/// The same with options of the caller's own, which `complete` adds.
+/// Like [`connect`], but `complete` sets the remaining options, including the name and the inbox
+/// prefix.
 ///
 /// # Errors
 /// As [`connect`].
@@ -35,11 +39,11 @@ pub async fn connect_with(
     url: &str,
     complete: impl Fn(ConnectOptions) -> ConnectOptions,
 ) -> Result<Client, ConnectError> {
-    let reach = Reach::read(url)
+    let parsed = ParsedUrl::parse(url)
         .map_err(|error| ConnectError::with_source(ConnectErrorKind::ServerParse, error))?;
-    reach.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
-    let (servers, is_tls) = (reach.servers.clone(), reach.is_tls);
-    let options = complete(reach.into_options());
+    parsed.check_files().map_err(|error| ConnectError::with_source(ConnectErrorKind::Io, error))?;
+    let (servers, is_tls) = (parsed.servers.clone(), parsed.is_tls);
+    let options = complete(parsed.into_options());
     let client = options.clone().connect(&servers).await.map_err(|error| match error.kind() {
         kind @ ConnectErrorKind::AuthorizationViolation if has_encoded_login(url) => {
             let hint = "the password was percent-decoded; if it has a literal %, percent-encode that as %25";
@@ -50,37 +54,39 @@ pub async fn connect_with(
     if is_tls || !client.server_info().tls_required {
         return Ok(client);
     }
-    // This server asked for TLS. The next one, after a reconnect, may be another that does not, and would be told the password.
+    // This server requires TLS. Require it too, or a reconnect to another server could send the
+    // password in plain text.
     drop(client);
     options.require_tls(true).connect(servers).await
 }
 
-/// A prefix for the replies of one connection, which can't be guessed and so not be listened on by chance.
+/// Generates an unguessable prefix for the reply subjects of one connection.
 ///
-/// It begins with `_INBOX.`, as permissions on a bus expect, or as the URL says.
+/// It starts with the URL's `inbox` option. The default is `_INBOX.`, which NATS permissions
+/// usually expect.
 pub fn inbox_prefix(url: &str) -> String {
     let mut nonce = [0; 16];
-    // Without entropy the library's own, random inboxes are still there; the prefix is then no secret.
+    // Without entropy the prefix is not secret, but the library still appends its own random part.
     let _no_entropy = rand::fill(&mut nonce);
-    let prefix = Reach::read(url).ok().and_then(|reach| reach.inbox);
+    let prefix = ParsedUrl::parse(url).ok().and_then(|parsed| parsed.inbox);
     format!("{}.{}", prefix.as_deref().unwrap_or("_INBOX"), HEXLOWER.encode(&nonce))
 }
 
-impl Reach {
+impl ParsedUrl {
     fn into_options(self) -> ConnectOptions {
-        let reach = Arc::new(self);
-        let asked = Arc::clone(&reach);
+        let parsed = Arc::new(self);
+        let for_callback = Arc::clone(&parsed);
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
-            ready(asked.credentials(&nonce).map_err(AuthError::from))
+            ready(for_callback.credentials(&nonce).map_err(AuthError::from))
         });
-        options = options.connection_timeout(CONNECT_TIMEOUT).require_tls(reach.is_tls);
-        if let Some(ca) = &reach.ca {
+        options = options.connection_timeout(CONNECT_TIMEOUT).require_tls(parsed.is_tls);
+        if let Some(ca) = &parsed.ca {
             options = options.add_root_certificates(ca.clone());
         }
-        if let Some((certificate, key)) = &reach.certificate {
+        if let Some((certificate, key)) = &parsed.certificate {
             options = options.add_client_certificate(certificate.clone(), key.clone());
         }
-        if reach.is_tls_first { options.tls_first() } else { options }
+        if parsed.is_tls_first { options.tls_first() } else { options }
     }
 }
 

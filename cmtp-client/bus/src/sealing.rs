@@ -1,4 +1,4 @@
-//! Bus keys sealed by HPKE (RFC 9180), so that only who asked for them can open them.
+//! Encryption of route keys with HPKE (RFC 9180), so that only the requester can read them.
 
 use std::fmt;
 
@@ -7,43 +7,45 @@ use cmtp_spec::binding;
 use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_CHACHA20_POLY1305 as HPKE;
 use rustls::crypto::hpke::{EncapsulatedSecret, Hpke, HpkePrivateKey, HpkePublicKey};
 
-/// An X25519 key for one ask: it opens the answer and is forgotten.
+/// A single-use X25519 key that decrypts the response to one key request.
 pub struct SealingKey {
     secret: HpkePrivateKey,
     public: [u8; 32],
 }
 
-/// The keys of a route, opened.
+/// The decrypted keys of a route.
 pub struct OpenedKeys {
-    /// What authenticates requests of the route.
+    /// MAC key for the route's requests.
     pub request_key: [u8; 32],
-    /// What authenticates the instance's answers.
+    /// MAC key for the instance's responses.
     pub answer_key: [u8; 32],
 }
 
 impl SealingKey {
-    /// A new key.
+    /// Generates a key.
     ///
     /// # Errors
-    /// [`SealError::Crypto`] where the system has no randomness.
+    /// [`SealError::Crypto`] if the random number generator fails.
     pub fn generate() -> Result<Self, SealError> {
         let (public, secret) = HPKE.generate_key_pair()?;
         let public = public.0.try_into().map_err(|_other_length| SealError::Length)?;
         Ok(Self { secret, public })
     }
 
-    /// The public half, which stands in the ask.
+    /// Returns the public key to send in the key request.
     pub const fn public(&self) -> [u8; 32] {
         self.public
     }
 
-    /// Opens keys that were sealed to this key. It is used up: `[NAT-21]` Its X25519 key MUST NOT be used for another ask.
+    /// Decrypts keys that were sealed to this key.
+    ///
+    /// Consumes the key, because it MUST NOT be used for another request (`[NAT-21]`).
     ///
     /// # Errors
-    /// [`SealError`] where they don't open.
+    /// [`SealError`] if decryption fails.
     pub fn open(self, keys: &Verified<AnsweredKeys>) -> Result<OpenedKeys, SealError> {
         let enc = EncapsulatedSecret(keys.encapsulated.to_vec());
-        // [NAT-21] … and they open.
+        // [NAT-21] The keys are accepted only if they decrypt.
         let opened = HPKE.open(&enc, INFO, &keys.ask.0, &keys.sealed, &self.secret)?;
         match opened.as_chunks::<32>() {
             (&[request_key, answer_key], []) => Ok(OpenedKeys { request_key, answer_key }),
@@ -52,10 +54,10 @@ impl SealingKey {
     }
 }
 
-/// Seals the keys of a route for who asked for them.
+/// Encrypts the keys of a route for the sender of a key request.
 ///
 /// # Errors
-/// [`SealError`] where the ask names a key that nothing can be sealed to.
+/// [`SealError`] if the request has an unusable public key.
 pub fn seal_keys(asked: &Asked, list: KeyList, keys: &OpenedKeys) -> Result<SealedKeys, SealError> {
     let to = HpkePublicKey(asked.ask.sealing_key.to_vec());
     let plain = [keys.request_key, keys.answer_key];
@@ -79,14 +81,14 @@ impl fmt::Debug for OpenedKeys {
     }
 }
 
-/// Why keys can't be sealed or opened.
+/// An error encrypting or decrypting route keys.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SealError {
-    /// The crypto library: a key of small order, a changed text, no randomness.
+    /// A cryptographic failure: a key of small order, a modified ciphertext, or no randomness.
     #[error("the keys can't be sealed or opened: {0}")]
     Crypto(#[from] rustls::Error),
-    /// Not the lengths of two keys.
+    /// A key or ciphertext has the wrong length.
     #[error("sealed keys of another length than two keys have")]
     Length,
 }
@@ -103,15 +105,15 @@ mod tests {
     const NOW: u64 = 1_790_000_000_000_000;
 
     fn sealed_for(ask: &Envelope, root: &SigningKey) -> Envelope {
-        let came = Envelope::decode(ask.to_bytes(), 0).unwrap();
-        let asked = Ask::verify(came, root.public(), NOW).unwrap();
+        let received = Envelope::decode(ask.to_bytes(), 0).unwrap();
+        let asked = Ask::verify(received, root.public(), NOW).unwrap();
         let keys = OpenedKeys { request_key: [1; 32], answer_key: [2; 32] };
         let sealed = seal_keys(&asked, KeyList::sign_single(root), &keys).unwrap();
         sealed.sign(&asked, root)
     }
 
     #[test]
-    fn keys_open_for_who_asked_and_nobody_else() {
+    fn only_the_requester_can_open_the_keys() {
         // [NAT-20] [NAT-21]
         let (root, actor) =
             (SigningKey::from_seed(&[1; 32]).unwrap(), SigningKey::from_seed(&[2; 32]).unwrap());
@@ -122,10 +124,10 @@ mod tests {
                 .sign(KeyId([6; 16]), &actor)
         };
         let asked = ask(key.public());
-        let answer = sealed_for(&asked, &root).to_bytes();
+        let response = sealed_for(&asked, &root).to_bytes();
         let verify = |ask| {
-            let came = Envelope::decode(answer.clone(), 0).unwrap();
-            SealedKeys::verify(came, ask, root.public(), NOW)
+            let received = Envelope::decode(response.clone(), 0).unwrap();
+            SealedKeys::verify(received, ask, root.public(), NOW)
         };
         let keys = verify(&asked).unwrap();
         assert!(other.open(&keys).is_err());
@@ -140,8 +142,8 @@ mod tests {
         let key = SigningKey::from_seed(&[1; 32]).unwrap();
         let ask =
             Ask { node: key.public(), instance: KeyId::ZERO, sealing_key: [0; 32], time: NOW };
-        let came = Envelope::decode(ask.sign(KeyId::ZERO, &key).to_bytes(), 0).unwrap();
-        let asked = Ask::verify(came, key.public(), NOW).unwrap();
+        let received = Envelope::decode(ask.sign(KeyId::ZERO, &key).to_bytes(), 0).unwrap();
+        let asked = Ask::verify(received, key.public(), NOW).unwrap();
         let keys = OpenedKeys { request_key: [1; 32], answer_key: [2; 32] };
         assert!(seal_keys(&asked, KeyList::sign_single(&key), &keys).is_err());
     }

@@ -1,4 +1,4 @@
-//! Where a bus is, and what lets a client in there: one text, for files, flags and variables.
+//! NATS URLs: servers, credentials and options in one string, for files, flags and variables.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,12 +8,17 @@ use std::str::FromStr;
 use async_nats::ServerAddr;
 use percent_encoding::percent_decode_str;
 
-/// The servers of a bus and what lets a client in there.
+/// A NATS URL with servers, credentials and options.
 ///
-/// `tls://ann:secret@one:4222,tls://two:4222?ca=/etc/bus/ca.pem`: servers with commas between, `user:password@` or `token@` before a
-/// host, and options behind a question mark: the files `creds`, `nkey`, `ca`, `cert` and `key`, the prefix `inbox`, and `tls=first`.
-/// A password or token is percent-decoded; `/`, `#`, `?` and `@` may also be written as they are.
-/// However it is shown, its credentials and options are not; [`BusUrl::reveal`] alone gives them away.
+/// For example: `tls://ann:secret@one:4222,tls://two:4222?ca=/etc/bus/ca.pem`.
+///
+/// - Servers are separated by commas.
+/// - `user:password@` or `token@` may precede a host. A password or token is percent-decoded, but
+///   `/`, `#`, `?` and `@` may also be written literally.
+/// - Options follow a `?`: the files `creds`, `nkey`, `ca`, `cert` and `key`, the reply prefix
+///   `inbox`, and `tls=first`.
+///
+/// `Display` and `Debug` omit the credentials and options. Only [`BusUrl::reveal`] returns them.
 ///
 /// ```
 /// use cmtp_bus::BusUrl;
@@ -24,10 +29,10 @@ use percent_encoding::percent_decode_str;
 #[derive(Clone, PartialEq, Eq)]
 pub struct BusUrl(String);
 
-/// What a bus URL says.
+/// A parsed [`BusUrl`].
 #[derive(Debug)]
-pub(super) struct Reach {
-    /// Without user information.
+pub(super) struct ParsedUrl {
+    /// Server addresses, without user information.
     pub(super) servers: Vec<ServerAddr>,
     pub(super) login: Login,
     pub(super) creds: Option<PathBuf>,
@@ -35,15 +40,15 @@ pub(super) struct Reach {
     pub(super) ca: Option<PathBuf>,
     /// Certificate and key.
     pub(super) certificate: Option<(PathBuf, PathBuf)>,
-    /// The beginning of reply subjects, where it is not the usual one.
+    /// Prefix of reply subjects, if not the default.
     pub(super) inbox: Option<String>,
-    /// Whether nothing is said to a server without TLS.
+    /// Whether TLS is required.
     pub(super) is_tls: bool,
-    /// Whether the server waits for the TLS handshake before it says anything.
+    /// Whether the TLS handshake precedes the server's greeting.
     pub(super) is_tls_first: bool,
 }
 
-/// What stands before a host.
+/// The user information of a URL.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Login {
     #[default]
@@ -53,19 +58,19 @@ pub(super) enum Login {
 }
 
 impl BusUrl {
-    /// The URL with its credentials: for who connects, and for nothing that is shown or kept.
+    /// Returns the URL with its credentials. Use it only to connect, and never log or store it.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 }
 
-impl Reach {
-    /// Reads a URL; files that it names are not looked at.
-    pub(super) fn read(url: &str) -> Result<Self, BusUrlError> {
+impl ParsedUrl {
+    /// Parses a URL without opening the files that it names.
+    pub(super) fn parse(url: &str) -> Result<Self, BusUrlError> {
         let (servers, options) = split_options(url);
-        let reach = Self::from_parts(servers, options);
+        let parsed = Self::from_parts(servers, options);
         // These "options" may be the rest of a password, so the error must quote neither part.
-        reach.map_err(|error| if options.contains('@') { BusUrlError::Ambiguous } else { error })
+        parsed.map_err(|error| if options.contains('@') { BusUrlError::Ambiguous } else { error })
     }
 
     fn from_parts(servers: &str, options: &str) -> Result<Self, BusUrlError> {
@@ -80,7 +85,7 @@ impl Reach {
             return Err(BusUrlError::Logins);
         }
         let is_tls = addresses.iter().any(ServerAddr::tls_required);
-        let mut reach = Self {
+        let mut parsed = Self {
             servers: addresses,
             login: logins.pop_first().unwrap_or_default(),
             creds: None,
@@ -98,24 +103,24 @@ impl Reach {
             let file = |option: &mut Option<PathBuf>| *option = Some(PathBuf::from(&value));
             match name {
                 _ if value.is_empty() => return Err(BusUrlError::option(name)),
-                "creds" => file(&mut reach.creds),
-                "nkey" => file(&mut reach.nkey),
-                "ca" => file(&mut reach.ca),
+                "creds" => file(&mut parsed.creds),
+                "nkey" => file(&mut parsed.nkey),
+                "ca" => file(&mut parsed.ca),
                 "cert" => file(&mut cert),
                 "key" => file(&mut key),
-                "inbox" if is_inbox(&value) => reach.inbox = Some(value),
-                "tls" if value == "first" => reach.is_tls_first = true,
+                "inbox" if is_inbox(&value) => parsed.inbox = Some(value),
+                "tls" if value == "first" => parsed.is_tls_first = true,
                 _ => return Err(BusUrlError::option(name)),
             }
         }
-        reach.certificate = match (cert, key) {
+        parsed.certificate = match (cert, key) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
             _ => return Err(BusUrlError::HalfCertificate),
         };
-        // Who says how to check a server wants it checked.
-        reach.is_tls |= reach.is_tls_first || reach.ca.is_some() || reach.certificate.is_some();
-        Ok(reach)
+        // Any TLS option implies that TLS is required.
+        parsed.is_tls |= parsed.is_tls_first || parsed.ca.is_some() || parsed.certificate.is_some();
+        Ok(parsed)
     }
 }
 
@@ -131,18 +136,18 @@ impl From<String> for BusUrl {
     }
 }
 
-/// As flags, variables and files have it: `nats://…`, `tls://…`, or either behind `nats=`.
+/// Parses `nats://…` or `tls://…`, optionally prefixed by `nats=`.
 impl FromStr for BusUrl {
     type Err = BusUrlError;
 
     fn from_str(text: &str) -> Result<Self, BusUrlError> {
         let text = text.trim();
         let url = text.strip_prefix("nats=").unwrap_or(text);
-        // What has neither may be the name of some other bus.
+        // A text with neither a prefix nor a scheme may name another kind of message bus.
         if url.len() == text.len() && !text.starts_with("nats://") && !text.starts_with("tls://") {
-            return Err(BusUrlError::Server { server: shown(text) });
+            return Err(BusUrlError::Server { server: redacted(text) });
         }
-        Reach::read(url).map(|_reach| Self(url.to_owned()))
+        ParsedUrl::parse(url).map(|_parsed| Self(url.to_owned()))
     }
 }
 
@@ -164,20 +169,23 @@ impl fmt::Debug for Login {
     }
 }
 
-/// The URL without its credentials and options, for logs and people: scheme, host and port of each server.
+/// Redacts a URL for logs and messages, leaving the scheme, host and port of each server.
 ///
-/// It goes by the text, since what is shown may be no URL, and a password that is not escaped can make one of another shape.
+/// This works on the raw text, because the input may be invalid and an unescaped password can
+/// change how a URL parses.
 pub fn without_credentials(url: &str) -> String {
-    let servers = match Reach::read(url) {
+    let servers = match ParsedUrl::parse(url) {
         Err(BusUrlError::Ambiguous) => url,
         _ => split_options(url).0,
     };
-    let servers: Vec<_> = split(servers).into_iter().map(shown).collect();
+    let servers: Vec<_> = split(servers).into_iter().map(redacted).collect();
     servers.join(",")
 }
 
-/// Splits a URL into servers and options. A `?` is part of a password if an `@` follows it, unless it begins with `name=`: the path
-/// of a file may have an `@` too.
+/// Splits a URL into servers and options.
+///
+/// A `?` is part of a password if an `@` follows it. The exception is a `?` followed by `name=`,
+/// because a file path may contain `@` too.
 fn split_options(url: &str) -> (&str, &str) {
     let is_name = |name: &str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_lowercase());
     let are_options = |rest: &str| {
@@ -190,7 +198,8 @@ fn split_options(url: &str) -> (&str, &str) {
 
 /// Splits a server into its scheme with `://`, its user information, and the rest.
 ///
-/// A URL parser would end the user information at a `/`, `?` or `#`, and take a part of the password for the host or port.
+/// A URL parser would end the user information at a `/`, `?` or `#`, and mistake part of the
+/// password for the host or port.
 fn split_login(server: &str) -> (&str, &str, &str) {
     let (scheme, rest) = match server.split_once("://") {
         Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
@@ -202,25 +211,26 @@ fn split_login(server: &str) -> (&str, &str, &str) {
     (scheme, login, host)
 }
 
-fn shown(url: &str) -> String {
+fn redacted(url: &str) -> String {
     let (scheme, _login, server) = split_login(url);
-    // A server has no path, and nothing else that could be a secret.
+    // Drop any path, query or fragment: a server has none, and it could be a secret.
     let server = server.split(['/', '?', '#']).next().unwrap_or(server);
     let server = match server.rsplit_once(':') {
-        // No port: who forgot the host has a password here.
+        // Not a port. If the host was left out, this is the password.
         Some((host, port)) if !port.ends_with(']') && port.parse::<u16>().is_err() => host,
         _ => server,
     };
     format!("{scheme}{server}")
 }
 
-/// The servers of a list. A comma may also stand in a password: it separates where another scheme follows, or no `@` comes any more.
+/// Splits a server list. A password may contain commas, so a comma is a separator only if a scheme
+/// follows it or no `@` does.
 fn split(servers: &str) -> Vec<&str> {
     let mut rest = servers;
     let mut all = Vec::new();
-    let separates = |behind: &str| {
-        let behind = behind.trim_start();
-        behind.starts_with("nats://") || behind.starts_with("tls://") || !behind.contains('@')
+    let separates = |after: &str| {
+        let after = after.trim_start();
+        after.starts_with("nats://") || after.starts_with("tls://") || !after.contains('@')
     };
     while let Some((at, _)) = rest.match_indices(',').find(|(at, _)| separates(&rest[at + 1..])) {
         all.push(rest[..at].trim());
@@ -230,12 +240,13 @@ fn split(servers: &str) -> Vec<&str> {
     all
 }
 
-/// Takes user information out of a server's URL, which the library logs and does not use.
+/// Separates a server's address from its user information, which `async-nats` would log and not
+/// use.
 fn read_server(server: &str) -> Result<(ServerAddr, Login), BusUrlError> {
-    let bad = || BusUrlError::Server { server: shown(server) };
+    let bad = || BusUrlError::Server { server: redacted(server) };
     let (scheme, login, host) = split_login(server);
     let address: ServerAddr = format!("{scheme}{host}").parse().map_err(|_syntax| bad())?;
-    // Other schemes would be taken for NATS without TLS.
+    // `async-nats` would treat other schemes as NATS without TLS.
     if !matches!(address.scheme(), "nats" | "tls") || address.host().is_empty() {
         return Err(bad());
     }
@@ -261,7 +272,7 @@ fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Whether reply subjects may begin so.
+/// Whether `prefix` is a valid prefix for reply subjects.
 fn is_inbox(prefix: &str) -> bool {
     let is_token = |token: &str| {
         !token.is_empty()
@@ -270,29 +281,29 @@ fn is_inbox(prefix: &str) -> bool {
     prefix.split('.').all(is_token)
 }
 
-/// Why a text is no bus URL. It has no credentials in it.
+/// An invalid NATS URL. The error never contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BusUrlError {
-    /// One of the servers.
-    #[error("{server:?} is no server of a bus: expected nats://HOST:PORT or tls://HOST:PORT")]
+    /// An invalid server address.
+    #[error("{server:?} is not a NATS server: expected nats://HOST:PORT or tls://HOST:PORT")]
     Server {
-        /// What was given, without credentials.
+        /// The address, without credentials.
         server: String,
     },
-    /// Users that differ.
-    #[error("the servers of one bus take one user: write it before the first server only")]
+    /// The servers have different credentials.
+    #[error("the servers have different credentials: give one user, before the first server only")]
     Logins,
-    /// An option that there is not, or without a value that it takes.
+    /// An unknown option, or a missing or invalid value.
     #[error(
-        "{option:?} behind the question mark: expected creds=FILE, nkey=FILE, ca=FILE, cert=FILE, key=FILE, inbox=PREFIX or tls=first"
+        "invalid URL option {option:?}: expected creds=FILE, nkey=FILE, ca=FILE, cert=FILE, key=FILE, inbox=PREFIX or tls=first"
     )]
     Option {
-        /// Its name.
+        /// The name of the option.
         option: String,
     },
     /// A certificate without its key, or the reverse.
-    #[error("cert=FILE and key=FILE belong together: the client's certificate and its key")]
+    #[error("a client certificate needs both cert=FILE and key=FILE")]
     HalfCertificate,
     /// Invalid options that contain `@`, and so may be part of a password.
     #[error(
@@ -306,7 +317,7 @@ pub enum BusUrlError {
 
 impl BusUrlError {
     fn option(name: &str) -> Self {
-        // What follows an unescaped question mark in a password is none.
+        // Hide anything that could be the rest of a password with an unescaped `?`.
         let is_name = name.len() <= 16 && name.bytes().all(|byte| byte.is_ascii_lowercase());
         Self::Option { option: if is_name { name } else { "…" }.to_owned() }
     }
@@ -318,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_shown_to_nobody() {
+    fn credentials_are_redacted() {
         let table = [
             ("nats://127.0.0.1:4222", "nats://127.0.0.1:4222"),
             ("nats://ann:secret@host:4222", "nats://host:4222"),
@@ -342,13 +353,13 @@ mod tests {
             ("nats://host:4222/?token=secret", "nats://host:4222"),
             ("tls://one,tls://two?creds=/secret/a,b", "tls://one,tls://two"),
         ];
-        for (url, shown) in table {
-            assert_eq!(without_credentials(url), shown);
-            assert_eq!(BusUrl::from(url).to_string(), shown);
+        for (url, redacted) in table {
+            assert_eq!(without_credentials(url), redacted);
+            assert_eq!(BusUrl::from(url).to_string(), redacted);
             assert!(!format!("{:?}", BusUrl::from(url)).contains("secret"));
             assert_eq!(BusUrl::from(url).reveal(), url);
-            let said = Reach::read(url).map(|reach| format!("{:?}", reach.login));
-            assert!(!format!("{said:?}").contains("secret"), "{said:?}");
+            let debug = ParsedUrl::parse(url).map(|parsed| format!("{:?}", parsed.login));
+            assert!(!format!("{debug:?}").contains("secret"), "{debug:?}");
         }
     }
 
@@ -366,7 +377,7 @@ mod tests {
             ("nats://x:1/2#3?4@5%@a:1", vec!["nats://a:1"], user("x", "1/2#3?4@5%"), false),
             ("nats://x:y?z@a?ca=/c@d", vec!["nats://a"], user("x", "y?z"), true),
             ("nats://t/k=@a", vec!["nats://a"], Login::Token("t/k=".into()), false),
-            // One server with TLS, and none is talked to without.
+            // If one server uses TLS, all must.
             ("nats://a,tls://b", vec!["nats://a", "tls://b"], Login::None, true),
             ("nats://a?ca=/x%20y", vec!["nats://a"], Login::None, true),
             ("nats://a?cert=/c&key=/k", vec!["nats://a"], Login::None, true),
@@ -374,24 +385,24 @@ mod tests {
             ("nats://a?creds=/c&inbox=_INBOX_node", vec!["nats://a"], Login::None, false),
         ];
         for (url, servers, login, is_tls) in table {
-            let reach = Reach::read(url).unwrap();
-            let there: Vec<_> = reach.servers.iter().map(ServerAddr::as_url_str).collect();
-            assert_eq!(there, servers, "{url}");
-            assert_eq!((reach.login == login, reach.is_tls), (true, is_tls), "{url}");
+            let parsed = ParsedUrl::parse(url).unwrap();
+            let addresses: Vec<_> = parsed.servers.iter().map(ServerAddr::as_url_str).collect();
+            assert_eq!(addresses, servers, "{url}");
+            assert_eq!((parsed.login == login, parsed.is_tls), (true, is_tls), "{url}");
         }
-        assert_eq!(Reach::read("a?ca=/x%20y").unwrap().ca.unwrap(), PathBuf::from("/x y"));
+        assert_eq!(ParsedUrl::parse("a?ca=/x%20y").unwrap().ca.unwrap(), PathBuf::from("/x y"));
     }
 
     #[test]
-    fn what_is_no_bus_is_named_without_its_secrets() {
+    fn errors_do_not_leak_credentials() {
         let table = [
-            ("kafka", "\"kafka\" is no server"),
+            ("kafka", "\"kafka\" is not a NATS server"),
             ("nats=", "expected nats://HOST:PORT"),
             ("nats=kafka://x:secret@a", "\"kafka://a\""),
-            // Taken for plain NATS, it would go without TLS.
+            // Treated as plain NATS, it would connect without TLS.
             ("nats=wss://x:secret@a", "\"wss://a\""),
             ("nats://", "expected nats://HOST:PORT"),
-            ("nats://a,", "\"\" is no server"),
+            ("nats://a,", "\"\" is not a NATS server"),
             ("nats://a:port", "nats://a"),
             ("nats://x:secret@a,nats://y:secret@b", "one user"),
             ("nats://a?credentials=/x", "\"credentials\""),
@@ -404,11 +415,11 @@ mod tests {
             ("nats://a?ca", "\"ca\""),
             ("nats://a?tls=no", "\"tls\""),
             ("nats://a?inbox=a.>", "\"inbox\""),
-            ("nats://a?cert=/c", "belong together"),
+            ("nats://a?cert=/c", "needs both"),
         ];
-        for (text, says) in table {
+        for (text, expected) in table {
             let error = text.parse::<BusUrl>().unwrap_err().to_string();
-            assert!(error.contains(says) && !error.contains("ecret"), "{text}: {error}");
+            assert!(error.contains(expected) && !error.contains("ecret"), "{text}: {error}");
         }
         for text in ["nats=nats://a", "nats=a:4222", "nats://a", "tls://a,b", " nats://a\n"] {
             assert!(text.parse::<BusUrl>().is_ok(), "{text}");

@@ -1,4 +1,4 @@
-//! Policies as Cedar reads and judges them.
+//! Parsing, validation and evaluation of policies with Cedar.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::str::FromStr;
@@ -19,14 +19,14 @@ use crate::question::{Action, Decision, Question};
 use crate::spelling;
 use crate::subject::Subject;
 
-/// A set that passed, and the names that every question needs.
+/// A validated policy set, with the entity names that every evaluation needs.
 #[derive(Clone, Debug)]
-pub(crate) struct Judge {
-    parts: Arc<Parts>,
+pub(crate) struct Evaluator {
+    inner: Arc<EvaluatorInner>,
 }
 
 #[derive(Debug)]
-struct Parts {
+struct EvaluatorInner {
     policies: PolicySet,
     ids: BTreeSet<String>,
     resources: BTreeSet<String>,
@@ -39,60 +39,60 @@ struct Parts {
     actions: BTreeMap<&'static str, EntityUid>,
 }
 
-impl Judge {
-    /// Reads and validates a set.
+impl Evaluator {
+    /// Parses and validates a policy set.
     pub(crate) fn of(files: &PolicyFiles) -> Result<Option<Self>, PolicyError> {
         let schema = Schema::from_str(SCHEMA).map_err(library)?;
         let validator = Validator::new(schema);
-        let mut read = Read::default();
+        let mut builder = SetBuilder::default();
         for (file, bytes) in files.iter() {
             let not_text = |error| PolicyError::NotText { file: file.to_owned(), error };
             decode(bytes).map_err(not_text)?;
-            // It is judged as it stands, whatever ends its lines: the digest is of the same bytes.
+            // Parse the original bytes, not the normalized text, because the digest covers those.
             let text = std::str::from_utf8(bytes).unwrap_or_default();
-            read.file(file, text, &validator)?;
+            builder.add_file(file, text, &validator)?;
         }
         let name = |text| EntityTypeName::from_str(text).map_err(library);
         let action = name("Action")?;
         let actions = Opcode::ALL.iter().filter_map(|opcode| opcode.action());
-        let parts = Parts {
-            policies: read.policies,
-            ids: read.ids,
-            resources: read.resources,
-            misspelled: read.misspelled,
-            forbids: read.forbids,
+        let inner = EvaluatorInner {
+            policies: builder.policies,
+            ids: builder.ids,
+            resources: builder.resources,
+            misspelled: builder.misspelled,
+            forbids: builder.forbids,
             authorizer: Authorizer::new(),
             persona: name("Persona")?,
             group: name("Group")?,
             fqmn: name("Fqmn")?,
             actions: actions.map(|word| (word, uid(&action, word))).collect(),
         };
-        Ok(Some(Self { parts: Arc::new(parts) }))
+        Ok(Some(Self { inner: Arc::new(inner) }))
     }
 
     pub(crate) fn decide(&self, question: &Question<'_>) -> Decision {
-        // A question that can't be asked is one that nothing permits.
-        let Some(response) = self.parts.ask(question) else {
+        // Deny a request that can't be expressed in Cedar.
+        let Some(response) = self.inner.authorize(question) else {
             return Decision { is_allowed: false, policies: Vec::new() };
         };
-        self.parts.decision(&response)
+        self.inner.decision(&response)
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = &str> {
-        self.parts.ids.iter().map(String::as_str)
+        self.inner.ids.iter().map(String::as_str)
     }
 
     pub(crate) fn resources(&self) -> impl Iterator<Item = &str> {
-        self.parts.resources.iter().map(String::as_str)
+        self.inner.resources.iter().map(String::as_str)
     }
 
     pub(crate) fn misspelled(&self) -> &[Misspelling] {
-        &self.parts.misspelled
+        &self.inner.misspelled
     }
 }
 
-impl Parts {
-    fn ask(&self, question: &Question<'_>) -> Option<Response> {
+impl EvaluatorInner {
+    fn authorize(&self, question: &Question<'_>) -> Option<Response> {
         let principal = self.persona(&question.principal.to_string(), question.subject)?;
         let resource = self.resource(&question.resource())?;
         let action = self.actions.get(Action::name(question.action()))?.clone();
@@ -111,7 +111,7 @@ impl Parts {
     }
 
     fn resource(&self, name: &PolicyName) -> Option<Entity> {
-        let parents = name.beginnings().map(|beginning| uid(&self.fqmn, beginning)).collect();
+        let parents = name.beginnings().map(|prefix| uid(&self.fqmn, prefix)).collect();
         let opcode = HashMap::from([("opcode".to_owned(), text(name.opcode()))]);
         Entity::new(uid(&self.fqmn, name.as_str()), opcode, parents).ok()
     }
@@ -134,44 +134,49 @@ impl Parts {
     }
 }
 
-/// What was read of a set so far.
+/// A policy set under construction.
 #[derive(Default)]
-struct Read {
+struct SetBuilder {
     policies: PolicySet,
     ids: BTreeSet<String>,
-    /// Names of targets, and their beginnings, that stand in a policy.
+    /// Targets and target prefixes that the policies name.
     resources: BTreeSet<String>,
     misspelled: Vec<Misspelling>,
     forbids: HashSet<PolicyId>,
 }
 
-impl Read {
-    fn file(&mut self, file: &str, text: &str, validator: &Validator) -> Result<(), PolicyError> {
+impl SetBuilder {
+    fn add_file(
+        &mut self,
+        file: &str,
+        text: &str,
+        validator: &Validator,
+    ) -> Result<(), PolicyError> {
         let parsed = PolicySet::from_str(text).map_err(|errors| {
-            let (line, shown) = place(&errors, text);
+            let (line, shown) = locate(&errors, text);
             let message = message(&errors);
             PolicyError::Syntax { file: file.to_owned(), line, shown, message }
         })?;
-        // [POL-6] A node MUST refuse a set with a template in it.
+        // [POL-6] A node MUST reject a set that contains a template.
         if parsed.templates().next().is_some() {
             return Err(PolicyError::Template { file: file.to_owned() });
         }
         let mut named = PolicySet::new();
-        for place in 0..parsed.num_of_policies() {
-            // The parser numbers them so, in the order of the text.
-            let Some(policy) = parsed.policy(&PolicyId::new(format!("policy{place}"))) else {
+        for index in 0..parsed.num_of_policies() {
+            // The parser assigns these ids in source order.
+            let Some(policy) = parsed.policy(&PolicyId::new(format!("policy{index}"))) else {
                 return Err(library("a policy has no number"));
             };
-            let policy = self.named(file, place, policy)?;
+            let policy = self.assign_id(file, index, policy)?;
             named.add(policy.clone()).map_err(library)?;
             self.policies.add(policy).map_err(library)?;
         }
-        // [POL-4] A node MUST refuse a set that does not pass strict validation.
+        // [POL-4] A node MUST reject a set that does not pass strict validation.
         let result = validator.validate(&named, ValidationMode::Strict);
-        if let Some(error) = result.validation_errors().min_by_key(|error| place(*error, text).0) {
+        if let Some(error) = result.validation_errors().min_by_key(|error| locate(*error, text).0) {
             return Err(PolicyError::Invalid {
                 file: file.to_owned(),
-                line: place(error, text).0,
+                line: locate(error, text).0,
                 id: error.policy_id().to_string(),
                 message: message(error),
             });
@@ -179,23 +184,25 @@ impl Read {
         let mut policies: Vec<_> = named.policies().map(|it| (position(it, text), it)).collect();
         policies.sort_by_key(|(position, _)| *position);
         for (position, policy) in policies {
-            self.spelling(file, policy, (text, position))?;
+            self.check_spelling(file, policy, text, position)?;
         }
         Ok(())
     }
 
-    /// Notes what in a policy, which begins at this byte of a text, no request ever has.
-    fn spelling(
+    /// Records the literals in a policy that no request can match. The policy starts at byte
+    /// `position` of `text`.
+    fn check_spelling(
         &mut self,
         file: &str,
         policy: &Policy,
-        (text, position): (&str, usize),
+        text: &str,
+        position: usize,
     ) -> Result<(), PolicyError> {
         let source = policy.to_cedar().unwrap_or_default();
-        let mut found = spelling::texts_that_never_are(&policy.to_json().map_err(library)?);
+        let mut found = spelling::unmatchable_strings(&policy.to_json().map_err(library)?);
         for uid in policy.entity_literals() {
             let (kind, id) = (uid.type_name().basename(), uid.id().unescaped());
-            if let Some(cure) = spelling::cure_of_entity(kind, id) {
+            if let Some(cure) = spelling::entity_fix(kind, id) {
                 found.push((format!("{kind}::{id:?}"), cure));
             } else if kind == "Fqmn" {
                 self.resources.insert(id.to_owned());
@@ -204,8 +211,8 @@ impl Read {
         found.sort();
         found.dedup();
         for (wrong, cure) in found {
-            let place = position + source.find(&wrong).unwrap_or_default();
-            let before = text.get(..place).unwrap_or_default();
+            let offset = position + source.find(&wrong).unwrap_or_default();
+            let before = text.get(..offset).unwrap_or_default();
             self.misspelled.push(Misspelling {
                 file: file.to_owned(),
                 line: 1 + before.matches('\n').count(),
@@ -218,12 +225,18 @@ impl Read {
         Ok(())
     }
 
-    /// The policy under its own id.
-    fn named(&mut self, file: &str, place: usize, policy: &Policy) -> Result<Policy, PolicyError> {
+    /// Returns the policy with its final id: the `@id` annotation, or `FILE#INDEX`.
+    fn assign_id(
+        &mut self,
+        file: &str,
+        index: usize,
+        policy: &Policy,
+    ) -> Result<Policy, PolicyError> {
         let stem = file.strip_suffix(".cedar").unwrap_or(file);
-        let id = policy.annotation("id").map_or_else(|| format!("{stem}#{place}"), str::to_owned);
+        let id = policy.annotation("id").map_or_else(|| format!("{stem}#{index}"), str::to_owned);
         let file = file.to_owned();
-        // [POL-6] A node MUST refuse a set in which an id is not unique, or is none, and one of too many policies.
+        // [POL-6] A node MUST reject a set with a duplicate or invalid id, or with too many
+        // policies.
         if !is_id(&id) {
             return Err(PolicyError::Id { file, id });
         }
@@ -254,21 +267,22 @@ fn text(value: &str) -> RestrictedExpression {
     RestrictedExpression::new_string(value.to_owned())
 }
 
-/// Where in a text a policy begins.
+/// Returns the byte offset of a policy in `text`.
 fn position(policy: &Policy, text: &str) -> usize {
     policy.to_cedar().and_then(|source| text.find(&source)).unwrap_or_default()
 }
 
-/// The line of `text`, and what stands there, to which an error points; the first where it points nowhere.
-fn place(error: &dyn Diagnostic, text: &str) -> (usize, String) {
+/// Returns the number and the text of the line that an error points to, or of the first line if it
+/// has no location.
+fn locate(error: &dyn Diagnostic, text: &str) -> (usize, String) {
     let label = error.labels().and_then(|mut labels| labels.next());
     let before = label.and_then(|label| text.get(..label.offset())).unwrap_or_default();
     let number = before.matches('\n').count();
     let shown = text.lines().nth(number).unwrap_or_default().trim();
-    (number + 1, shown.chars().take(SHOWN).collect())
+    (number + 1, shown.chars().take(EXCERPT_MAX).collect())
 }
 
-/// What an error says, and its help, in one line.
+/// Formats an error and its help text on one line.
 fn message(error: &dyn Diagnostic) -> String {
     let help = error.help().map(|help| format!("; {help}")).unwrap_or_default();
     format!("{error}{help}").replace('\n', ", ")
@@ -278,7 +292,7 @@ fn library(error: impl ToString) -> PolicyError {
     PolicyError::Library { message: error.to_string() }
 }
 
-/// What policies may name: chapter 23 has the same text.
+/// The Cedar schema. Chapter 23 of the specification has the same text.
 const SCHEMA: &str = include_str!("schema.cedarschema");
-/// Characters of a line that an error shows.
-const SHOWN: usize = 80;
+/// Maximum number of characters of a source line in an error.
+const EXCERPT_MAX: usize = 80;

@@ -1,15 +1,15 @@
-//! What stands in the place of Cedar where it was not built in: nobody judges, and files that ask for it are refused.
+//! Stub for builds without Cedar. It evaluates nothing and rejects any policy file.
 
 use cmtp_codec::PolicyFiles;
 
 use crate::error::{Misspelling, PolicyError};
 use crate::question::{Decision, Question};
 
-/// A judge that there is none of.
+/// An evaluator that can't be constructed.
 #[derive(Clone, Debug)]
-pub(crate) enum Judge {}
+pub(crate) enum Evaluator {}
 
-impl Judge {
+impl Evaluator {
     pub(crate) fn of(files: &PolicyFiles) -> Result<Option<Self>, PolicyError> {
         if files.is_empty() { Ok(None) } else { Err(PolicyError::NotBuilt) }
     }

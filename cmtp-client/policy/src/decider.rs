@@ -1,4 +1,4 @@
-//! Decisions that are kept: the same question is asked for every request of a caller.
+//! A cache of policy decisions. A caller's requests usually repeat the same input.
 
 use std::sync::Arc;
 
@@ -10,26 +10,27 @@ use quick_cache::sync::Cache;
 use crate::question::is_judged;
 use crate::{Decision, Policies, Question};
 
-/// Judges by one set of policies, and keeps what it said.
+/// Evaluates one policy set and caches the decisions.
 ///
-/// Another set has a decider of its own, so that nothing of an older one is ever said again.
+/// Each set has its own decider, so a decision never outlives its policies.
 #[derive(Debug)]
 pub struct Decider {
     policies: Policies,
-    kept: Cache<Digest, Arc<Decision>, ByPolicies>,
+    cache: Cache<Digest, Arc<Decision>, ByPolicies>,
 }
 
 impl Decider {
-    /// A decider that was not asked yet.
+    /// Creates a decider with an empty cache.
     pub fn new(policies: Policies) -> Self {
-        Self::keeping(policies, limits::POLICY_DECISIONS_MAX)
+        Self::with_capacity(policies, limits::POLICY_DECISIONS_MAX)
     }
 
-    /// One that keeps so many decisions at most.
-    pub(crate) fn keeping(policies: Policies, most: u64) -> Self {
-        // Whoever has a token chooses among targets without end, so that there must be an end to what is kept.
-        let kept = Cache::with_weighter(most as usize, most, ByPolicies);
-        Self { policies, kept }
+    /// Creates a decider that caches at most `capacity` decisions.
+    pub(crate) fn with_capacity(policies: Policies, capacity: u64) -> Self {
+        // The cache must be bounded, because any token holder can request unlimited distinct
+        // targets.
+        let cache = Cache::with_weighter(capacity as usize, capacity, ByPolicies);
+        Self { policies, cache }
     }
 
     /// The policies.
@@ -37,28 +38,29 @@ impl Decider {
         &self.policies
     }
 
-    /// What the policies say.
+    /// Returns the decision for a request, from the cache if possible.
     pub fn decide(&self, question: &Question<'_>) -> Arc<Decision> {
         if !self.policies.are_asked() || !is_judged(question.target) {
             return Arc::new(self.policies.decide(question));
         }
         let key = key(question);
-        if let Some(decision) = self.kept.get(&key) {
+        if let Some(decision) = self.cache.get(&key) {
             return decision;
         }
         let decision = Arc::new(self.policies.decide(question));
-        self.kept.insert(key, Arc::clone(&decision));
+        self.cache.insert(key, Arc::clone(&decision));
         decision
     }
 
-    /// How many decisions are kept.
+    /// Number of cached decisions.
     #[cfg(all(test, feature = "cedar"))]
-    pub(crate) fn kept(&self) -> usize {
-        self.kept.len()
+    pub(crate) fn cached(&self) -> usize {
+        self.cache.len()
     }
 }
 
-/// A decision takes the place of one for each 16 policies that it names, so that 65,536 are 100 MiB at the very most.
+/// Charges one extra cache slot per 16 policies that a decision names, so 65,536 slots use at most
+/// 100 MiB.
 #[derive(Clone, Debug)]
 struct ByPolicies;
 
@@ -68,7 +70,8 @@ impl Weighter<Digest, Arc<Decision>> for ByPolicies {
     }
 }
 
-/// All that a decision depends on beside the policies: as many bytes for a long target as for a short one.
+/// Hashes every input of a decision except the policies. The key's size is independent of the
+/// target's length.
 fn key(question: &Question<'_>) -> Digest {
     let Question { principal, subject, granted, target } = question;
     let target = target.target();
@@ -77,6 +80,6 @@ fn key(question: &Question<'_>) -> Digest {
     text.push(*granted as u8);
     text.extend((target.len() as u64).to_be_bytes());
     text.extend(target.as_bytes());
-    subject.spell(&mut text);
+    subject.encode(&mut text);
     Digest::of(&text)
 }

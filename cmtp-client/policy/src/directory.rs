@@ -1,4 +1,4 @@
-//! Policy files as they lie in a folder.
+//! Loading of policy files from a directory.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -9,25 +9,26 @@ use cmtp_spec::limits;
 
 use crate::error::PolicyError;
 
-/// Reads the policy files of a folder: those whose names end in `.cedar` and do not begin with `.`.
+/// Reads the files in a directory whose names end in `.cedar` and do not start with `.`.
 ///
 /// # Errors
-/// [`PolicyError`] names the folder and the file.
+/// [`PolicyError`] names the directory and the file.
 pub fn read_policy_folder(folder: &Path) -> Result<PolicyFiles, PolicyError> {
     read(folder).map_err(|error| error.in_folder(folder))
 }
 
 /// Whether a file with this name is part of a set.
 pub fn is_policy_file(name: &str) -> bool {
-    name.ends_with(ENDING) && !name.starts_with('.')
+    name.ends_with(EXTENSION) && !name.starts_with('.')
 }
 
-/// What in a folder looks like policies and is no part of the set, by its name: `deny.cedar.txt`, `deny.CEDAR`, `deny.txt`, `new/deny.cedar`.
+/// Lists files that look like policies but are not loaded, such as `deny.cedar.txt`, `deny.CEDAR`,
+/// `deny.txt` or `new/deny.cedar`.
 ///
-/// What begins with `.` is hidden on purpose.
+/// Names that start with `.` are hidden on purpose and are not listed.
 ///
 /// # Errors
-/// The folder can't be read.
+/// The directory can't be read.
 pub fn passed_over(folder: &Path) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -37,13 +38,13 @@ pub fn passed_over(folder: &Path) -> io::Result<Vec<String>> {
             continue;
         }
         if path.is_dir() {
-            // One that nobody may read, such as lost+found, has none for the node.
+            // Skip an unreadable directory, such as lost+found.
             let names = fs::read_dir(&path).into_iter().flatten().flatten();
             let names = names.map(|inner| inner.file_name().to_string_lossy().into_owned());
             found.extend(
                 names.filter(|it| is_policy_file(it)).map(|inner| format!("{name}/{inner}")),
             );
-        } else if name.to_ascii_lowercase().contains(ENDING) || holds_policies(&path) {
+        } else if name.to_ascii_lowercase().contains(EXTENSION) || contains_policies(&path) {
             found.push(name);
         }
     }
@@ -51,14 +52,14 @@ pub fn passed_over(folder: &Path) -> io::Result<Vec<String>> {
     Ok(found)
 }
 
-fn holds_policies(path: &Path) -> bool {
+fn contains_policies(path: &Path) -> bool {
     let bytes = read_file(path).ok().flatten().unwrap_or_default();
-    let begins = |line: &str, word| {
+    let starts = |line: &str, word| {
         line.trim_start().strip_prefix(word).is_some_and(|rest| rest.trim_start().starts_with('('))
     };
     String::from_utf8_lossy(&bytes)
         .lines()
-        .any(|line| begins(line, "permit") || begins(line, "forbid"))
+        .any(|line| starts(line, "permit") || starts(line, "forbid"))
 }
 
 fn read(folder: &Path) -> Result<PolicyFiles, PolicyError> {
@@ -78,21 +79,21 @@ fn read(folder: &Path) -> Result<PolicyFiles, PolicyError> {
     Ok(files)
 }
 
-/// The bytes of a file; `None` where they are more than a set may have.
+/// Reads a file. Returns `None` if it exceeds the size limit of a set.
 fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    // Before it is opened: a pipe would wait for who writes into it.
+    // Check before opening, because opening a pipe blocks until it has a writer.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no file; move it away"));
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(limits::POLICY_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    // [POL-7] A byte-order mark at the beginning of a file is no part of its bytes.
+    // [POL-7] A leading byte-order mark is not part of a file's bytes.
     if bytes.starts_with(MARK) {
         bytes.drain(..MARK.len());
     }
     Ok((bytes.len() as u64 <= limits::POLICY_BYTES_MAX).then_some(bytes))
 }
 
-const ENDING: &str = ".cedar";
+const EXTENSION: &str = ".cedar";
 /// The byte-order mark of UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";

@@ -1,4 +1,4 @@
-//! What can be wrong with policies, and what to do about it.
+//! Policy errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,75 +7,75 @@ use cmtp_base::text::NotText;
 use cmtp_codec::{Digest, PolicyFilesError};
 use cmtp_spec::limits;
 
-/// Why a set of policies is refused.
+/// An error loading a policy set.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PolicyError {
-    /// What is wrong, and the folder in which it is.
+    /// An error with the directory in which it occurred.
     #[error("policies in {}: {source}", folder.display())]
     InFolder {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: Box<PolicyError>,
     },
-    /// The folder can't be read.
+    /// The directory can't be read.
     #[error("can't read the folder: {source}; make it, or name another")]
     Folder {
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// A file can't be read.
     #[error("{name}: {source}")]
     Io {
-        /// What can't be read.
+        /// The name of the file.
         name: String,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A name, or too much of something.
+    /// An invalid file name, or an exceeded limit.
     #[error(transparent)]
     Files(#[from] PolicyFilesError),
-    /// A file that is no text.
+    /// A file is not UTF-8 text.
     #[error("{file}: {error}")]
     NotText {
         /// The file.
         file: String,
-        /// What it is.
+        /// The detected format.
         error: NotText,
     },
-    /// A text that is no policy.
+    /// A syntax error.
     #[error(
         "{file}, line {line}, {shown:?}: {message}; a policy is such as: permit (principal, action == Action::\"read\", resource in Fqmn::\"0xS:0x001\");"
     )]
     Syntax {
         /// The file.
         file: String,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What stands there.
+        /// The text of the line.
         shown: String,
-        /// What the parser says.
+        /// The parser's message.
         message: String,
     },
-    /// A policy that names what there is not, or takes one kind of value for another.
+    /// A policy fails validation, because of an unknown name or a type mismatch.
     #[error(
         "{file}, line {line}, policy {id}: {message}; `cmtpd policy --help` shows what a policy may name"
     )]
     Invalid {
         /// The file.
         file: String,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
         /// The policy's id.
         id: String,
-        /// What the validator says.
+        /// The validator's message.
         message: String,
     },
-    /// A policy that names what no request ever has.
+    /// A policy has a literal that no request can match.
     #[error(transparent)]
     Misspelled(#[from] Box<Misspelling>),
-    /// A policy with a place for what is filled in later.
+    /// A policy is a template.
     #[error(
         "{file}: a policy with ?principal or ?resource is a template, and nobody fills it in; write who and what is meant"
     )]
@@ -83,7 +83,7 @@ pub enum PolicyError {
         /// The file.
         file: String,
     },
-    /// An id that can't be one.
+    /// An invalid policy id.
     #[error(
         "{file}, policy {id:?}: an id has 1 to {} letters, digits and . _ # -; give it another: @id(\"…\") before the policy",
         limits::POLICY_ID_MAX
@@ -94,12 +94,12 @@ pub enum PolicyError {
         /// The id.
         id: String,
     },
-    /// An id that two policies have.
+    /// A duplicate policy id.
     #[error(
         "{file}, policy {id}: another policy has that id; give one of them another: @id(\"…\") before the policy"
     )]
     SameId {
-        /// The file with the second one.
+        /// The file with the second occurrence.
         file: String,
         /// The id.
         id: String,
@@ -107,42 +107,43 @@ pub enum PolicyError {
     /// Too many policies.
     #[error("{file}: more than {} policies in all; put some together", limits::POLICIES_MAX)]
     TooMany {
-        /// The file with the first that is too many.
+        /// The file in which the limit was exceeded.
         file: String,
     },
-    /// No policies in this program.
+    /// The program was built without the `cedar` feature.
     #[error(
         "this program was built without policies, so it can't obey these files: build it with the feature `cedar`, or move them away, and the scope of tokens alone decides"
     )]
     NotBuilt,
-    /// The judge of policies fails.
+    /// An unexpected error from the Cedar library.
     #[error("the policy library failed: {message}; please report it")]
     Library {
-        /// What it says.
+        /// The library's message.
         message: String,
     },
 }
 
-/// Something in a policy that no request ever has, so that the policy matches less than was meant, or nothing.
+/// A literal that no request can match, so that its policy applies to less than intended, or to
+/// nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}, line {line}, policy {id}: {text} matches nothing: {cure}")]
 pub struct Misspelling {
     /// The file.
     pub file: String,
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// The policy's id.
     pub id: String,
-    /// What stands there.
+    /// The literal.
     pub text: String,
-    /// What to write.
+    /// The suggested fix.
     pub cure: String,
-    /// Of the policy's text.
+    /// Digest of the policy's text.
     pub(crate) policy: Digest,
 }
 
 impl PolicyError {
-    /// The same, with the folder in which it is.
+    /// Adds the directory in which the error occurred.
     #[must_use]
     pub fn in_folder(self, folder: impl Into<PathBuf>) -> Self {
         Self::InFolder { folder: folder.into(), source: Box::new(self) }

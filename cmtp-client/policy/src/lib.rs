@@ -1,9 +1,10 @@
-//! Policies: what of a token's scope is allowed, and to whom. `cmtp-spec/spec/23-policies.md`.
+//! Cedar policies, which restrict what a token's scope allows: `cmtp-spec/spec/23-policies.md`.
 //!
-//! A node judges each request by them, and an auditor judges it again by the same code: the same policies and the same
-//! question always come to the same decision. Nothing here knows of tokens, connections or time.
+//! A node evaluates them for each request, and an auditor repeats the evaluation with the same
+//! code. The same policies and input always give the same decision. This crate has no knowledge of
+//! tokens, connections or time.
 //!
-//! Start from [`Policies`], [`Question`] and, where the same is asked often, [`Decider`].
+//! Start from [`Policies`] and [`Question`]. [`Decider`] adds a cache.
 
 #[cfg(feature = "cedar")]
 mod cedar;
@@ -11,8 +12,8 @@ mod cedar;
 #[path = "cedar_disabled.rs"]
 mod cedar;
 mod decider;
-mod error;
 mod directory;
+mod error;
 mod question;
 mod representatives;
 #[cfg(feature = "cedar")]
@@ -26,16 +27,16 @@ use std::path::Path;
 
 use cmtp_codec::{Digest, PolicyFiles};
 
-use crate::cedar::Judge;
+use crate::cedar::Evaluator;
 pub use crate::decider::Decider;
-pub use crate::error::{Misspelling, PolicyError};
 pub use crate::directory::{is_policy_file, passed_over, read_policy_folder};
+pub use crate::error::{Misspelling, PolicyError};
 pub use crate::question::{
     Action, Decision, GrantedBy, Question, UnknownGrant, for_every_caller, is_judged,
 };
 pub use crate::subject::{Subject, SubjectTooLarge};
 
-/// A set of policies that was read and found to be good, or none: then the scope of tokens alone decides.
+/// A validated policy set, or [no policies](Self::none).
 ///
 /// ```
 /// use cmtp_policy::{GrantedBy, Policies, Question, Subject};
@@ -55,41 +56,41 @@ pub use crate::subject::{Subject, SubjectTooLarge};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Policies {
-    judge: Option<Judge>,
+    evaluator: Option<Evaluator>,
     listing: Vec<u8>,
     digest: Digest,
 }
 
 impl Policies {
-    /// No policies: the scope alone decides.
+    /// Returns the absence of policies: a token's scope alone decides.
     pub fn none() -> Self {
-        Self { judge: None, listing: Vec::new(), digest: Digest::of(&[]) }
+        Self { evaluator: None, listing: Vec::new(), digest: Digest::of(&[]) }
     }
 
-    /// Reads a set.
+    /// Parses and validates a policy set.
     ///
     /// # Errors
-    /// [`PolicyError`] names file, line, culprit and cure.
+    /// [`PolicyError`] gives the file, line, cause and fix.
     pub fn of(files: &PolicyFiles) -> Result<Self, PolicyError> {
-        let Some(judge) = Judge::of(files)? else { return Ok(Self::none()) };
+        let Some(evaluator) = Evaluator::of(files)? else { return Ok(Self::none()) };
         let listing = files.listing();
         // [POL-7] The digest of a set MUST be SHA-256 of its listing.
         let digest = Digest::of(&listing);
-        Ok(Self { judge: Some(judge), listing, digest })
+        Ok(Self { evaluator: Some(evaluator), listing, digest })
     }
 
-    /// Reads the set in a folder. Whether it may come into force is for [`Policies::check`] to say.
+    /// Loads the policy set in a directory. Call [`Policies::check`] before activating it.
     ///
     /// # Errors
-    /// [`PolicyError`] names folder, file, line, culprit and cure.
+    /// [`PolicyError`] gives the directory, file, line, cause and fix.
     pub fn load(folder: &Path) -> Result<Self, PolicyError> {
         Self::of(&read_policy_folder(folder)?).map_err(|error| error.in_folder(folder))
     }
 
-    /// Reads what an entry `policy` of a journal notes.
+    /// Parses the content of a journal's `policy` entry.
     ///
     /// # Errors
-    /// [`PolicyError`]: it is no listing, or no set that passes here.
+    /// [`PolicyError`] if the content is not a listing, or the set is invalid in this build.
     pub fn from_note(content: &[u8]) -> Result<Self, PolicyError> {
         if content.is_empty() {
             return Ok(Self::none());
@@ -97,66 +98,70 @@ impl Policies {
         Self::of(&PolicyFiles::from_listing(content)?)
     }
 
-    /// What an entry `policy` notes: the listing, or nothing where there are no policies.
+    /// Returns the content for a `policy` entry: the listing, which is empty if there are no
+    /// policies.
     pub fn note(&self) -> &[u8] {
         &self.listing
     }
 
-    /// The digest that admit layers name.
+    /// Returns the digest that identifies this set in admit layers.
     pub const fn digest(&self) -> Digest {
         self.digest
     }
 
     /// Ids of all policies, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
-        self.judge.iter().flat_map(Judge::ids)
+        self.evaluator.iter().flat_map(Evaluator::ids)
     }
 
-    /// Names of targets, and beginnings of such names, that stand in a policy, in ascending order.
+    /// Targets and target prefixes that the policies name, in ascending order.
     pub fn resources(&self) -> impl Iterator<Item = &str> {
-        self.judge.iter().flat_map(Judge::resources)
+        self.evaluator.iter().flat_map(Evaluator::resources)
     }
 
-    /// What stands in them that no request ever has.
+    /// Literals in the policies that no request can match.
     pub fn misspelled(&self) -> &[Misspelling] {
-        self.judge.as_ref().map_or(&[], Judge::misspelled)
+        self.evaluator.as_ref().map_or(&[], Evaluator::misspelled)
     }
 
-    /// Whether they may follow those that are in force. An auditor takes what was in force once as it is.
+    /// Checks that this set may replace the active one. An auditor skips this check for a set that
+    /// was once active.
     ///
     /// # Errors
-    /// [`PolicyError::Misspelled`] for the first that a policy names and no request ever has, unless the same policy is in force:
-    /// releases of before took it, and the others are not to wait until it is mended.
+    /// [`PolicyError::Misspelled`] for the first literal that no request can match, unless the same
+    /// policy is already active. Older versions accepted such policies, and they must not block
+    /// changes to the others.
     pub fn check(&self, in_force: &Self) -> Result<(), PolicyError> {
-        // [POL-15] A node MUST refuse a set with such a policy, unless the same policy is in force.
-        let stands = |new: &&Misspelling| {
+        // [POL-15] A node MUST reject a set with such a policy, unless the same policy is in force.
+        let is_active = |new: &&Misspelling| {
             in_force
                 .misspelled()
                 .iter()
                 .any(|old| (old.policy, &old.text) == (new.policy, &new.text))
         };
-        match self.misspelled().iter().find(|new| !stands(new)) {
+        match self.misspelled().iter().find(|new| !is_active(new)) {
             Some(new) => Err(Box::new(new.clone()).into()),
             None => Ok(()),
         }
     }
 
-    /// Whether there are policies to ask, were it an empty set, which denies everything.
+    /// Whether there is a policy set to evaluate. An empty set counts, and denies everything.
     pub const fn are_asked(&self) -> bool {
-        self.judge.is_some()
+        self.evaluator.is_some()
     }
 
-    /// What they say.
+    /// Evaluates the policies for a request.
     pub fn decide(&self, question: &Question<'_>) -> Decision {
-        // [POL-1] Each target that the scope covers is judged; [POL-2] but for log and sessions.
-        match &self.judge {
-            Some(judge) if is_judged(question.target) => judge.decide(question),
+        // [POL-1] Policies apply to each target that the scope covers, [POL-2] except for the log
+        // and session targets.
+        match &self.evaluator {
+            Some(evaluator) if is_judged(question.target) => evaluator.decide(question),
             _ => Decision { is_allowed: true, policies: Vec::new() },
         }
     }
 }
 
-/// Whether this program can judge by policies.
+/// Whether this build can evaluate policies.
 pub const IS_BUILT_IN: bool = cfg!(feature = "cedar");
-/// What a node writes into its policy folder at its first start.
+/// The policies that a node writes to its policy directory when it first starts.
 pub const DEFAULT_POLICIES: &str = include_str!("default.cedar");

@@ -1,4 +1,4 @@
-//! What policies are asked, and what they say.
+//! The input and the result of a policy evaluation.
 
 use std::fmt;
 
@@ -8,42 +8,42 @@ use cmtp_spec::{binding, limits};
 
 use crate::subject::Subject;
 
-/// May this persona do this?
+/// An authorization request: the input of a policy evaluation.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
-    /// Who asks.
+    /// The caller.
     pub principal: PublicKey,
-    /// What is known of who asks.
+    /// The caller's groups and attributes.
     pub subject: &'a Subject,
-    /// How the token was granted.
+    /// The source of the caller's token.
     pub granted: GrantedBy,
-    /// What for.
+    /// The requested target.
     pub target: &'a Fqmn,
 }
 
 impl Question<'_> {
-    /// What it is to do.
+    /// Returns the Cedar action.
     pub fn action(&self) -> Action {
         Action::of(self.target)
     }
 
-    /// What policies call the target.
+    /// Returns the name of the target as a Cedar resource.
     pub fn resource(&self) -> PolicyName {
         PolicyName::of(self.target)
     }
 }
 
-/// Who granted a token. Closed: a token is granted in one of these ways.
+/// The source of a token. Exhaustive, because there are no other ways to grant one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GrantedBy {
-    /// The operator, by hand.
+    /// The operator granted it manually.
     Operator,
-    /// A session: its persona consented.
+    /// A session granted it, with its persona's consent.
     Session,
 }
 
 impl GrantedBy {
-    /// The word that policies know it by.
+    /// Returns the value of `context.granted` in policies.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Operator => "operator",
@@ -69,25 +69,25 @@ impl std::str::FromStr for GrantedBy {
     }
 }
 
-/// A word that says of no grant how it was made.
+/// An error parsing a [`GrantedBy`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?}: expected operator or session")]
 pub struct UnknownGrant {
     text: String,
 }
 
-/// What a request does, by the opcode of its target.
+/// The Cedar action of a request, derived from its target's opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Action(&'static str);
 
 impl Action {
-    /// What a request for `target` does.
+    /// Returns the action of a request for `target`.
     pub fn of(target: &Fqmn) -> Self {
-        // A target begins with an opcode of the registry, where each has an action; what policies don't know, they deny.
+        // Every registered opcode has an action. Policies deny an unknown action.
         Self(target.opcode().action().unwrap_or("none"))
     }
 
-    /// The word that policies know it by.
+    /// Returns the name of the action in policies.
     pub const fn name(self) -> &'static str {
         self.0
     }
@@ -99,17 +99,18 @@ impl fmt::Display for Action {
     }
 }
 
-/// What policies say.
+/// The result of a policy evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether the request may go on.
+    /// Whether the request is allowed.
     pub is_allowed: bool,
-    /// Ids of the policies that decided, in ascending order: what permits, or what forbids. Where nothing permits it, none.
+    /// Ids of the permitting or forbidding policies, in ascending order. Empty if no policy
+    /// applies.
     pub policies: Vec<String>,
 }
 
 impl Decision {
-    /// The ids that an admit layer names.
+    /// Returns the ids to list in an admit layer.
     pub fn named(&self) -> &[String] {
         // [POL-8] `policies-named-max` at most.
         let count = self.policies.len().min(limits::POLICIES_NAMED_MAX as usize);
@@ -125,15 +126,17 @@ impl fmt::Display for Decision {
     }
 }
 
-/// Whether policies are asked about a target.
+/// Whether policies apply to a target.
 pub fn is_judged(target: &Fqmn) -> bool {
-    // [POL-2] Policies MUST NOT be asked about these, and MUST be asked about every other.
+    // [POL-2] Policies MUST NOT be evaluated for these targets, and MUST be for every other.
     for_every_caller(target).is_none()
 }
 
-/// The pattern that an admit layer names for a target which needs neither scope nor policies: `[LOG-10]`, `[SES-5]`.
+/// Returns the admit layer's pattern for a target that needs neither scope nor policies:
+/// `[LOG-10]`, `[SES-5]`.
 ///
-/// By the targets' names and no pattern: whatever else an operator serves under such a name is a target like any other.
+/// Targets are matched by exact name. Any other target that an operator serves under the same
+/// prefix is not exempt.
 pub fn for_every_caller(target: &Fqmn) -> Option<&'static str> {
     match target.target() {
         binding::LOG_CHECKPOINT | binding::LOG_PROOF => Some(binding::LOG_PATTERN),
@@ -150,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_are_not_asked_about_log_and_sessions() {
+    fn log_and_session_targets_are_exempt() {
         // [POL-2]
         let table = [
             ("0xI:log:proof", false),
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_names_no_more_than_a_field_has_room_for() {
+    fn listed_policy_ids_fit_in_a_field() {
         // [POL-8]
         let policies = (0..300).map(|number| format!("{number:064}")).collect();
         let decision = Decision { is_allowed: true, policies };

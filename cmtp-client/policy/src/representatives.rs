@@ -7,10 +7,12 @@ use cmtp_codec::{Fqmn, Pattern};
 use crate::Policies;
 
 impl Policies {
-    /// Returns a few targets under `pattern`. These policies allow all of the pattern if they allow each of them.
+    /// Returns a few targets under `pattern`. These policies allow all of the pattern if they allow
+    /// each of them.
     ///
-    /// A policy can only ask whether a target equals, or is below, a resource that it names. So one target for each named
-    /// resource, one below it, and one below none of them cover every possible decision.
+    /// A policy can only test whether a target equals, or is below, a resource that it names. So
+    /// one target for each named resource, one below it, and one below none of them cover every
+    /// possible decision.
     pub fn representatives(&self, pattern: &Pattern) -> Vec<Fqmn> {
         let named: HashSet<&str> = self.resources().flat_map(|it| it.split(':')).collect();
         let mut numbers = (0..=named.len()).map(|number| number.to_string());

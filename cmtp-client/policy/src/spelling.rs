@@ -1,4 +1,4 @@
-//! What policies name and no question ever has: a `forbid` that is spelled so forbids nothing.
+//! Detection of literals that no request can match. A `forbid` with such a literal forbids nothing.
 
 use cmtp_base::text;
 use cmtp_codec::{Fqmn, PolicyName, PublicKey};
@@ -7,14 +7,16 @@ use serde_json::Value;
 
 use crate::question::GrantedBy;
 
-/// What is to be written in place of `KIND::"id"`; `None` where the id may be one.
-pub(crate) fn cure_of_entity(kind: &str, id: &str) -> Option<String> {
+/// Suggests a fix for `KIND::"id"`. Returns `None` if the id is valid.
+pub(crate) fn entity_fix(kind: &str, id: &str) -> Option<String> {
     match kind {
-        "Fqmn" if !is_name(id) => Some(match meant_name(id) {
-            Some(name) => format!("write Fqmn::{name:?}, which with `in` is all behind it, too"),
+        "Fqmn" if !is_name(id) => Some(match intended_name(id) {
+            Some(name) => {
+                format!("write Fqmn::{name:?}, which with `in` is all behind it, too")
+            }
             None => "a target is spelled such as Fqmn::\"0xS:0x001:color\"".to_owned(),
         }),
-        "Persona" if !is_did(id) => Some(match meant_did(id) {
+        "Persona" if !is_did(id) => Some(match intended_did(id) {
             Some(did) => format!("write Persona::\"{did}\""),
             None => "a persona has its whole DID, as `cmtp id show` prints it".to_owned(),
         }),
@@ -25,30 +27,30 @@ pub(crate) fn cure_of_entity(kind: &str, id: &str) -> Option<String> {
     }
 }
 
-/// Texts in a policy, as its JSON form has it, that `context.granted` or `resource.opcode` is compared with and never is; each
-/// with what is to be written in its place.
-pub(crate) fn texts_that_never_are(policy: &Value) -> Vec<(String, String)> {
+/// Finds strings in a policy's JSON form that are compared with `context.granted` or
+/// `resource.opcode` and can never equal it. Returns each with a suggested fix.
+pub(crate) fn unmatchable_strings(policy: &Value) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    look(policy, &mut found);
+    visit(policy, &mut found);
     found
 }
 
-fn look(value: &Value, found: &mut Vec<(String, String)>) {
+fn visit(value: &Value, found: &mut Vec<(String, String)>) {
     if let Value::Object(object) = value {
         for (operator, sides) in object {
             if ["==", "!=", "contains"].contains(&operator.as_str()) {
                 compare(&sides["left"], &sides["right"], found);
                 compare(&sides["right"], &sides["left"], found);
             }
-            look(sides, found);
+            visit(sides, found);
         }
     }
-    value.as_array().into_iter().flatten().for_each(|value| look(value, found));
+    value.as_array().into_iter().flatten().for_each(|value| visit(value, found));
 }
 
 fn compare(side: &Value, other: &Value, found: &mut Vec<(String, String)>) {
     let attribute = &side["."];
-    let (is_granted, cure) = match (attribute["left"]["Var"].as_str(), attribute["attr"].as_str()) {
+    let (is_granted, fix) = match (attribute["left"]["Var"].as_str(), attribute["attr"].as_str()) {
         (Some("context"), Some("granted")) => (true, "it is \"operator\" or \"session\""),
         (Some("resource"), Some("opcode")) => (false, "it is such as \"0xS\", for a write, too"),
         _ => return,
@@ -60,10 +62,10 @@ fn compare(side: &Value, other: &Value, found: &mut Vec<(String, String)>) {
         false => is_name(text) && !text.contains(':'),
     };
     let wrong = texts.into_iter().filter(|text| !is_known(text));
-    found.extend(wrong.map(|text| (format!("{text:?}"), cure.to_owned())));
+    found.extend(wrong.map(|text| (format!("{text:?}"), fix.to_owned())));
 }
 
-/// The texts of a value, or of a set of them.
+/// Collects the strings in a literal or a set of literals.
 fn collect<'a>(value: &'a Value, texts: &mut Vec<&'a str>) {
     match value {
         Value::String(text) => texts.push(text),
@@ -76,23 +78,24 @@ fn collect<'a>(value: &'a Value, texts: &mut Vec<&'a str>) {
     }
 }
 
-/// Whether some target has this name, or one that begins with it.
+/// Whether `id` is the policy name of a target or a target prefix.
 fn is_name(id: &str) -> bool {
     name_of(id).is_some_and(|name| name == id)
 }
 
-/// The name of a target, or of what one begins with.
+/// Returns the policy name of a target or a target prefix.
 fn name_of(text: &str) -> Option<String> {
     let name = |text: &str| Some(PolicyName::of(&Fqmn::parse_target(text).ok()?));
     if let Some(name) = name(text) {
         return Some(name.as_str().to_owned());
     }
-    // An opcode alone is no target.
+    // An opcode alone does not parse as a target.
     Some(name(&format!("{text}:x"))?.as_str().strip_suffix(":x")?.to_owned())
 }
 
-/// What somebody wanted to name who wrote a write's opcode, a scope's wildcard, arguments, a URL or a name.
-fn meant_name(id: &str) -> Option<String> {
+/// Guesses the intended resource from an id with a write opcode, a wildcard or arguments, or from a
+/// URL or a registered name.
+fn intended_name(id: &str) -> Option<String> {
     let text = text::value(id);
     let text =
         text.split_once("://").map_or(text, |(_, rest)| rest.split_once('/').unwrap_or_default().1);
@@ -109,7 +112,7 @@ fn is_did(id: &str) -> bool {
     id.parse().is_ok_and(|key: PublicKey| key.to_string() == id)
 }
 
-fn meant_did(id: &str) -> Option<PublicKey> {
+fn intended_did(id: &str) -> Option<PublicKey> {
     let id = text::value(id);
     text::did(id).or_else(|_other| text::did(&format!("did:key:{id}"))).ok()
 }
@@ -120,12 +123,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_named_as_questions_name_it() {
+    fn resources_must_use_policy_names() {
         for good in ["0xS", "0xS:0x001", "0xS:0x001:color", "0xE:0xR", "0xE:0xR:a:b", "0xR:a.mcom"]
         {
-            assert_eq!(cure_of_entity("Fqmn", good), None, "{good}");
+            assert_eq!(entity_fix("Fqmn", good), None, "{good}");
         }
-        for (bad, meant) in [
+        for (bad, intended) in [
             ("0xSW:0x001:color", "0xS:0x001:color"),
             ("0xSW", "0xS"),
             ("0xS:0x001:*", "0xS:0x001"),
@@ -137,26 +140,26 @@ mod tests {
             ("helloworld.mcom", "0xR:helloworld.mcom"),
             ("cmtp://host/0xSW:a", "0xS:a"),
         ] {
-            let cure = cure_of_entity("Fqmn", bad).unwrap();
-            assert!(cure.contains(&format!("write Fqmn::\"{meant}\"")), "{bad}: {cure}");
+            let fix = entity_fix("Fqmn", bad).unwrap();
+            assert!(fix.contains(&format!("write Fqmn::\"{intended}\"")), "{bad}: {fix}");
         }
         for bad in ["", "*", "0xS:a b"] {
-            assert!(cure_of_entity("Fqmn", bad).unwrap().contains("such as"), "{bad}");
+            assert!(entity_fix("Fqmn", bad).unwrap().contains("such as"), "{bad}");
         }
     }
 
     #[test]
     fn a_persona_is_named_by_its_whole_did() {
         let did = cmtp_codec::SigningKey::from_seed(&[1; 32]).unwrap().public().to_string();
-        assert_eq!(cure_of_entity("Persona", &did), None);
+        assert_eq!(entity_fix("Persona", &did), None);
         for bad in [did.replacen("did:key:", "", 1), format!("{did} "), format!("<{did}>")] {
-            assert_eq!(cure_of_entity("Persona", &bad), Some(format!("write Persona::\"{did}\"")));
+            assert_eq!(entity_fix("Persona", &bad), Some(format!("write Persona::\"{did}\"")));
         }
         for bad in ["did:key:z6Mk…", "ann", ""] {
-            assert!(cure_of_entity("Persona", bad).unwrap().contains("cmtp id show"), "{bad}");
+            assert!(entity_fix("Persona", bad).unwrap().contains("cmtp id show"), "{bad}");
         }
-        assert_eq!(cure_of_entity("Group", "editors"), None);
-        assert!(cure_of_entity("Group", "").is_some());
-        assert_eq!(cure_of_entity("Action", "x"), None);
+        assert_eq!(entity_fix("Group", "editors"), None);
+        assert!(entity_fix("Group", "").is_some());
+        assert_eq!(entity_fix("Action", "x"), None);
     }
 }

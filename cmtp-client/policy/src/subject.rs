@@ -1,11 +1,11 @@
-//! What a grant says of a persona.
+//! A persona's groups and attributes, as recorded in its grant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 
-/// Groups and attributes of a persona: what policies know of it beside its DID.
+/// The groups and attributes of a persona. Policies see these in addition to its DID.
 ///
 /// ```
 /// use cmtp_policy::Subject;
@@ -24,12 +24,12 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Whether a subject may be as large as this one.
+    /// Checks the size limits.
     ///
     /// # Errors
-    /// [`SubjectTooLarge`] names what there is too much of.
+    /// [`SubjectTooLarge`] names the exceeded limit.
     pub fn check(&self) -> Result<(), SubjectTooLarge> {
-        // [POL-5] A subject MUST NOT have more groups or attributes, nor longer or empty ones, than may be.
+        // [POL-5] A subject MUST NOT have too many groups or attributes, or empty or overlong ones.
         if self.groups.len() as u64 > limits::GROUPS_MAX {
             return Err(SubjectTooLarge::Groups { count: self.groups.len() });
         }
@@ -45,8 +45,8 @@ impl Subject {
         Ok(())
     }
 
-    /// Its texts, none of which can be taken for another's, or for two.
-    pub(crate) fn spell(&self, out: &mut Vec<u8>) {
+    /// Appends an unambiguous, length-prefixed encoding to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let mut put = |text: &str| {
             out.extend((text.len() as u64).to_be_bytes());
             out.extend(text.as_bytes());
@@ -63,29 +63,29 @@ impl Subject {
     }
 }
 
-/// More of a subject than may be.
+/// A subject exceeds a size limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubjectTooLarge {
-    /// Groups.
+    /// Too many groups.
     #[error("{count} groups; a subject has {} at most", limits::GROUPS_MAX)]
     Groups {
-        /// How many there are.
+        /// The number of groups.
         count: usize,
     },
-    /// Attributes.
+    /// Too many attributes.
     #[error("{count} attributes; a subject has {} at most", limits::ATTRIBUTES_MAX)]
     Attributes {
-        /// How many there are.
+        /// The number of attributes.
         count: usize,
     },
-    /// A name or a value.
+    /// An empty or overlong name or value.
     #[error(
         "{text:?}: a group, and an attribute's name and value, have 1 to {} bytes",
         limits::ATTRIBUTE_MAX
     )]
     Length {
-        /// Which one.
+        /// The name or value.
         text: String,
     },
 }
@@ -126,17 +126,17 @@ mod tests {
     }
 
     #[test]
-    fn no_subject_is_spelled_like_another() {
-        let spell = |subject: &Subject| {
+    fn the_encoding_is_unambiguous() {
+        let encode = |subject: &Subject| {
             let mut out = Vec::new();
-            subject.spell(&mut out);
+            subject.encode(&mut out);
             out
         };
         let (two, one) =
             (groups(["a".into(), "b".into()]), groups(["a\0\0\0\0\0\0\0\u{1}b".into()]));
-        assert_ne!(spell(&two), spell(&one));
+        assert_ne!(encode(&two), encode(&one));
         let attributes = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
-        assert_ne!(spell(&two), spell(&Subject { attributes, ..Subject::default() }));
-        assert!(spell(&Subject::default()).is_empty());
+        assert_ne!(encode(&two), encode(&Subject { attributes, ..Subject::default() }));
+        assert!(encode(&Subject::default()).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Sets that are good and bad, and what they say.
+//! Tests of policy validation and evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,12 +23,12 @@ fn persona(seed: u8) -> PublicKey {
     SigningKey::from_seed(&[seed; 32]).unwrap().public()
 }
 
-/// What a set says to persona 1 with this subject.
-fn ask(policies: &Policies, subject: &Subject, granted: GrantedBy, target: &str) -> String {
+/// Returns the decision for persona 1 with this subject.
+fn decide(policies: &Policies, subject: &Subject, granted: GrantedBy, target: &str) -> String {
     let target = Fqmn::parse(target).unwrap();
     let question = Question { principal: persona(1), subject, granted, target: &target };
     let decision = policies.decide(&question);
-    // What is kept is what is said.
+    // A cached decision equals a fresh one.
     let decider = Decider::new(policies.clone());
     for _ in 0..2 {
         assert_eq!(*decider.decide(&question), decision);
@@ -36,22 +36,25 @@ fn ask(policies: &Policies, subject: &Subject, granted: GrantedBy, target: &str)
     decision.to_string()
 }
 
-fn stranger(policies: &Policies, target: &str) -> String {
-    ask(policies, &Subject::default(), GrantedBy::Session, target)
+fn decide_without_subject(policies: &Policies, target: &str) -> String {
+    decide(policies, &Subject::default(), GrantedBy::Session, target)
 }
 
 #[test]
 fn nothing_is_allowed_unless_something_permits_it_and_nothing_forbids_it() {
     // [POL-1] [POL-8]
-    assert_eq!(stranger(&set(""), "0xS:a"), "denied");
-    assert_eq!(stranger(&Policies::of(&PolicyFiles::default()).unwrap(), "0xS:a"), "denied");
+    assert_eq!(decide_without_subject(&set(""), "0xS:a"), "denied");
+    assert_eq!(
+        decide_without_subject(&Policies::of(&PolicyFiles::default()).unwrap(), "0xS:a"),
+        "denied"
+    );
     let permits = "@id(\"z\") permit (principal, action, resource);
         permit (principal, action == Action::\"read\", resource);";
-    assert_eq!(stranger(&set(permits), "0xS:a"), "allowed: a#1 z");
-    assert_eq!(stranger(&set(permits), "0xSW:a"), "allowed: z");
+    assert_eq!(decide_without_subject(&set(permits), "0xS:a"), "allowed: a#1 z");
+    assert_eq!(decide_without_subject(&set(permits), "0xSW:a"), "allowed: z");
     let forbids = format!("{permits} forbid (principal, action, resource in Fqmn::\"0xS:a\");");
-    assert_eq!(stranger(&set(&forbids), "0xS:a:b"), "denied: a#2");
-    assert_eq!(stranger(&set(&forbids), "0xS:b"), "allowed: a#1 z");
+    assert_eq!(decide_without_subject(&set(&forbids), "0xS:a:b"), "denied: a#2");
+    assert_eq!(decide_without_subject(&set(&forbids), "0xS:b"), "allowed: a#1 z");
 }
 
 #[test]
@@ -75,7 +78,7 @@ fn policies_see_action_resource_groups_attributes_and_grant() {
         attributes: BTreeMap::from([("country".to_owned(), "de".to_owned())]),
         ..Subject::default()
     };
-    // What is asked for; what the subject gets, another, and the operator's grant without a subject.
+    // The target, then the decisions for `subject`, for `other` and for an operator's grant.
     let table = [
         ("0xRW:register:a", "allowed: action", "allowed: action", "allowed: action"),
         ("0xR:register:a", "denied", "denied", "denied"),
@@ -91,9 +94,9 @@ fn policies_see_action_resource_groups_attributes_and_grant() {
         ("0xI:identity", "denied", "denied", "denied"),
     ];
     for (target, known, unknown, granted) in table {
-        assert_eq!(ask(&policies, &subject, GrantedBy::Session, target), known, "{target}");
-        assert_eq!(ask(&policies, &other, GrantedBy::Session, target), unknown, "{target}");
-        let by_operator = ask(&policies, &Subject::default(), GrantedBy::Operator, target);
+        assert_eq!(decide(&policies, &subject, GrantedBy::Session, target), known, "{target}");
+        assert_eq!(decide(&policies, &other, GrantedBy::Session, target), unknown, "{target}");
+        let by_operator = decide(&policies, &Subject::default(), GrantedBy::Operator, target);
         assert_eq!(by_operator, granted, "{target}");
     }
 }
@@ -104,25 +107,25 @@ fn a_policy_that_fails_never_allows() {
     let overflow = "9223372036854775807 + 1 == 0 || context.granted == \"x\"";
     let all = "@id(\"all\") permit (principal, action, resource);";
     let forbid = format!("@id(\"f\") forbid (principal, action, resource) when {{ {overflow} }};");
-    assert_eq!(stranger(&set(&format!("{all}{forbid}")), "0xS:a"), "denied: f");
-    assert_eq!(stranger(&set(&forbid), "0xS:a"), "denied: f");
+    assert_eq!(decide_without_subject(&set(&format!("{all}{forbid}")), "0xS:a"), "denied: f");
+    assert_eq!(decide_without_subject(&set(&forbid), "0xS:a"), "denied: f");
     let permit = format!("permit (principal, action, resource) when {{ {overflow} }};");
-    assert_eq!(stranger(&set(&permit), "0xS:a"), "denied");
-    assert_eq!(stranger(&set(&format!("{all}{permit}")), "0xS:a"), "allowed: all");
+    assert_eq!(decide_without_subject(&set(&permit), "0xS:a"), "denied");
+    assert_eq!(decide_without_subject(&set(&format!("{all}{permit}")), "0xS:a"), "allowed: all");
 }
 
 #[test]
-fn what_a_node_begins_with_is_good_and_says_so() {
+fn default_policies_are_valid_and_decide_as_documented() {
     let policies = Policies::of(&files(&[("default.cedar", DEFAULT_POLICIES)])).unwrap();
     assert_eq!(policies.ids().collect::<Vec<_>>(), ["everybody", "operator"]);
-    assert_eq!(stranger(&policies, "0xS:echo"), "allowed: everybody");
-    assert_eq!(stranger(&policies, "0xS:time:ticks"), "allowed: everybody");
-    assert_eq!(stranger(&policies, "0xSW:echo"), "denied");
-    assert_eq!(stranger(&policies, "0xS:0x001:color"), "denied");
-    let operator = |target| ask(&policies, &Subject::default(), GrantedBy::Operator, target);
+    assert_eq!(decide_without_subject(&policies, "0xS:echo"), "allowed: everybody");
+    assert_eq!(decide_without_subject(&policies, "0xS:time:ticks"), "allowed: everybody");
+    assert_eq!(decide_without_subject(&policies, "0xSW:echo"), "denied");
+    assert_eq!(decide_without_subject(&policies, "0xS:0x001:color"), "denied");
+    let operator = |target| decide(&policies, &Subject::default(), GrantedBy::Operator, target);
     assert_eq!(operator("0xSW:0x001:color"), "allowed: operator");
     assert_eq!(operator("0xS:echo"), "allowed: everybody operator");
-    // What stands there as an example is one.
+    // The examples in the file's comments are valid.
     let more: Vec<_> =
         DEFAULT_POLICIES.split_once("More of this kind:").unwrap().1.lines().collect();
     let more: String = more.iter().map(|line| line.trim_start_matches("//")).collect();
@@ -130,13 +133,13 @@ fn what_a_node_begins_with_is_good_and_says_so() {
 }
 
 #[test]
-fn a_bad_set_names_file_line_culprit_and_cure() {
+fn errors_give_file_line_cause_and_fix() {
     // [POL-4] [POL-6]
     let long = "n".repeat(65);
     let long_id = format!("@id(\"{long}\") permit (principal, action, resource);");
     let one = "permit (principal, action, resource);";
     let many = one.repeat(usize::try_from(limits::POLICIES_MAX).unwrap() + 1);
-    // Files by name, and what the error has to name.
+    // The files, and the texts that the error must contain.
     type Row<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
     let table: [Row<'_>; 14] = [
         (
@@ -205,7 +208,7 @@ fn a_bad_set_names_file_line_culprit_and_cure() {
 }
 
 #[test]
-fn a_set_comes_back_from_its_note() {
+fn a_set_round_trips_through_the_journal() {
     // [POL-7] [POL-10]
     let files = files(&[("b.cedar", "permit (principal, action, resource);"), ("a.cedar", "")]);
     let policies = Policies::of(&files).unwrap();
@@ -215,12 +218,12 @@ fn a_set_comes_back_from_its_note() {
     assert_eq!((again.digest(), again.ids().collect::<Vec<_>>()), (files.digest(), vec!["b#0"]));
     let none = Policies::from_note(b"").unwrap();
     assert_eq!((none.digest(), none.are_asked()), (Digest::of(b""), false));
-    assert_eq!(stranger(&none, "0xS:a"), "allowed");
+    assert_eq!(decide_without_subject(&none, "0xS:a"), "allowed");
     assert!(Policies::from_note(b"x").is_err());
 }
 
 #[test]
-fn a_folder_is_its_policy_files() {
+fn only_policy_files_are_loaded() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
     let is_missing = Policies::load(&folder.path().join("x")).unwrap_err().to_string();
@@ -231,11 +234,11 @@ fn a_folder_is_its_policy_files() {
     write(".b.cedar", "not one either");
     let policies = Policies::load(folder.path()).unwrap();
     assert_eq!(policies.ids().collect::<Vec<_>>(), ["a#0"]);
-    let most = usize::try_from(limits::POLICY_BYTES_MAX).unwrap();
+    let max = usize::try_from(limits::POLICY_BYTES_MAX).unwrap();
     for (name, text, named) in [
         ("b c.cedar", String::new(), "rename it"),
-        ("b.cedar", "x".repeat(most), "more than 8388608 bytes"),
-        ("b.cedar", "x".repeat(most + 1), "more than 8388608 bytes"),
+        ("b.cedar", "x".repeat(max), "more than 8388608 bytes"),
+        ("b.cedar", "x".repeat(max + 1), "more than 8388608 bytes"),
     ] {
         write(name, &text);
         let error = Policies::load(folder.path()).unwrap_err().to_string();
@@ -249,12 +252,12 @@ fn a_folder_is_its_policy_files() {
 }
 
 #[test]
-fn what_is_kept_is_bounded_and_told_apart_by_all_that_was_asked() {
+fn the_cache_is_bounded_and_keyed_by_every_input() {
     let policies = set(
         "permit (principal in Group::\"g\", action, resource) when { context.granted == \"session\" };",
     );
-    let decider = Decider::keeping(policies, 512);
-    let (member, nobody) = (
+    let decider = Decider::with_capacity(policies, 512);
+    let (member, non_member) = (
         Subject { groups: BTreeSet::from(["g".to_owned()]), ..Subject::default() },
         Subject::default(),
     );
@@ -262,25 +265,25 @@ fn what_is_kept_is_bounded_and_told_apart_by_all_that_was_asked() {
     for principal in [persona(1), persona(2)] {
         for (subject, granted, expected) in [
             (&member, GrantedBy::Session, true),
-            (&nobody, GrantedBy::Session, false),
+            (&non_member, GrantedBy::Session, false),
             (&member, GrantedBy::Operator, false),
         ] {
             let question = Question { principal, subject, granted, target: &target };
             assert_eq!(decider.decide(&question).is_allowed, expected);
         }
     }
-    assert_eq!(decider.kept(), 6);
+    assert_eq!(decider.cached(), 6);
     for number in 0..2_000 {
         let target = Fqmn::parse(&format!("0xS:{number}")).unwrap();
-        let subject = &nobody;
+        let subject = &non_member;
         let granted = GrantedBy::Session;
         decider.decide(&Question { principal: persona(1), subject, granted, target: &target });
     }
-    assert!(decider.kept() <= 512, "{}", decider.kept());
+    assert!(decider.cached() <= 512, "{}", decider.cached());
 }
 
 #[test]
-fn a_policy_that_matches_nothing_is_named_and_does_not_come_into_force() {
+fn a_policy_that_matches_nothing_is_rejected() {
     // [POL-15]
     let did = persona(1).to_string();
     let table = [
@@ -293,18 +296,21 @@ fn a_policy_that_matches_nothing_is_named_and_does_not_come_into_force() {
         ("[\"session\", \"all\"].contains(context.granted)", "\"operator\" or \"session\""),
         ("resource.opcode == \"0xSW\"", "such as \"0xS\""),
     ];
-    for (condition, cure) in table {
+    for (condition, fix) in table {
         let text = format!(
             "permit (principal, action, resource);\n@id(\"f\")\nforbid (principal, action, resource)\n// Now.\nwhen {{ {condition} }};"
         );
         let policies = set(&text);
-        let said = policies.check(&Policies::none()).unwrap_err().to_string();
-        assert!(said.starts_with("a.cedar, line 5, policy f: ") && said.contains(cure), "{said}");
-        // What is in force stays so, and does not keep others out.
+        let message = policies.check(&Policies::none()).unwrap_err().to_string();
+        assert!(
+            message.starts_with("a.cedar, line 5, policy f: ") && message.contains(fix),
+            "{message}"
+        );
+        // A misspelled policy that is already active does not block other changes.
         let more =
             set(&format!("forbid (principal, action, resource in Fqmn::\"0xS:new\");\n{text}"));
         assert!(more.check(&policies).is_ok());
-        assert!(stranger(&more, "0xS:new").starts_with("denied: a#0"));
+        assert!(decide_without_subject(&more, "0xS:new").starts_with("denied: a#0"));
     }
     let good = format!(
         "forbid (principal == Persona::\"{did}\", action, resource in Fqmn::\"0xS\")
@@ -314,7 +320,7 @@ fn a_policy_that_matches_nothing_is_named_and_does_not_come_into_force() {
 }
 
 #[test]
-fn what_looks_like_a_policy_file_and_is_none_is_named() {
+fn ignored_policy_files_are_listed() {
     let folder = tempfile::tempdir().unwrap();
     let forbid = "// No.\n  forbid (principal, action, resource);";
     for (name, text) in [
@@ -334,7 +340,7 @@ fn what_looks_like_a_policy_file_and_is_none_is_named() {
 }
 
 #[test]
-fn a_byte_order_mark_is_no_part_of_a_policy() {
+fn a_byte_order_mark_is_ignored() {
     // [POL-7]
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.cedar");
@@ -345,8 +351,8 @@ fn a_byte_order_mark_is_no_part_of_a_policy() {
     assert_eq!(Policies::load(folder.path()).unwrap().digest(), clean);
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&path, utf16).unwrap();
-    let said = Policies::load(folder.path()).unwrap_err().to_string();
-    assert!(said.contains("a.cedar: it is text in UTF-16"), "{said}");
+    let message = Policies::load(folder.path()).unwrap_err().to_string();
+    assert!(message.contains("a.cedar: it is text in UTF-16"), "{message}");
 }
 
 #[test]

@@ -18,7 +18,8 @@ pub fn fit(tree: &str, columns: usize) -> String {
         let mut colour = "";
         let parts = textwrap::wrap(line, options);
         for (number, part) in parts.iter().enumerate() {
-            // The margin has no colour, so a colour ends with each line and starts again after the next margin.
+            // The margin has no colour, so a colour ends with each line and starts again after the
+            // next margin.
             let (margin, text) = part.split_at(if number == 0 { 0 } else { margin.len() });
             out.extend([margin, colour, text]);
             colour = last_colour(text).unwrap_or(colour);
@@ -28,7 +29,7 @@ pub fn fit(tree: &str, columns: usize) -> String {
     out
 }
 
-/// What stands before the rest of a line that goes on.
+/// Returns the prefix for the continuation lines of `line`.
 fn margin(line: &str) -> String {
     let (mark, column) = match line.chars().next() {
         Some('│') => ("│", VALUE_COLUMN),

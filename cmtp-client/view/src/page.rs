@@ -1,4 +1,4 @@
-//! A saved exchange as a page of HTML: first what people ask, then the steps and hashes.
+//! A saved exchange as an HTML page: a summary, followed by the steps and hashes.
 
 use std::fmt::Write;
 
@@ -12,21 +12,23 @@ use crate::walk::branches;
 /// The file that an exchange was read from.
 #[derive(Clone, Debug)]
 pub struct SavedFile {
-    /// Its name, without folders.
+    /// The file name, without directories.
     pub name: String,
     /// SHA-256 of its bytes.
     pub digest: Digest,
 }
 
-/// A message whose chain holds, as one page that needs nothing else and loads nothing, to be read on a screen or printed: who asked
-/// what of whom, what was answered, what that proves, and how to check it.
+/// Renders a verified message as a self-contained HTML page, for screen or print.
+///
+/// The page shows the caller, the node, the request and the response, what they prove, and how to
+/// verify them.
 pub fn page(replay: &Replay, file: Option<&SavedFile>) -> String {
     let title = escape(&asked_for(replay));
     let article = article(replay, file);
     format!("{HEAD}<title>{title}</title>\n{STYLE}</head>\n<body>\n{article}</body>\n</html>\n")
 }
 
-/// What stands on that page, for one that has a frame of its own.
+/// Renders only the body of [`page`], for embedding in another document.
 pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
     [
         header(replay),
@@ -39,7 +41,7 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
     .concat()
 }
 
-/// The verdict, and what happened in a sentence.
+/// Renders the verdict and a one-sentence summary.
 fn header(replay: &Replay) -> String {
     let target = escape(&asked_for(replay));
     let (class, verdict) = match replay.verdict {
@@ -48,15 +50,15 @@ fn header(replay: &Replay) -> String {
     };
     let when =
         replay.message.links.first().map_or(String::new(), |origin| value::day(origin.time()));
-    let answered =
+    let outcome =
         if replay.message.status() < Status::BAD_REQUEST { "answered" } else { "refused" };
     let asked = if is_write(replay) { "asked to write to" } else { "asked for" };
     format!(
-        "<header>\n<p class=\"{class}\">{verdict}</p>\n<h1>On {when} somebody {asked} {target} and was {answered}.</h1>\n</header>\n"
+        "<header>\n<p class=\"{class}\">{verdict}</p>\n<h1>On {when} somebody {asked} {target} and was {outcome}.</h1>\n</header>\n"
     )
 }
 
-/// Who, what, when.
+/// Renders the parties, bodies and times as a list.
 fn facts(replay: &Replay) -> String {
     let links = &replay.message.links;
     let origin = links.first();
@@ -64,15 +66,15 @@ fn facts(replay: &Replay) -> String {
     let mut rows = vec![
         ("Asked by", origin.map(|origin| origin.actor().to_string())),
         ("Asked for", target(replay).map(value::printable)),
-        ("With", origin.and_then(Link::layer).and_then(said)),
+        ("With", origin.and_then(Link::layer).and_then(body_text)),
         ("At", origin.map(|origin| value::time(origin.time()))),
         ("The node", node(replay)),
         ("Answered", Some(format!("{} {status}", status.0))),
     ];
-    let answers = links.iter().skip(1).filter_map(Link::layer).filter_map(said);
-    rows.extend(answers.map(|answer| ("", Some(answer))));
+    let bodies = links.iter().skip(1).filter_map(Link::layer).filter_map(body_text);
+    rows.extend(bodies.map(|body| ("", Some(body))));
     rows.push(("At", links.last().map(|last| value::time(last.time()))));
-    rows.push(("In its log", Some(in_log(&replay.standing))));
+    rows.push(("In its log", Some(log_status(&replay.standing))));
     let mut html = "<dl class=\"facts\">\n".to_owned();
     for (name, text) in rows {
         let text = text.unwrap_or_else(|| "not in this file".to_owned());
@@ -81,9 +83,9 @@ fn facts(replay: &Replay) -> String {
     html + "</dl>\n"
 }
 
-/// Whether the exchange stands under a checkpoint of the node's log.
-fn in_log(standing: &LogInclusion) -> String {
-    match standing {
+/// Describes whether a checkpoint of the node's log covers the exchange.
+fn log_status(inclusion: &LogInclusion) -> String {
+    match inclusion {
         LogInclusion::Unlogged => "No: the node made no entry of it.".to_owned(),
         LogInclusion::Promised => "The node promised it; the proof is not here.".to_owned(),
         LogInclusion::Logged { index, size } => {
@@ -99,24 +101,24 @@ fn in_log(standing: &LogInclusion) -> String {
     }
 }
 
-/// A layer's body, or its beginning where it is long.
-fn said(layer: &Layer) -> Option<String> {
+/// Returns a layer's body as text, truncated if it is long.
+fn body_text(layer: &Layer) -> Option<String> {
     match &layer.body {
         Body::Absent => None,
         Body::Withheld(_) => Some("(withheld)".to_owned()),
         Body::Present { data, .. } => match std::str::from_utf8(data) {
             Ok("") => Some("(nothing)".to_owned()),
-            Ok(text) if text.chars().count() <= SHOWN => Some(lines(text)),
+            Ok(text) if text.chars().count() <= BODY_CHARACTERS_MAX => Some(lines(text)),
             Ok(text) => {
-                let beginning: String = text.chars().take(SHOWN).collect();
-                Some(format!("{} … ({} bytes in all)", lines(&beginning), data.len()))
+                let start: String = text.chars().take(BODY_CHARACTERS_MAX).collect();
+                Some(format!("{} … ({} bytes in all)", lines(&start), data.len()))
             }
             Err(_not_text) => Some(format!("{} bytes that are no text", data.len())),
         },
     }
 }
 
-/// Text as it stands, line by line, without what can't be seen.
+/// Escapes invisible characters and preserves line breaks.
 fn lines(text: &str) -> String {
     text.lines().map(value::printable).collect::<Vec<_>>().join("\n")
 }
@@ -154,7 +156,7 @@ fn proved(replay: &Replay) -> Vec<String> {
                 "It is entry {index} of the node's public log, as {names} witnessed."
             ));
         }
-        // The node's promise is all that there is.
+        // There is no inclusion proof.
         _ => {}
     }
     proved
@@ -171,8 +173,8 @@ fn not_proved(replay: &Replay) -> Vec<String> {
             "That the caller asked this: the request is not signed, and the node says who asked.",
         );
     }
-    let is_passed_on = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
-    if is_passed_on && !grades().any(|grade| grade == Grade::SignedByService) {
+    let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
+    if is_dispatched && !grades().any(|grade| grade == Grade::SignedByService) {
         open.push(
             "That the service behind the node answered so: it did not sign, and the node says what it answered.",
         );
@@ -192,21 +194,21 @@ fn list(title: &str, items: &[String]) -> String {
     format!("<h2>{title}</h2>\n<ul>\n{items}</ul>\n")
 }
 
-/// Each step in words; its fields and hashes unfold.
+/// Renders each step, with its fields and hashes in a collapsible section.
 fn steps(replay: &Replay) -> String {
     let mut html = "<h2>Step by step</h2>\n".to_owned();
     let mut links = replay.message.links.iter();
     for branch in branches(replay, Style::Plain) {
-        // Seals have no number before their name, and stand between the layers.
+        // Seals appear between the layers, and their titles have no number.
         let is_layer = branch.title.starts_with(|first: char| first.is_ascii_digit());
-        let words = match is_layer.then(|| links.next()).flatten() {
-            Some(link) => words(link),
+        let step_title = match is_layer.then(|| links.next()).flatten() {
+            Some(link) => step_title(link),
             None if branch.title.starts_with("verdict") => "The verdict",
             None => "The node sealed what came before",
         };
         let _infallible = write!(
             html,
-            "<section>\n<details><summary>{words}<small>{}</small></summary>\n<dl>\n",
+            "<section>\n<details><summary>{step_title}<small>{}</small></summary>\n<dl>\n",
             escape(&branch.title)
         );
         for (name, text) in branch.items {
@@ -218,15 +220,15 @@ fn steps(replay: &Replay) -> String {
     html
 }
 
-fn words(link: &Link) -> &'static str {
-    let refuses = link.status() >= Status::BAD_REQUEST;
+fn step_title(link: &Link) -> &'static str {
+    let is_error = link.status() >= Status::BAD_REQUEST;
     match link.step() {
         Step::ORIGIN => "The caller asked",
-        Step::ADMIT if refuses => "The node refused the caller",
+        Step::ADMIT if is_error => "The node refused the caller",
         Step::ADMIT => "The node checked the caller's token and its policies",
         Step::RESOLVE => "The node looked up what the name stands for",
         Step::DISPATCH => "The node gave the request to the service",
-        Step::SERVE if refuses => "The request was refused",
+        Step::SERVE if is_error => "The request was refused",
         Step::SERVE => "The request was answered",
         Step::COMMIT => "The node recorded the write",
         Step::SEGMENT => "The service sent a piece of its answer",
@@ -234,7 +236,7 @@ fn words(link: &Link) -> &'static str {
     }
 }
 
-/// What a reader does who believes nobody.
+/// Renders the instructions for independent verification.
 fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
     let node = node(replay).unwrap_or_else(|| "DID".to_owned());
     let name = file.map(|file| &*file.name);
@@ -253,7 +255,7 @@ fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
     )
 }
 
-/// The target in words.
+/// Returns the request's target as printable text, or a placeholder if it is withheld.
 pub fn asked_for(replay: &Replay) -> String {
     target(replay).map_or("(target withheld)".to_owned(), value::printable)
 }
@@ -262,12 +264,12 @@ fn target(replay: &Replay) -> Option<&str> {
     replay.message.origin()?.text(FieldIndex::TARGET)
 }
 
-/// Whether the caller asked for a change.
+/// Whether the request is a write.
 fn is_write(replay: &Replay) -> bool {
     target(replay).is_some_and(|target| Fqmn::parse_target(target).is_ok_and(|it| it.is_write()))
 }
 
-/// The node's DID, where the file has its keys.
+/// Returns the node's DID, if the file includes its key list.
 fn node(replay: &Replay) -> Option<String> {
     replay.message.seal.keys.as_ref().map(|keys| keys.root.to_string())
 }
@@ -287,10 +289,10 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-/// Characters of a body that are shown: a page of text.
-const SHOWN: usize = 2_000;
+/// Maximum number of characters shown of a body: about one page.
+const BODY_CHARACTERS_MAX: usize = 2_000;
 
-/// Nothing is loaded, and nothing runs, whatever a message holds.
+/// The Content Security Policy blocks all loads and scripts, whatever a message contains.
 const HEAD: &str = r#"<!doctype html>
 <html lang="en">
 <head>

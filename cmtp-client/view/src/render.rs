@@ -1,4 +1,4 @@
-//! Messages as a tree of layers, for people.
+//! A message as a tree of layers, for terminals.
 
 use std::fmt::Write;
 
@@ -10,17 +10,18 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status};
 
 use crate::value;
 
-/// Whether a tree has colours. Closed: it has them or not.
+/// Plain or coloured output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// Text alone.
+    /// Plain text.
     Plain,
-    /// With the escape sequences of a terminal.
+    /// Text with ANSI escape sequences.
     Coloured,
 }
 
 impl Style {
-    /// `text` as a terminal shows it in this style. What a peer sent has to be made printable before.
+    /// Applies `paint` to `text` if this style has colours. Escape peer data with
+    /// [`printable`](crate::printable) first.
     pub fn paint(self, paint: Paint, text: &str) -> String {
         match self {
             Self::Plain => text.to_owned(),
@@ -29,26 +30,27 @@ impl Style {
     }
 }
 
-/// How a part of a text stands out: Select Graphic Rendition codes, ECMA-48 section 8.3.117.
+/// A text attribute, as a Select Graphic Rendition code (ECMA-48 section 8.3.117).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Paint {
     /// A heading.
     Bold = 1,
-    /// What only programs read, such as hashes.
+    /// Machine-readable detail, such as hashes.
     Dim = 2,
-    /// It failed, or does not hold.
+    /// Failed or invalid.
     Red = 31,
-    /// Somebody's own signature, or the verdict, holds.
+    /// A valid signature by the author, or a positive verdict.
     Green = 32,
-    /// Nothing proves it.
+    /// Unproved.
     Yellow = 33,
-    /// True as far as the node tells the truth.
+    /// Attested by the node only.
     Cyan = 36,
 }
 
 impl Paint {
-    /// The colour of a grade: green is signed by who made it, cyan is the node's word, yellow is nobody's.
+    /// Returns the colour of a grade: green if signed by the author, cyan if attested by the node,
+    /// yellow if unproved.
     pub const fn of(grade: Grade) -> Self {
         match grade {
             Grade::SignedByCaller | Grade::SignedByService => Self::Green,
@@ -58,9 +60,9 @@ impl Paint {
     }
 }
 
-/// A message whose chain holds, with what it proves: one branch for each layer, the seal, the verdict.
+/// Renders a verified message as a tree, with a branch for each layer, the seal and the verdict.
 ///
-/// Whatever the message holds is escaped, so that it can be shown on a terminal.
+/// Message content is escaped, so the result is safe to print on a terminal.
 ///
 /// ```no_run
 /// # fn example(replay: &cmtp_codec::Replay) {
@@ -79,13 +81,13 @@ pub fn tree(replay: &Replay, style: Style) -> String {
     tree.out
 }
 
-/// What could be read of a message that nobody checked, or that does not hold.
+/// Renders the readable parts of an unverified or invalid message.
 pub fn untrusted_tree(links: &[Link], seal: Option<&Seal>, style: Style) -> String {
     let mut tree = Tree::new(style);
     tree.title(links);
     let mut chain = Some(Chain::default());
     for (number, link) in links.iter().enumerate() {
-        // A hash is shown as long as all layers up to it hold together.
+        // Hashes are shown up to the first layer that breaks the chain.
         let head = chain.as_mut().and_then(|chain| chain.push(link).ok());
         if head.is_none() {
             chain = None;
@@ -98,11 +100,11 @@ pub fn untrusted_tree(links: &[Link], seal: Option<&Seal>, style: Style) -> Stri
     tree.out
 }
 
-/// A branch of a tree: a layer, the seal, the verdict.
+/// A branch of a tree: a layer, the seal or the verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Branch {
     pub(crate) title: String,
-    /// Names and what they have.
+    /// Names and values.
     pub(crate) items: Vec<(String, String)>,
 }
 
@@ -164,7 +166,7 @@ impl Tree {
     }
 
     fn layer(&mut self, layer: &Layer) {
-        // [FLD-7] Whoever added a layer says nothing in the place of who adds another.
+        // [FLD-7] A field that belongs to another step has no effect in this layer.
         let counts = |field: &Field| match field.counts_in(layer.step) {
             true => "",
             false => " (does not count here)",
@@ -266,7 +268,7 @@ impl Tree {
         self.branches.push(Branch { title, items: Vec::new() });
     }
 
-    /// Adds to the last branch what the tree itself does not show.
+    /// Adds an item to the last branch without printing it in the tree.
     pub(crate) fn note(&mut self, name: &str, text: &str) {
         if let Some(branch) = self.branches.last_mut() {
             branch.items.push((name.to_owned(), text.to_owned()));
@@ -288,9 +290,10 @@ impl Tree {
     }
 }
 
-/// Of the longest of CMTP's own names, `exporter-digest` and `connection-kind`, with a little air.
+/// Width of the name column. The longest CMTP field names, `exporter-digest` and `connection-kind`,
+/// fit with one space to spare.
 pub(crate) const NAME_WIDTH: usize = 16;
-/// Where the values of items begin, and the titles of branches.
+/// The column at which item values start.
 pub(crate) const VALUE_COLUMN: usize = 6 + NAME_WIDTH;
-/// Ends a colour.
+/// Resets the colour.
 pub(crate) const PLAIN: &str = "\x1b[0m";

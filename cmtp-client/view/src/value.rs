@@ -1,4 +1,4 @@
-//! Values as people and programs read them.
+//! Formatting of values as text and JSON.
 
 use cmtp_codec::{Digest, Field, PublicKey};
 use cmtp_spec::{BusAuth, ConnectionKind, FieldKind, JournalMode};
@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// A field's value in words, on one line and without anything that a terminal takes for a command.
+/// Formats a field's value on one line, with control characters escaped.
 pub(crate) fn text(field: &Field) -> String {
     match json(field) {
         Value::String(text) => printable(&text),
@@ -16,7 +16,7 @@ pub(crate) fn text(field: &Field) -> String {
     }
 }
 
-/// A field's value as JSON: digests in hexadecimal, keys as DIDs, times in RFC 3339.
+/// Converts a field's value to JSON: digests in hexadecimal, keys as DIDs, times in RFC 3339.
 pub fn json(field: &Field) -> Value {
     let value = field.value.as_ref();
     let own = field.name.index().and_then(cmtp_spec::FieldIndex::field);
@@ -39,12 +39,12 @@ pub fn json(field: &Field) -> Value {
     })
 }
 
-/// Microseconds since 1970 in RFC 3339, UTC; a number where the calendar ends before.
+/// Formats microseconds since 1970 as RFC 3339 in UTC, or as a number if they are out of range.
 pub fn time(at: u64) -> String {
     calendar(at, |at| format!("{at:.6}"))
 }
 
-/// The same as a sentence has it.
+/// Like [`time`], in a long form for use in a sentence.
 pub(crate) fn day(at: u64) -> String {
     calendar(at, |at| at.strftime("%-d %B %Y at %H:%M:%S UTC").to_string())
 }
@@ -55,12 +55,12 @@ pub fn calendar(at: u64, text: impl FnOnce(Timestamp) -> String) -> String {
     time.map_or_else(|| format!("{at} µs"), text)
 }
 
-/// A message id as UUIDs are written.
+/// Formats a message id as a UUID.
 pub fn message_id(id: [u8; 16]) -> String {
     Uuid::from_bytes(id).to_string()
 }
 
-/// `text` with control and invisible characters escaped, so that a peer can't draw on the reader's terminal.
+/// Escapes control and invisible characters, so that a peer can't manipulate the user's terminal.
 ///
 /// Combining marks stay, because many scripts can't be written without them.
 pub fn printable(text: &str) -> String {
@@ -101,14 +101,16 @@ fn is_visible(character: char) -> bool {
 
 /// JSON that is safe to print on a terminal. `{:#}` indents it.
 ///
-/// Every character that [`printable`] escapes is written as `\uXXXX`, so a JSON parser reads the same value.
+/// Every character that [`printable`] escapes is written as `\uXXXX`, so a JSON parser reads the
+/// same value.
 #[derive(Clone, Copy, Debug)]
 pub struct PrintableJson<'a>(pub &'a serde_json::Value);
 
 impl std::fmt::Display for PrintableJson<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text = if f.alternate() { format!("{:#}", self.0) } else { self.0.to_string() };
-        // `serde_json` escapes the controls below 0x20. Characters above `~` occur only inside strings.
+        // `serde_json` escapes the controls below 0x20. Characters above `~` occur only inside
+        // strings.
         classified(&text).try_for_each(|(character, is_safe)| {
             if character <= '~' || is_safe {
                 return write!(f, "{character}");
@@ -121,28 +123,28 @@ impl std::fmt::Display for PrintableJson<'_> {
     }
 }
 
-/// The beginning of a body: text in quotes, or hexadecimal.
+/// Formats the start of a body as quoted text or hexadecimal.
 pub(crate) fn preview(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
         Ok("") => String::new(),
         Ok(text) => {
-            let beginning: String = text.chars().take(PREVIEW_CHARACTERS).collect();
-            let more = if beginning.len() < text.len() { "…" } else { "" };
-            format!("\"{}\"{more}", printable(&beginning))
+            let start: String = text.chars().take(PREVIEW_CHARACTERS).collect();
+            let more = if start.len() < text.len() { "…" } else { "" };
+            format!("\"{}\"{more}", printable(&start))
         }
         Err(_not_text) => {
-            let beginning = body.get(..PREVIEW_BYTES).unwrap_or(body);
-            let more = if beginning.len() < body.len() { "…" } else { "" };
-            format!("{}{more}", HEXLOWER.encode(beginning))
+            let start = body.get(..PREVIEW_BYTES).unwrap_or(body);
+            let more = if start.len() < body.len() { "…" } else { "" };
+            format!("{}{more}", HEXLOWER.encode(start))
         }
     }
 }
 
-/// A key in little room: enough to tell the keys of one message apart, and no more.
+/// Abbreviates a key. The result only serves to distinguish the keys within one message.
 pub(crate) fn short(key: &PublicKey) -> String {
     let name = key.multibase();
-    let (begin, end) = (name.get(..8).unwrap_or(&name), name.get(name.len().saturating_sub(6)..));
-    format!("{begin}…{}", end.unwrap_or_default())
+    let (start, end) = (name.get(..8).unwrap_or(&name), name.get(name.len().saturating_sub(6)..));
+    format!("{start}…{}", end.unwrap_or_default())
 }
 
 fn octet(value: &[u8]) -> Option<u8> {
@@ -152,7 +154,7 @@ fn octet(value: &[u8]) -> Option<u8> {
     }
 }
 
-/// About what is left of a line of 100 columns.
+/// Approximately the space left on a line of 100 columns.
 const PREVIEW_CHARACTERS: usize = 72;
 const PREVIEW_BYTES: usize = 32;
 
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_draws_on_the_terminal() {
+    fn terminal_controls_are_escaped() {
         let field = Field::new("x", "\u{1b}[2J\r\n\u{202e}a\u{7f}").unwrap();
         assert_eq!(text(&field), "\\u{1b}[2J\\r\\n\\u{202e}a\\u{7f}");
         assert_eq!(preview(b"a\x1bb"), "\"a\\u{1b}b\"");

@@ -1,4 +1,4 @@
-//! A message step by step: what each layer says, and what is hashed of it.
+//! A step-by-step view of a message, with the content and the hash inputs of each layer.
 
 use std::fmt::Write;
 
@@ -7,14 +7,14 @@ use cmtp_codec::{Chain, Core, Link, Replay};
 use crate::render::{Branch, NAME_WIDTH, Paint, Style, Tree};
 use crate::value;
 
-/// A message whose chain holds, a text for each step: the layers, the seal, the verdict.
+/// Renders a verified message as one text per step: each layer, the seal and the verdict.
 ///
-/// Whatever the message holds is escaped, so that it can be shown on a terminal.
+/// Message content is escaped, so the result is safe to print on a terminal.
 pub fn walk(replay: &Replay, style: Style) -> Vec<String> {
     branches(replay, style).iter().map(text).collect()
 }
 
-/// A branch for each step.
+/// Returns a branch for each step.
 pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     let mut tree = Tree::new(style);
     let (message, mut chain) = (&replay.message, Chain::default());
@@ -22,7 +22,7 @@ pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     for (number, link) in message.links.iter().enumerate() {
         let before = chain.head();
         tree.link(number, link, replay.heads.get(number), Some(replay.grade(number)));
-        // It held when the message was judged.
+        // This can't fail, because the message was verified.
         if chain.push(link).is_ok()
             && let Some(core) = chain.core()
         {
@@ -51,7 +51,7 @@ pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     tree.branches
 }
 
-/// What is hashed of a layer, in its order.
+/// Adds the hash inputs of a layer, in order.
 fn note_core(tree: &mut Tree, core: &Core, link: &Link) {
     let Core { public_count, private_count, fields_root, body, prev, .. } = core;
     let fields = format!("{public_count} public, {private_count} private, root {fields_root}");

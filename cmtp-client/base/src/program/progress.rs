@@ -9,7 +9,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Starts a bar with an estimate of the time left, or a spinner if the `total` amount of work is unknown.
+    /// Starts a bar with an estimate of the time left, or a spinner if the `total` amount of work
+    /// is unknown.
     pub fn new(total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());
         let template = match total {

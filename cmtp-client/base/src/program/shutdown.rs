@@ -8,7 +8,8 @@ use std::{fmt, fs, process, thread};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Receives the signals that ask a program to stop, so that it can finish its work and close its connections.
+/// Receives the signals that ask a program to stop, so that it can finish its work and close its
+/// connections.
 #[derive(Debug)]
 pub struct Shutdown {
     signals: mpsc::Receiver<StopSignal>,
@@ -17,8 +18,9 @@ pub struct Shutdown {
 impl Shutdown {
     /// Catches SIGINT, SIGTERM and SIGHUP. SIGHUP stays ignored under `nohup`.
     ///
-    /// A program may be blocked, for example on a full pipe. If it does not call [`recv`](Self::recv) within five seconds of a
-    /// signal, the process exits with [`StopSignal::exit_code`].
+    /// A program may be blocked, for example on a full pipe. If it does not call
+    /// [`recv`](Self::recv) within five seconds of a signal, the process exits with
+    /// [`StopSignal::exit_code`].
     ///
     /// # Errors
     /// The system has no thread or file descriptor left.
@@ -26,7 +28,8 @@ impl Shutdown {
         Self::start(Role::Command)
     }
 
-    /// Catches SIGINT and SIGTERM only, and never ends the process. For a server that reloads on SIGHUP.
+    /// Catches only SIGINT and SIGTERM, and never exits the process. Use it in a server that
+    /// reloads on SIGHUP.
     ///
     /// # Errors
     /// As for [`listen`](Self::listen).
@@ -127,7 +130,7 @@ impl Handlers {
         })
     }
 
-    /// Runs until the process ends, because a handler can't be uninstalled.
+    /// Runs until the process exits, because a handler can't be uninstalled.
     async fn forward(mut self, role: Role, sender: mpsc::Sender<StopSignal>) {
         loop {
             let signal = self.next().await;
@@ -136,7 +139,7 @@ impl Handlers {
             if role == Role::Server {
                 continue;
             }
-            // The queue has room again once the program has received the signal.
+            // The queue has capacity again once the program has received the signal.
             let is_received = async {
                 if sender.reserve().await.is_err() {
                     pending::<()>().await;
@@ -160,7 +163,7 @@ impl Handlers {
 fn exit(signal: StopSignal) -> ! {
     // Standard error may be the pipe that is full.
     let writer = thread::Builder::new().spawn(move || {
-        let _nobody_reads = writeln!(io::stderr(), "stopped by {signal} while blocked");
+        let _best_effort = writeln!(io::stderr(), "stopped by {signal} while blocked");
     });
     if writer.is_ok() {
         thread::sleep(Duration::from_millis(100));
@@ -168,7 +171,7 @@ fn exit(signal: StopSignal) -> ! {
     process::exit(signal.exit_code().into())
 }
 
-/// `None` if the system does not say.
+/// Returns `None` if the system does not report it.
 fn is_hangup_ignored() -> Option<bool> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;

@@ -1,4 +1,4 @@
-//! Incremental reading of line files, as editors and spreadsheets save them.
+//! Incremental reading of line-oriented files, as saved by editors and spreadsheets.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
@@ -6,8 +6,9 @@ use crate::text::{DOCUMENTS, MARK, NotText};
 
 /// Reads lines from a file or a pipe, with a limit on their length.
 ///
-/// The input is UTF-8 or UTF-16, with or without a byte-order mark. Lines end with LF or CRLF. They end with CR if the first
-/// 64 KiB have no LF; in other input a lone CR is part of its line. Only the line ending and a byte-order mark are removed.
+/// The input is UTF-8 or UTF-16, with or without a byte-order mark. Lines end with LF or CRLF. They
+/// end with CR if the first 64 KiB have no LF; in other input a lone CR is part of its line. Only
+/// the line ending and a byte-order mark are removed.
 ///
 /// ```
 /// use cmtp_base::text::LineReader;
@@ -37,9 +38,9 @@ pub struct LineReader<R> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Line {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub number: u64,
-    /// Where the line starts in the input, in bytes.
+    /// Byte offset of the line in the input.
     pub offset: u64,
     /// Whether a line ending was read. Without one, the writer may not have finished the line.
     pub is_terminated: bool,
@@ -47,7 +48,7 @@ pub struct Line {
     fault: Option<LineFault>,
 }
 
-/// Why a line is not usable as text.
+/// The reason that a line is not usable as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LineFault {
@@ -83,10 +84,12 @@ impl<R: Read> LineReader<R> {
 
     /// Returns the next line, or `None` at the end of the input.
     ///
-    /// An overlong line is returned as soon as it passes the limit. The next call skips the rest of it.
+    /// An overlong line is returned as soon as it passes the limit. The next call skips the rest of
+    /// it.
     ///
     /// # Errors
-    /// The input can't be read, or is a document, an archive or UTF-32 ([`io::ErrorKind::InvalidData`]).
+    /// The input can't be read, or is a document, an archive or UTF-32
+    /// ([`io::ErrorKind::InvalidData`]).
     pub fn read_line(&mut self) -> io::Result<Option<Line>> {
         let format = self.format()?;
         self.finish_line()?;
@@ -128,7 +131,8 @@ impl<R: Read> LineReader<R> {
         Ok(Some(Line { number: self.lines, offset, is_terminated: ending > 0, bytes, fault }))
     }
 
-    /// Skips the rest of an overlong line, if there is one. Returns whether it found a line ending there.
+    /// Skips the rest of an overlong line, if there is one. Returns whether it found a line ending
+    /// there.
     ///
     /// # Errors
     /// As for [`read_line`](Self::read_line).
@@ -201,10 +205,11 @@ impl<R: Read> LineReader<R> {
 }
 
 impl<R: Read + Seek> LineReader<R> {
-    /// Continues at an [`offset`](Self::offset) that an earlier reader had reached after `lines` lines.
+    /// Continues at an [`offset`](Self::offset) that an earlier reader had reached after `lines`
+    /// lines.
     ///
-    /// Returns whether the offset is inside a line, because that line had no ending then. Its rest is read next, with the same
-    /// number.
+    /// Returns whether the offset is inside a line, because that line had no ending then. Its rest
+    /// is read next, with the same number.
     ///
     /// # Errors
     /// As for [`read_line`](Self::read_line).
@@ -241,7 +246,8 @@ impl Line {
         }
     }
 
-    /// The line's bytes, converted to UTF-8 if the input is UTF-16. For an overlong line, only those within the limit.
+    /// The line's bytes, converted to UTF-8 if the input is UTF-16. For an overlong line, only
+    /// those within the limit.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -294,7 +300,8 @@ impl Format {
         })
     }
 
-    /// How many of `length` bytes come before the last whole code unit, whose meaning may depend on the next one.
+    /// Returns the offset of the last whole code unit in `length` bytes. That unit's meaning may
+    /// depend on the next one.
     const fn settled(self, length: usize) -> usize {
         (length / self.unit()).saturating_sub(1) * self.unit()
     }
@@ -405,9 +412,11 @@ mod tests {
     fn an_endless_line_and_a_document_fail_at_once() {
         let line = LineReader::new(io::repeat(b'x'), 100).read_line().unwrap().unwrap();
         assert_eq!(line.text(), Err(LineFault::TooLong { max: 100 }));
-        for (bytes, says) in [(&b"PK\x03\x04\n"[..], ".zip"), (b"\xff\xfe\0\0a\0\0\0", "UTF-32")] {
+        for (bytes, expected) in
+            [(&b"PK\x03\x04\n"[..], ".zip"), (b"\xff\xfe\0\0a\0\0\0", "UTF-32")]
+        {
             let error = LineReader::new(bytes, 100).read_line().unwrap_err();
-            assert!(error.to_string().contains(says), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 

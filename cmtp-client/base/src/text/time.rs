@@ -1,4 +1,4 @@
-//! Durations and points in time, as people type them.
+//! Parsing and formatting of durations and timestamps.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -26,7 +26,8 @@ pub fn duration(text: &str) -> Result<Duration, BadDuration> {
         return Ok(Duration::from_secs(seconds));
     }
     let parse = || {
-        // Other programs read a capital M as months. A comma may be a decimal mark or a thousands separator.
+        // Other programs read a capital M as months. A comma may be a decimal mark or a thousands
+        // separator.
         let is_iso = typed.starts_with('P');
         if typed.contains(',') || (typed.ends_with('M') && !is_iso) {
             return None;
@@ -49,12 +50,14 @@ pub fn seconds(text: &str, max: u64) -> Result<u64, BadDuration> {
     Ok(duration.as_secs())
 }
 
-/// Parses a point in time: `2026-12-24`, `2026-12-24 20:00`, `2026-12-24T20:00+01:00`, or how long ago, such as `2h`.
+/// Parses a point in time: `2026-12-24`, `2026-12-24 20:00`, `2026-12-24T20:00+01:00`, or how long
+/// ago, such as `2h`.
 ///
 /// A time without an offset is in UTC. A time before 1970 counts as the start of 1970.
 ///
 /// # Errors
-/// [`BadTime`] for any other text, for a number without a unit, and for a time of day without a date.
+/// [`BadTime`] for any other text, for a number without a unit, and for a time of day without a
+/// date.
 pub fn time(text: &str) -> Result<SystemTime, BadTime> {
     let typed = value(text);
     let absolute = || {
