@@ -1,4 +1,4 @@
-//! One request, with all contracts that it calls.
+//! Execution of one request, including all contracts that it calls.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ use crate::rows::{self, Transaction};
 use crate::stop::Stop;
 use crate::world::World;
 
-/// Who asks whom, and when.
+/// The node, caller, id and time of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
     /// The node's root key.
     pub node: PublicKey,
-    /// Who signed the request.
+    /// The key that signed the request.
     pub caller: PublicKey,
     /// The request's id.
     pub message_id: [u8; 16],
@@ -35,47 +35,48 @@ pub struct Context {
     pub time: u64,
 }
 
-/// What a request may use of that which engines count each in their own way.
+/// Limits on fuel and time, which each engine measures differently.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
-    /// For all contracts that it calls.
+    /// Total fuel for all contracts that the request calls.
     pub fuel: u64,
-    /// Without the time in which code is compiled.
+    /// Wall-clock time, excluding compilation.
     pub time: Duration,
 }
 
 impl Allowance {
-    /// As the registry has it.
+    /// A node's limits, from the registry.
     pub const NODE: Self = Self {
         fuel: limits::CONTRACT_FUEL_MAX,
         time: Duration::from_secs(limits::CONTRACT_DEADLINE),
     };
-    /// What ran on a node has to run again.
+    /// An auditor's limits, high enough to replay any call that ran on a node.
     pub const AUDITOR: Self =
         Self { fuel: 100 * Self::NODE.fuel, time: Self::NODE.time.saturating_mul(100) };
 }
 
-/// What a request came to.
+/// The result of a successful request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The answer.
+    /// The response body.
     pub body: Bytes,
-    /// The code of the contract that was asked.
+    /// Digest of the called contract's code.
     pub code: Option<Digest>,
-    /// What contracts told, as a JSON array; `None` where they told nothing.
+    /// The emitted events as a JSON array, or `None` if there are none.
     pub events: Option<String>,
-    /// What they read of State, as a JSON object; `None` where they read nothing.
+    /// The State values that were read, as a JSON object, or `None` if there are none.
     pub state: Option<String>,
-    /// Its salt is zero.
+    /// The rows that were read and written. The salt is zero.
     pub changes: Changes,
-    /// By this engine's count.
+    /// Fuel used, as counted by this engine.
     pub fuel: u64,
 }
 
 /// Runs a request. The thread needs a stack of [`STACK`] bytes.
 ///
 /// # Errors
-/// A contract failed, a limit was met, or the request is refused: nothing is to be changed.
+/// A contract failed, a limit was exceeded, or the request was rejected. There are no changes to
+/// apply.
 pub fn run(
     world: Rc<dyn World>,
     request: &Request,
@@ -96,7 +97,7 @@ pub fn run(
         state: RefCell::default(),
     });
     let (code, body) = match request.verb {
-        Verb::Execute | Verb::Query => call.ask(request)?,
+        Verb::Execute | Verb::Query => call.invoke(request)?,
         _ => call.manage(request)?,
     };
     let (events, state, mut rows) = (call.events.take(), call.state.take(), call.rows.borrow_mut());
@@ -111,7 +112,7 @@ pub fn run(
     })
 }
 
-/// What the contracts of one request share.
+/// State shared by all contracts in one request.
 pub(crate) struct Call {
     pub(crate) world: Rc<dyn World>,
     pub(crate) context: Context,
@@ -119,9 +120,9 @@ pub(crate) struct Call {
     /// The contracts that wait for a result, outermost first.
     pub(crate) readers: RefCell<Vec<Reader>>,
     pub(crate) rows: RefCell<Transaction>,
-    /// What contracts are told, microseconds since 1970.
+    /// The time that contracts see, in microseconds since 1970.
     pub(crate) time: Cell<u64>,
-    /// What is left.
+    /// Remaining fuel.
     pub(crate) fuel: Cell<u64>,
     deadline: Cell<Instant>,
     pub(crate) host_calls: Cell<usize>,
@@ -130,7 +131,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    fn ask(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
+    fn invoke(self: &Rc<Self>, request: &Request) -> Result<(Option<Code>, Bytes), Stop> {
         let contract = self.find(&request.contract)?;
         Shape::parse(&request.body)?.check_for(&contract, self.edition)?;
         for target in request.authorized_as(&contract.name)? {
@@ -139,9 +140,12 @@ impl Call {
                 false => self.world.admit_alias(&target)?,
             }
         }
-        // [CON-4] A contract whose version is not among those asked for MUST NOT run.
-        if let Some(asked) = request.version.as_ref().filter(|it| !it.matches(&contract.version)) {
-            let detail = format!("{} is at {}, not at {asked}", contract.name, contract.version);
+        // [CON-4] A contract whose version does not match the requested range MUST NOT run.
+        if let Some(requested) =
+            request.version.as_ref().filter(|it| !it.matches(&contract.version))
+        {
+            let detail =
+                format!("{} is at {}, not at {requested}", contract.name, contract.version);
             return Err(Stop::new(Status::VERSION_CONFLICT, detail));
         }
         let code = contract.code;
@@ -155,7 +159,7 @@ impl Call {
         Ok((Some(code), body.into()))
     }
 
-    /// The contract with this name or address.
+    /// Looks up a contract by name or address.
     pub(crate) fn find(&self, named: &str) -> Result<Contract, Stop> {
         let missing = || Stop::new(Status::NOT_FOUND, format!("there is no contract {named}"));
         let mut rows = self.rows.borrow_mut();
@@ -172,7 +176,7 @@ impl Call {
         Ok(contract)
     }
 
-    pub(crate) fn keep(&self, contract: &Contract) -> Result<(), Stop> {
+    pub(crate) fn save_record(&self, contract: &Contract) -> Result<(), Stop> {
         let record = json(&Contract { time: self.time.get(), ..contract.clone() });
         self.rows.borrow_mut().set(rows::record(&contract.address), Some(record.into()))
     }
@@ -189,15 +193,17 @@ impl Call {
         })
     }
 
-    /// The program of code that was deployed, or is being deployed.
+    /// Loads the program for code that is deployed or being deployed. Loading time extends the
+    /// deadline.
     pub(crate) fn program(&self, Code(digest): Code) -> Result<Program, Stop> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let program = self.world.program(digest, &|| self.module(Code(digest)));
-        self.deadline.set(self.deadline.get() + begun.elapsed());
+        self.deadline.set(self.deadline.get() + started.elapsed());
         program
     }
 
-    /// Code does not count as read: its digest says what it is.
+    /// Returns a module's bytes. This is not recorded as a read, because the digest identifies the
+    /// content.
     pub(crate) fn module(&self, Code(digest): Code) -> Result<Bytes, Stop> {
         let key = rows::code(&digest);
         if let Some(Some(module)) = self.rows.borrow().written.get(&key) {
@@ -217,10 +223,11 @@ impl Call {
     }
 }
 
-/// Of a value whose keys are text, which does not fail.
+/// Serializes a value whose map keys are strings, which can't fail.
 pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// Bytes of stack for [`run`]: half a MiB for each contract that queries the next, and as much for the host between them.
+/// Stack size for [`run`], in bytes: half a MiB for each nested contract, and as much for the host
+/// frames between them.
 pub const STACK: usize = (limits::CONTRACT_DEPTH_MAX as usize + 2) << 20;

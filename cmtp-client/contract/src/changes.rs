@@ -1,4 +1,4 @@
-//! The content of an entry `changes`.
+//! The content of a `changes` journal entry.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,21 @@ use bytes::{Buf, BufMut, Bytes};
 use cmtp_codec::journal::Record;
 use cmtp_spec::EntryType;
 
-/// What a request read and changed. With the request and the code, it is all that is needed to run it again.
+/// The rows that a request read and wrote. With the request and the code, they suffice to replay
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Random, so that the digest says nothing of small values.
+    /// Random bytes, so that the digest does not reveal low-entropy values.
     pub salt: [u8; 16],
-    /// The rows that it found.
+    /// The rows that were read and existed.
     pub read: BTreeMap<Vec<u8>, Bytes>,
-    /// `None` removes the row.
+    /// The rows that were written. `None` removes the row.
     pub written: BTreeMap<Vec<u8>, Option<Bytes>>,
 }
 
 impl Changes {
-    /// What a record says; `None` where it is of another type, has expired or is malformed.
+    /// Decodes a journal record. Returns `None` if it has another type, has expired or is
+    /// malformed.
     pub fn of(record: &Record) -> Option<Self> {
         if record.entry.entry_type != EntryType::CHANGES {
             return None;
@@ -26,7 +28,7 @@ impl Changes {
         Self::decode(record.hidden.content(&record.entry.seal)?)
     }
 
-    /// The bytes, whose SHA-256 is F of the entry.
+    /// Encodes the changes. The SHA-256 of the result is the entry's F.
     pub fn encode(&self) -> Vec<u8> {
         let read = self.read.iter().map(|(key, value)| (READ, key, Some(value)));
         let written = self.written.iter().map(|(key, value)| {
@@ -43,15 +45,15 @@ impl Changes {
         bytes
     }
 
-    /// Reads them; `None` where they are malformed.
+    /// Decodes changes. Returns `None` if they are malformed.
     pub fn decode(mut bytes: Bytes) -> Option<Self> {
         let (mut changes, mut last) = (Self::default(), None);
         bytes.try_copy_to_slice(&mut changes.salt).ok()?;
         while let Ok(kind) = bytes.try_get_u8() {
             let key = sized(&mut bytes)?;
-            // [CON-13] What was read comes first, and the keys of each part ascend.
-            let place = (kind != READ, key.clone());
-            if last.replace(place.clone()) >= Some(place) {
+            // [CON-13] Reads precede writes, and the keys of each part are in ascending order.
+            let position = (kind != READ, key.clone());
+            if last.replace(position.clone()) >= Some(position) {
                 return None;
             }
             match kind {
@@ -65,7 +67,8 @@ impl Changes {
     }
 }
 
-/// A copy: who keeps a small value is not to keep the whole entry with it.
+/// Reads a length-prefixed value. It is copied, so that a small value does not keep the whole entry
+/// in memory.
 fn sized(bytes: &mut Bytes) -> Option<Bytes> {
     let length = bytes.try_get_u32().ok()? as usize;
     let part = Bytes::copy_from_slice(bytes.get(..length)?);

@@ -1,8 +1,10 @@
-//! The process that compiles a module. Where that takes long, it gets the time that nobody else wants.
+//! The compiler subprocess. A long compilation continues at idle priority.
 //!
-//! A low priority is not enough. Linux does not take a core with such a process for free, so threads that wake one another
-//! crowd on the other cores and leave it a whole one. But under `SCHED_IDLE` it would never end on a machine that is always
-//! busy, and only root can take it back: there it is started again.
+//! A low `nice` priority is not enough. Linux does not consider a core that runs such a process
+//! idle, so threads that wake each other crowd onto the other cores and leave it a whole one.
+//!
+//! Under `SCHED_IDLE`, however, the process would starve on a busy machine, and only root can undo
+//! that policy. A starved compiler is therefore restarted.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -13,28 +15,28 @@ use std::time::{Duration, Instant};
 
 use crate::scheduling;
 
-/// What a command writes for this module; `None` where it fails or the system ends it.
+/// Runs the compiler on `module` and returns its output, or `None` if it fails or is killed.
 pub(crate) fn run(
     mut command: impl FnMut() -> Command,
     module: &[u8],
 ) -> io::Result<Option<Vec<u8>>> {
-    let (begun, mut is_idle) = (Instant::now(), false);
+    let (started, mut is_idle) = (Instant::now(), false);
     let mut compiler = Compiler::start(command(), module)?;
     while !compiler.read(Some(INTERVAL))? {
         let id = compiler.process.id();
         let Some(used) = scheduling::processor_time(id) else { continue };
         if !is_idle {
-            is_idle = used >= BRIEF && scheduling::make_idle(id).is_ok();
-        } else if used < begun.elapsed() / SHARE {
-            // Even to end it needs time, for which nobody has to wait.
-            let _or_ended_here = thread::Builder::new().spawn(|| drop(compiler));
+            is_idle = used >= NORMAL_PRIORITY_TIME && scheduling::make_idle(id).is_ok();
+        } else if used < started.elapsed() / SHARE {
+            // A starved process is slow even to exit, so reap it in the background.
+            let _dropped_here_on_failure = thread::Builder::new().spawn(|| drop(compiler));
             return Compiler::start(command(), module)?.finish();
         }
     }
     compiler.finish()
 }
 
-/// Dropping it ends the process.
+/// A compiler process. Dropping it kills the process.
 struct Compiler {
     process: Child,
     /// A socket, because a pipe has no timeout.
@@ -44,15 +46,15 @@ struct Compiler {
 
 impl Compiler {
     fn start(mut command: Command, module: &[u8]) -> io::Result<Self> {
-        let (output, its_end) = UnixStream::pair()?;
-        command.stdin(Stdio::piped()).stdout(OwnedFd::from(its_end)).stderr(Stdio::null());
+        let (output, child_end) = UnixStream::pair()?;
+        command.stdin(Stdio::piped()).stdout(OwnedFd::from(child_end)).stderr(Stdio::null());
         let mut process = command.spawn()?;
-        // It reads all before it writes. Where it ends early, its status says so.
+        // The child reads all input before it writes. If it exits early, its status reports that.
         let _ended = process.stdin.take().map(|mut input| input.write_all(module));
         Ok(Self { process, output, written: Vec::new() })
     }
 
-    /// Whether its output ended before it was silent for so long.
+    /// Reads output. Returns `true` at its end, or `false` if the process is silent for `timeout`.
     fn read(&mut self, timeout: Option<Duration>) -> io::Result<bool> {
         self.output.set_read_timeout(timeout)?;
         match self.output.read_to_end(&mut self.written) {
@@ -73,11 +75,12 @@ impl Drop for Compiler {
     }
 }
 
-/// Between two looks at the time that it has used.
+/// Interval between checks of the compiler's CPU time.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Processor time that it has at the priority of its parent: enough for a small contract.
-const BRIEF: Duration = Duration::from_millis(100);
-/// At `nice` 10 it would have had a tenth of a busy core. With less it starts again, which at worst doubles the time.
+/// CPU time that the compiler gets at its parent's priority: enough for a small contract.
+const NORMAL_PRIORITY_TIME: Duration = Duration::from_millis(100);
+/// At `nice` 10 the compiler would get a tenth of a busy core. Below that share it is restarted,
+/// which at worst doubles the time.
 const SHARE: u32 = 10;
 
 #[cfg(all(test, target_os = "linux"))]
@@ -97,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn output_counts_whole_and_only_after_success() {
+    fn output_is_returned_only_on_success() {
         let slow = "wc -c; sleep 0.2; head -c 1000000 /dev/zero";
         let written = run_scripts(&[slow], &[7; 100_000]).unwrap();
         assert_eq!(written, [&b"100000\n"[..], &[0; 1_000_000]].concat());
@@ -106,8 +109,8 @@ mod tests {
     }
 
     #[test]
-    fn one_that_gets_no_idle_time_starts_again() {
-        // Field 41 is the policy, and 5 is `SCHED_IDLE`. Who sleeps uses as little time as who starves.
+    fn a_starved_compiler_is_restarted() {
+        // Field 41 is the policy, and 5 is `SCHED_IDLE`. Sleeping simulates starvation.
         let starved = r#"echo first
             until read -r stat </proc/$$/stat; set -- $stat; [ "${41}" = 5 ]; do :; done
             exec sleep 60"#;

@@ -1,4 +1,4 @@
-//! What is kept of a contract beside its storage.
+//! Contract metadata, which is stored separately from the contract's own rows.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,14 +25,14 @@ pub(crate) struct Contract {
     pub(crate) paused: bool,
     pub(crate) quota: Size,
     pub(crate) used: Size,
-    /// Of the last write, microseconds since 1970.
+    /// Time of the last write, in microseconds since 1970.
     pub(crate) time: u64,
     /// `None` for a contract from the first edition, which may read whatever its caller may.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reads: Option<Reads>,
 }
 
-/// An upgrade that is to come.
+/// An announced upgrade.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Announcement {
     pub(crate) code: Code,
@@ -49,7 +49,7 @@ pub(crate) struct Announcement {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) rows: u64,
-    /// Of keys and values.
+    /// Total size of keys and values.
     pub(crate) bytes: u64,
 }
 
@@ -58,17 +58,17 @@ pub(crate) struct Size {
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Code(pub(crate) Digest);
 
-/// Who may replace a contract's code, and when. It is fixed with the contract.
+/// The upgrade rule of a contract. It is set at instantiation and can't change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub enum Rule {
-    /// Nobody.
+    /// The code can't be replaced.
     Immutable,
-    /// Its owner, at any time.
+    /// The owner may upgrade at any time.
     #[default]
     Owner,
-    /// Its owner, so many days after announcing it.
+    /// The owner may upgrade this many days after announcing it.
     OwnerAfter(u16),
 }
 
@@ -78,7 +78,8 @@ impl Contract {
         self.reads.is_none()
     }
 
-    /// Counts that a row which had `before` bytes has `after`; `None` where there is none.
+    /// Accounts for a row whose size changes from `before` to `after` bytes, and checks the quota.
+    /// `None` is an absent row.
     pub(crate) fn resize(&mut self, before: Option<u64>, after: Option<u64>) -> Result<(), Stop> {
         let Self { used, quota, name, .. } = self;
         let change = |sum: u64, plus, minus| sum.saturating_add(plus).saturating_sub(minus);
@@ -152,17 +153,18 @@ impl From<Rule> for String {
     }
 }
 
-/// The address of a new contract.
+/// Derives the address of a new contract.
 pub(crate) fn address(Code(code): Code, owner: &PublicKey, message_id: &[u8; 16]) -> String {
     let digest = Digest::of(&[&code.0[..], &owner.0, message_id].concat());
-    format!("0x{}", HEXLOWER.encode(&digest.0[..ADDRESS]))
+    format!("0x{}", HEXLOWER.encode(&digest.0[..ADDRESS_LENGTH]))
 }
 
-/// Whether a text is spelled as a contract's address is.
+/// Whether `text` has the syntax of a contract address.
 pub(crate) fn is_address(text: &str) -> bool {
     let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    text.strip_prefix("0x").is_some_and(|it| it.len() == 2 * ADDRESS && it.bytes().all(is_digit))
+    text.strip_prefix("0x")
+        .is_some_and(|it| it.len() == 2 * ADDRESS_LENGTH && it.bytes().all(is_digit))
 }
 
-/// Bytes.
-const ADDRESS: usize = 20;
+/// Length of an address, in bytes.
+const ADDRESS_LENGTH: usize = 20;

@@ -6,7 +6,8 @@ pub const EDITION: &str = "3";
 /// A version of chapter 30's rules. Nodes use the latest; earlier ones only replay recorded calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Edition {
-    /// A message may have several members, settings may be an array, and contracts declare no reads.
+    /// A message may have several members, settings may be an array, and contracts declare no
+    /// reads.
     First = 1,
     /// Migrate versions are ignored, and a module may require any version of CosmWasm.
     Second,

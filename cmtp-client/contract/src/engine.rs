@@ -1,4 +1,4 @@
-//! What the host needs of an engine, and an engine of the host.
+//! The interface between the host and a WebAssembly engine.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use crate::stop::Stop;
 #[derive(Clone)]
 pub struct Program(pub(crate) Arc<dyn Loaded>);
 
-/// A module in an engine.
+/// A module loaded by an engine.
 pub(crate) trait Loaded: Send + Sync {
-    /// A fresh instance whose start function has run, on the fuel that the call has left.
+    /// Creates an instance and runs its start function, using the call's remaining fuel.
     fn start(&self, host: Host) -> Result<Box<dyn Guest>, Stop>;
 
-    /// The number of parameters of a function that it exports.
+    /// The number of parameters of an exported function.
     fn parameters(&self, function: &str) -> Option<usize>;
 
-    /// Bytes that it takes in memory, about.
+    /// Approximate memory use, in bytes.
     fn size(&self) -> usize;
 }
 
-/// An instance.
+/// A module instance.
 pub(crate) trait Guest {
-    /// Empty while the start function runs.
+    /// The linear memory. It is empty while the start function runs.
     fn memory(&mut self) -> &mut [u8];
 
-    /// Calls a function that takes and gives addresses.
+    /// Calls a function whose parameters and result are pointers.
     fn call(&mut self, function: &str, arguments: &[u32]) -> Result<u32, Stop>;
 
     fn fuel(&self) -> u64;
@@ -36,16 +36,16 @@ pub(crate) trait Guest {
     fn set_fuel(&mut self, fuel: u64);
 }
 
-/// What an instance's imports lead to.
+/// The host state that an instance's imports use.
 #[derive(Clone)]
 pub(crate) struct Host {
     pub(crate) call: Rc<Call>,
-    /// `None` where the module is only tried.
+    /// `None` during the trial start at deployment.
     frame: Option<Rc<Frame>>,
 }
 
 impl Program {
-    /// Bytes that it takes in memory, about.
+    /// Approximate memory use, in bytes.
     pub fn size(&self) -> usize {
         self.0.size()
     }
@@ -69,14 +69,15 @@ impl Host {
         Self { call: Rc::clone(call), frame: frame.cloned() }
     }
 
-    /// Answers a call of an import.
+    /// Handles a call to an import.
     pub(crate) fn import(
         &self,
         guest: &mut dyn Guest,
         import: &Import,
         arguments: impl Iterator<Item = i32>,
     ) -> Result<u64, Stop> {
-        // [CON-5] A start function reaches neither storage nor host: each start goes as the one at deployment.
+        // [CON-5] A start function can't access storage or the host, so every start behaves like
+        // the one at deployment.
         let frame = self.frame.as_ref();
         let frame = frame.ok_or_else(|| Stop::failed("a start function may not call the host"))?;
         let mut first = [0; 3];

@@ -1,4 +1,4 @@
-//! One entry point of one contract while it runs, and how bytes get in and out of its memory.
+//! Execution of one contract entry point, and data transfer to and from its memory.
 
 mod imports;
 mod signatures;
@@ -18,14 +18,14 @@ pub(crate) use crate::host::imports::{IMPORTS, Import};
 use crate::stop::Stop;
 use crate::world::Direction;
 
-/// A contract that runs.
+/// One invocation of a contract.
 pub(crate) struct Frame {
     pub(crate) call: Rc<Call>,
     pub(crate) contract: RefCell<Contract>,
-    /// How many contracts it was called through.
+    /// Number of contracts above this one in the call chain.
     pub(crate) depth: u64,
     access: Access,
-    /// The keys that each scan has left.
+    /// The remaining key range of each scan.
     scans: RefCell<Vec<(Range<Vec<u8>>, Direction)>>,
     is_allocating: Cell<bool>,
 }
@@ -43,7 +43,8 @@ enum Returned<T> {
     Error(String),
 }
 
-/// A frame with its instance. A *region* is three words in its memory: offset, capacity and length of some bytes.
+/// A frame with its instance. A *region* is three words in guest memory: the offset, capacity and
+/// length of a buffer.
 struct Regions<'a> {
     frame: &'a Frame,
     guest: &'a mut dyn Guest,
@@ -64,7 +65,8 @@ impl Frame {
         Ok(Rc::new(Self { call, contract, depth, access, scans, is_allocating }))
     }
 
-    /// [CON-6] Calls an entry point in a fresh instance, with `env` and as many of the arguments as it takes.
+    /// [CON-6] Calls an entry point in a fresh instance, with `env` and as many of the arguments as
+    /// it takes.
     pub(crate) fn enter<T: DeserializeOwned>(
         self: &Rc<Self>,
         entry: &str,
@@ -83,8 +85,9 @@ impl Frame {
         match serde_json::from_slice(&regions.read(result)?) {
             Ok(Returned::Ok(result)) => Ok(result),
             Ok(Returned::Error(why)) => Err(Stop::failed(why)),
-            // The library's words may change, and a contract may keep them.
-            Err(_words) => {
+            // A contract may store the error, so it must not quote a parser whose wording can
+            // change.
+            Err(_wording) => {
                 Err(Stop::failed(format!("what {entry} returns is not as the ABI says")))
             }
         }
@@ -96,7 +99,7 @@ impl Frame {
         import: &Import,
         arguments: [u32; 3],
     ) -> Result<u64, Stop> {
-        // Host and contract would call each other without end.
+        // Otherwise the host and the contract could recurse without limit.
         if self.is_allocating.get() && import.name != "abort" {
             return Err(Stop::failed("allocate may not call the host"));
         }
@@ -105,10 +108,11 @@ impl Frame {
         Stop::within(host_calls.get(), limits::CONTRACT_HOST_CALLS_MAX, "calls of the host")?;
         self.call.time_left()?;
         self.call.charge(prices::HOST_CALL)?;
-        import.answer(&mut Regions { frame: self, guest }, arguments)
+        import.call(&mut Regions { frame: self, guest }, arguments)
     }
 
-    /// [CON-8] The node's time, as if it made a block each second.
+    /// [CON-8] Builds the `env` argument from the node's time, as if there were one block per
+    /// second.
     fn env(&self) -> String {
         let (time, node) = (self.call.time.get(), self.call.context.node);
         let (height, address) = (time / 1_000_000, &self.contract.borrow().address);

@@ -1,4 +1,5 @@
-//! The engine wasmi, which interprets: for auditors, for authors, and for nodes that make no machine code.
+//! The wasmi interpreter, for auditors, contract authors, and nodes that do not compile to machine
+//! code.
 
 use std::sync::Arc;
 
@@ -13,10 +14,10 @@ use crate::engine::{Guest, Host, Loaded, Program};
 use crate::host::IMPORTS;
 use crate::stop::Stop;
 
-/// Translates a module that [`crate::check`] took.
+/// Translates a module that passed [`crate::check`].
 ///
 /// # Errors
-/// The engine does not take it.
+/// The engine rejects the module.
 pub fn load(module: &[u8]) -> Result<Program, Stop> {
     let loaded = Interpreted::new(module);
     let loaded = loaded.map_err(|error| Stop::new(Status::CODE_REFUSED, error.to_string()))?;
@@ -25,48 +26,52 @@ pub fn load(module: &[u8]) -> Result<Program, Stop> {
 
 struct Interpreted {
     module: Module,
-    linker: Linker<Data>,
+    linker: Linker<StoreData>,
     size: usize,
 }
 
-struct Data {
+struct StoreData {
     host: Host,
     limits: StoreLimits,
     instance: Option<Instance>,
 }
 
-/// A store, or who calls an import from it.
-struct Running<S>(S);
+/// Wraps a `Store`, or the `Caller` of an import.
+struct GuestContext<S>(S);
 
 impl Interpreted {
     fn new(module: &[u8]) -> Result<Self, Error> {
         let mut config = Config::default();
         // [CON-21] The feature `deterministic` of wasmi makes NaNs canonical.
         config.ignore_custom_sections(true).consume_fuel(true);
-        // A lazy engine takes fuel for translating from whoever calls first.
+        // Lazy compilation would charge translation fuel to the first caller.
         config.compilation_mode(CompilationMode::Eager).fuel_cost(CustomFuelCosts {
             bytes_copied_per_fuel: 1,
             fuel_per_bytes_translated: 0,
             fuel_per_bytes_validated: 0,
         });
-        // Deeper than machine code gets on its stack: what ran there has to run here.
+        // Deeper than the native stack allows, so that any call that ran natively can be replayed.
         config.set_max_recursion_depth(1 << 15).set_max_stack_height(16 << 20);
         config.set_max_cached_stacks(0);
-        // One for each module: an engine never frees code.
+        // One engine per module, because an engine never frees code.
         let engine = Engine::new(&config);
         let mut linker = Linker::new(&engine);
         for import in IMPORTS {
-            let gives = import.gives.of(ValType::I32, ValType::I64);
-            let function = FuncType::new(vec![ValType::I32; import.parameters], gives);
-            let answer = move |caller: Caller<'_, Data>, taken: &[Val], given: &mut [Val]| {
-                let (host, taken) = (caller.data().host.clone(), taken.iter().filter_map(Val::i32));
+            let result_type = import.result_type.of(ValType::I32, ValType::I64);
+            let function = FuncType::new(vec![ValType::I32; import.parameters], result_type);
+            let handler = move |caller: Caller<'_, StoreData>,
+                                params: &[Val],
+                                results: &mut [Val]| {
+                let (host, params) =
+                    (caller.data().host.clone(), params.iter().filter_map(Val::i32));
                 let result =
-                    host.import(&mut Running(caller), import, taken).map_err(Error::host)?;
-                let result = import.gives.of(Val::I32(result as i32), Val::I64(result as i64));
-                given.clone_from_slice(result.as_slice());
+                    host.import(&mut GuestContext(caller), import, params).map_err(Error::host)?;
+                let result =
+                    import.result_type.of(Val::I32(result as i32), Val::I64(result as i64));
+                results.clone_from_slice(result.as_slice());
                 Ok(())
             };
-            linker.func_new("env", import.name, function, answer)?;
+            linker.func_new("env", import.name, function, handler)?;
         }
         Ok(Self { module: Module::new(&engine, module)?, linker, size: 4 * module.len() })
     }
@@ -76,12 +81,13 @@ impl Loaded for Interpreted {
     fn start(&self, host: Host) -> Result<Box<dyn Guest>, Stop> {
         let limits = StoreLimitsBuilder::new().memory_size(limits::CONTRACT_MEMORY_MAX as usize);
         let (limits, fuel) = (limits.trap_on_grow_failure(true).build(), host.call.fuel.get());
-        let mut store = Store::new(self.linker.engine(), Data { host, limits, instance: None });
+        let mut store =
+            Store::new(self.linker.engine(), StoreData { host, limits, instance: None });
         store.limiter(|data| &mut data.limits);
         store.set_fuel(fuel).map_err(stop)?;
         let instance = self.linker.instantiate_and_start(&mut store, &self.module).map_err(stop)?;
         store.data_mut().instance = Some(instance);
-        Ok(Box::new(Running(store)))
+        Ok(Box::new(GuestContext(store)))
     }
 
     fn parameters(&self, function: &str) -> Option<usize> {
@@ -93,7 +99,7 @@ impl Loaded for Interpreted {
     }
 }
 
-impl<S: AsContextMut<Data = Data>> Guest for Running<S> {
+impl<S: AsContextMut<StoreData = StoreData>> Guest for GuestContext<S> {
     fn memory(&mut self) -> &mut [u8] {
         let instance = self.0.as_context().data().instance;
         let memory = instance.and_then(|it| it.get_memory(&self.0, "memory"));

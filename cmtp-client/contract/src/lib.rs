@@ -1,7 +1,8 @@
-//! Runs WebAssembly contracts that speak CosmWasm's ABI, `interface_version_8`: `cmtp-spec/spec/30-contracts.md`.
+//! A runtime for WebAssembly contracts that use CosmWasm's ABI, `interface_version_8`:
+//! `cmtp-spec/spec/30-contracts.md`.
 //!
-//! A node, its auditor and `cmtp contract test` all call [`run`]. It stores nothing: it reads from a [`World`], and what the
-//! request changes is part of the [`Outcome`]. [`Offline`] is a world in memory.
+//! A node, its auditor and `cmtp contract test` all call [`run`]. It stores nothing: it reads from
+//! a [`World`] and returns the changes in an [`Outcome`]. [`Offline`] is an in-memory world.
 
 mod call;
 mod changes;

@@ -1,4 +1,4 @@
-//! What stands under `0xA:code` and `0xAW:code`: modules are deployed, and contracts made of them, upgraded and paused.
+//! Contract management under `0xA:code` and `0xAW:code`: deploy, instantiate, upgrade and pause.
 
 use std::rc::Rc;
 
@@ -56,10 +56,13 @@ struct Forget {
 }
 
 impl Call {
-    /// Gives the code that it was about, and the answer.
-    pub(crate) fn manage(self: &Rc<Self>, asked: &Request) -> Result<(Option<Code>, Bytes), Stop> {
-        let Request { verb, contract: name, body, .. } = asked;
-        // Policies name a contract here in one way only.
+    /// Handles a management request. Returns the code that it concerns, and the response body.
+    pub(crate) fn manage(
+        self: &Rc<Self>,
+        requested: &Request,
+    ) -> Result<(Option<Code>, Bytes), Stop> {
+        let Request { verb, contract: name, body, .. } = requested;
+        // Addresses are rejected, so that policies need to match only one spelling.
         if is_address(name) {
             return Err(Stop::failed("under code a contract goes by its name, not its address"));
         }
@@ -67,10 +70,14 @@ impl Call {
             Verb::Deploy => return self.deploy(body),
             Verb::List => return Ok((None, self.list(name)?)),
             Verb::Instantiate => self.instantiate(name, self.settings(body)?)?,
-            Verb::Announce => self.announce(self.own(name)?, self.settings(body)?)?,
-            Verb::Upgrade => self.upgrade(self.own(name)?, self.settings(body)?)?,
-            Verb::Pause => self.keep(&Contract { paused: true, ..self.own(name)? })?,
-            Verb::Resume => self.keep(&Contract { paused: false, ..self.own(name)? })?,
+            Verb::Announce => self.announce(self.find_owned(name)?, self.settings(body)?)?,
+            Verb::Upgrade => self.upgrade(self.find_owned(name)?, self.settings(body)?)?,
+            Verb::Pause => {
+                self.save_record(&Contract { paused: true, ..self.find_owned(name)? })?
+            }
+            Verb::Resume => {
+                self.save_record(&Contract { paused: false, ..self.find_owned(name)? })?
+            }
             Verb::Forget => self.forget(self.find(name)?, &self.settings(body)?)?,
             Verb::Info | Verb::Execute | Verb::Query => {}
         }
@@ -88,7 +95,8 @@ impl Call {
         settings.map_err(|error| Stop::failed(error.to_string()))
     }
 
-    /// Returns the declaration to store, after checking it for the owner. Without one, a contract reads nothing.
+    /// Returns the declaration to store, after checking it for the owner. Without one, a contract
+    /// reads nothing.
     fn declare(&self, reads: Option<Reads>) -> Result<Option<Reads>, Stop> {
         self.admit_declaration(reads.as_ref())?;
         Ok(reads.or_else(|| (self.edition != Edition::First).then(Reads::default)))
@@ -99,7 +107,7 @@ impl Call {
             .map_err(|it| Stop::new(Status::CODE_REFUSED, it.to_string()))?;
         let code = Code(Digest::of(module));
         self.rows.borrow_mut().set(rows::code(&code.0), Some(module.clone()))?;
-        // [CON-5] Code that can't start MUST be refused.
+        // [CON-5] Code that can't start MUST be rejected.
         if let Err(stop) = self.program(code)?.start(Host::new(self, None)) {
             let detail = format!("it does not start: {}", stop.detail);
             return Err(Stop::new(Status::CODE_REFUSED, detail));
@@ -107,10 +115,10 @@ impl Call {
         Ok((Some(code), json!({ "code": code }).to_string().into()))
     }
 
-    fn instantiate(self: &Rc<Self>, name: &str, asked: Instantiate) -> Result<(), Stop> {
+    fn instantiate(self: &Rc<Self>, name: &str, requested: Instantiate) -> Result<(), Stop> {
         let is_letter = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
-        if name == CODE || name.len() > NAME || !name.bytes().all(is_letter) {
-            let detail = format!("a name has up to {NAME} of a-z 0-9 - _ . and is not {CODE}");
+        if name == CODE || name.len() > NAME_MAX || !name.bytes().all(is_letter) {
+            let detail = format!("a name has up to {NAME_MAX} of a-z 0-9 - _ . and is not {CODE}");
             return Err(Stop::failed(detail));
         }
         if self.rows.borrow_mut().get(&rows::name(name))?.is_some() {
@@ -118,42 +126,43 @@ impl Call {
             return Err(Stop::new(Status::VERSION_CONFLICT, detail));
         }
         let quota = Size {
-            rows: asked.rows.unwrap_or(limits::CONTRACT_ROWS),
-            bytes: asked.bytes.unwrap_or(limits::CONTRACT_BYTES),
+            rows: requested.rows.unwrap_or(limits::CONTRACT_ROWS),
+            bytes: requested.bytes.unwrap_or(limits::CONTRACT_BYTES),
         };
         let (rows, bytes) = (limits::CONTRACT_ROWS_MAX, limits::CONTRACT_BYTES_MAX);
         if quota.rows > rows || quota.bytes > bytes {
             return Err(Stop::failed(format!("a quota is {rows} rows and {bytes} bytes at most")));
         }
-        // A program may be at hand whose deployment never became durable.
-        self.module(asked.code)?;
+        // The program cache may have code whose deployment never became durable.
+        self.module(requested.code)?;
         let owner = self.context.caller;
         let contract = Contract {
             name: name.to_owned(),
-            address: address(asked.code, &owner, &self.context.message_id),
+            address: address(requested.code, &owner, &self.context.message_id),
             owner: owner.to_string(),
-            code: asked.code,
-            version: asked.version.unwrap_or(Version::new(1, 0, 0)),
-            upgrade: asked.upgrade.unwrap_or_default(),
+            code: requested.code,
+            version: requested.version.unwrap_or(Version::new(1, 0, 0)),
+            upgrade: requested.upgrade.unwrap_or_default(),
             announced: None,
             paused: false,
             quota,
             used: Size::default(),
             time: 0,
-            reads: self.declare(asked.reads)?,
+            reads: self.declare(requested.reads)?,
         };
         if self.rows.borrow_mut().get(&rows::record(&contract.address))?.is_some() {
             return Err(Stop::new(Status::ID_REUSED, "this id has made a contract before"));
         }
         self.rows.borrow_mut().set(rows::name(name), Some(contract.address.clone().into()))?;
-        self.keep(&contract)?;
-        let (info, message) = (info(&contract.owner), asked.message.as_deref());
+        self.save_record(&contract)?;
+        let (info, message) = (info(&contract.owner), requested.message.as_deref());
         let arguments = [info.as_bytes(), message.map_or("{}", RawValue::get).as_bytes()];
         self.respond(contract, "instantiate", &arguments, 0).map(drop)
     }
 
-    /// [CON-11] Only its owner changes a contract, and nobody one that is immutable.
-    fn own(&self, name: &str) -> Result<Contract, Stop> {
+    /// [CON-11] Looks up a contract for modification. The caller must own it, and it must not be
+    /// immutable.
+    fn find_owned(&self, name: &str) -> Result<Contract, Stop> {
         let contract = self.find(name)?;
         if contract.upgrade == Rule::Immutable {
             return Err(Stop::new(Status::FORBIDDEN, format!("{name} is immutable")));
@@ -165,15 +174,16 @@ impl Call {
         Ok(contract)
     }
 
-    /// An upgrade that would be announced now.
-    fn plan(&self, contract: &Contract, asked: Upgrade) -> Result<Announcement, Stop> {
-        let Upgrade { code, version, message, reads } = asked;
+    /// Validates an upgrade and builds its announcement as of now.
+    fn plan(&self, contract: &Contract, requested: Upgrade) -> Result<Announcement, Stop> {
+        let Upgrade { code, version, message, reads } = requested;
         if version.cmp_precedence(&contract.version).is_le() {
             let detail = format!("{} is at {}; name a later one", contract.name, contract.version);
             return Err(Stop::new(Status::VERSION_CONFLICT, detail));
         }
         let module = self.module(code)?;
-        // [CON-18] An empty declaration would break such a contract without a word, and a repair may take days.
+        // [CON-18] An empty declaration would silently break such a contract, and a fix may take
+        // days.
         let is_undeclared = reads.is_none() && contract.is_first_edition();
         if is_undeclared && self.edition != Edition::First && can_read(&module) {
             let name = &contract.name;
@@ -196,15 +206,15 @@ impl Call {
         Ok(Announcement { code, version, message, not_before, reads })
     }
 
-    fn announce(&self, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
-        let plan = self.plan(&contract, asked)?;
-        // Each call reads and writes the record that has it.
+    fn announce(&self, contract: Contract, requested: Upgrade) -> Result<(), Stop> {
+        let plan = self.plan(&contract, requested)?;
+        // The announcement is part of the record, which every call reads and writes.
         Stop::within(call::json(&plan).len(), limits::FIELD_VALUE_MAX, "bytes to announce")?;
-        self.keep(&Contract { announced: Some(plan), ..contract })
+        self.save_record(&Contract { announced: Some(plan), ..contract })
     }
 
-    fn upgrade(self: &Rc<Self>, contract: Contract, asked: Upgrade) -> Result<(), Stop> {
-        let Announcement { code, version, message, reads, .. } = self.plan(&contract, asked)?;
+    fn upgrade(self: &Rc<Self>, contract: Contract, requested: Upgrade) -> Result<(), Stop> {
+        let Announcement { code, version, message, reads, .. } = self.plan(&contract, requested)?;
         if let Rule::OwnerAfter(days) = contract.upgrade {
             let announced = contract.announced.as_ref();
             let same = announced
@@ -222,7 +232,7 @@ impl Call {
         }
         let migration = self.migration(contract.code, code)?;
         let contract = Contract { code, version, announced: None, reads, ..contract };
-        self.keep(&contract)?;
+        self.save_record(&contract)?;
         if migration.unchanged_version().is_some() {
             return Ok(());
         }
@@ -234,20 +244,21 @@ impl Call {
         self.respond(contract, "migrate", &arguments, 0).map(drop)
     }
 
-    /// [CON-16] Asks a contract to remove a person's rows, for the node's operator alone.
-    fn forget(self: &Rc<Self>, contract: Contract, asked: &Forget) -> Result<(), Stop> {
+    /// [CON-16] Tells a contract to remove a user's rows. Only the node's operator may do this.
+    fn forget(self: &Rc<Self>, contract: Contract, requested: &Forget) -> Result<(), Stop> {
         if self.context.caller != self.context.node {
             let detail = "only the operator of this node erases: cmtpd erase";
             return Err(Stop::new(Status::FORBIDDEN, detail));
         }
-        let message = json!({ "forget": { "address": asked.address } }).to_string();
+        let message = json!({ "forget": { "address": requested.address } }).to_string();
         self.respond(contract, "sudo", &[message.as_bytes()], 0).map(drop)
     }
 
-    /// A page of the names that come behind one, as far as the caller may ask about them.
-    fn list(&self, behind: &str) -> Result<Bytes, Stop> {
+    /// Lists one page of the names after `after`, omitting contracts whose info the caller may not
+    /// read.
+    fn list(&self, after: &str) -> Result<Bytes, Stop> {
         let (mut keys, mut names) = (rows::names(), Vec::new());
-        Direction::Ascending.pass(&mut keys, &rows::name(behind));
+        Direction::Ascending.pass(&mut keys, &rows::name(after));
         while names.len() < PAGE
             && let Some((key, _)) = self.rows.borrow_mut().next(&mut keys, Direction::Ascending)?
         {
@@ -272,9 +283,9 @@ fn is_empty_object(json: &RawValue) -> bool {
     json.get().bytes().filter(|byte| !byte.is_ascii_whitespace()).eq(*b"{}")
 }
 
-/// Bytes of a name.
-const NAME: usize = 64;
-/// Names of one answer.
+/// Maximum length of a name, in bytes.
+const NAME_MAX: usize = 64;
+/// Maximum number of names in one response.
 const PAGE: usize = 1000;
 /// Microseconds.
 const HOUR: u64 = 3_600_000_000;

@@ -1,4 +1,4 @@
-//! The JSON text that a contract is given.
+//! Validation of the JSON messages that contracts receive.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,10 +11,12 @@ use crate::contract::Contract;
 use crate::edition::Edition;
 use crate::stop::Stop;
 
-/// Returns the method of a call's message: the name of its only member, or its text. Any other message has the method `_`.
+/// Returns the method of a call's message: the name of its only member, or its text. Any other
+/// message has the method `_`.
 ///
 /// # Errors
-/// Those of [`check_message`], and an object with several members, in which a contract could find a second method.
+/// Those of [`check_message`], and an object with several members, in which a contract could find a
+/// second method.
 pub fn method_of(message: &[u8]) -> Result<String, Stop> {
     let shape = Shape::parse(message)?;
     shape.check_one_member()?;
@@ -24,7 +26,7 @@ pub fn method_of(message: &[u8]) -> Result<String, Stop> {
 /// Checks a message that has no method, such as one for `instantiate` or `migrate`.
 ///
 /// # Errors
-/// It is too long, is not JSON, or names a member twice, which parsers disagree on.
+/// The message is too long, is not JSON, or names a member twice, which parsers disagree on.
 pub fn check_message(message: &[u8]) -> Result<(), Stop> {
     Shape::parse(message).map(drop)
 }
@@ -67,7 +69,8 @@ impl Shape {
         }
     }
 
-    /// [CON-3] The methods to authorize. A contract may take any of several members for its method.
+    /// [CON-3] Returns the methods to authorize. A contract may treat any of several members as the
+    /// method.
     pub(crate) fn methods(&self, edition: Edition) -> impl Iterator<Item = &str> {
         let members = match self {
             Self::SeveralMembers(names) if edition != Edition::First => Some(names),
@@ -143,7 +146,7 @@ impl<'de> Visitor<'de> for Shape {
     }
 }
 
-/// What stands in a target for a message that has no method.
+/// The target element for a message that has no method.
 const NO_METHOD: &str = "_";
-/// Members of one message that are authorized, at most.
+/// Maximum number of members to authorize in one message.
 const MEMBERS_MAX: u64 = 256;

@@ -1,4 +1,5 @@
-//! Migrate versions, which number a contract's storage layouts. `#[migrate_version(N)]` puts one in a module.
+//! Migrate versions, which number a contract's storage layouts. `#[migrate_version(N)]` puts one in
+//! a module.
 
 use wasmparser::{Parser, Payload};
 
@@ -31,7 +32,8 @@ impl Call {
 }
 
 impl Migration {
-    /// [CON-20] Returns the version if both modules have the same. `migrate` MUST NOT run then.
+    /// [CON-20] Returns the version if it is the same in both modules. In that case `migrate` MUST
+    /// NOT run.
     pub(crate) fn unchanged_version(self) -> Option<u64> {
         self.old.filter(|_| self.old == self.new)
     }

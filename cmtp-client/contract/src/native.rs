@@ -1,5 +1,7 @@
-//! The engine wasmtime, which runs machine code. Another process makes that, since a module can be built to take any time and
-//! memory of a compiler.
+//! The wasmtime engine, which runs machine code.
+//!
+//! Compilation happens in a subprocess, because a crafted module can make a compiler use unlimited
+//! time and memory.
 
 use std::io;
 use std::process::Command;
@@ -22,43 +24,49 @@ use crate::stop::Stop;
 /// Whether this build has the engine.
 pub const IS_BUILT: bool = true;
 
-/// The machine code of a module: what the compiler's process writes to its output.
+/// Compiles a module to machine code. The compiler subprocess writes the result to its standard
+/// output.
 ///
 /// # Errors
-/// The engine does not take the module.
+/// The engine rejects the module.
 pub fn compile(module: &[u8]) -> Result<Vec<u8>, Stop> {
     let compiled = Engine::new(&config()).and_then(|engine| engine.precompile_module(module));
     compiled.map_err(|error| Stop::new(Status::CODE_REFUSED, format!("{error:#}")))
 }
 
-/// Has a module that [`crate::check`] took compiled, and loads it.
+/// Compiles and loads a module that passed [`crate::check`].
 ///
-/// This very program is started once more with `argument`. It has to read the module from its input, and write what
-/// [`compile`] makes of it, and nothing else: that is run.
+/// Starts the current executable again with `argument`. That process must read the module from
+/// standard input and write only the result of [`compile`] to standard output, because its output
+/// is executed.
 ///
 /// # Errors
-/// `code-refused` where the compiler fails or is ended; `internal-error` where this machine lets no code be made or run.
+/// `code-refused` if the compiler fails or is killed. `internal-error` if this machine can't
+/// generate or run machine code.
 pub fn load(module: &[u8], argument: &str) -> Result<Program, Stop> {
     let linker = LINKER.as_ref().map_err(broken)?;
-    let Some(compiled) = compile_apart(module, argument).map_err(|it| broken(&it.into()))? else {
+    let Some(compiled) =
+        compile_in_subprocess(module, argument).map_err(|it| broken(&it.into()))?
+    else {
         let (time, memory) = (limits::CONTRACT_COMPILE_TIME, limits::CONTRACT_COMPILE_MEMORY >> 20);
         let detail = format!("it does not compile within {time} s and {memory} MiB");
         return Err(Stop::new(Status::CODE_REFUSED, detail));
     };
-    // SAFETY: the bytes are what `compile` of this same executable wrote to a socket of ours, all of them.
-    #[expect(unsafe_code, reason = "there is no other way to take code from another process")]
+    // SAFETY: the bytes are the complete output of `compile` in this same executable, read from a
+    // private socket.
+    #[expect(unsafe_code, reason = "there is no safe way to load code from another process")]
     let module = unsafe { Module::deserialize(linker.engine(), &compiled) };
     let ready = module.and_then(|it| linker.instantiate_pre(&it)).map_err(|it| broken(&it))?;
     Ok(Program(Arc::new(Native { ready, size: compiled.len() })))
 }
 
-fn compile_apart(module: &[u8], argument: &str) -> io::Result<Option<Vec<u8>>> {
-    // The file may have been replaced by a later release since the start.
+fn compile_in_subprocess(module: &[u8], argument: &str) -> io::Result<Option<Vec<u8>>> {
+    // An upgrade may have replaced the executable's file since this process started.
     let own =
         if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
     let command = || {
         let mut command = Command::new(&own);
-        // What that allocator sets aside at the start would count against the limit of memory.
+        // mimalloc's initial reservation would count against the memory limit.
         command.arg(argument).env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
         command
     };
@@ -66,21 +74,21 @@ fn compile_apart(module: &[u8], argument: &str) -> io::Result<Option<Vec<u8>>> {
 }
 
 struct Native {
-    ready: InstancePre<Data>,
+    ready: InstancePre<StoreData>,
     size: usize,
 }
 
-struct Data {
+struct StoreData {
     host: Host,
-    growth: Growth,
+    limiter: MemoryLimiter,
     started: Option<(Instance, Memory)>,
 }
 
-/// Ends a call that wants more memory than there is for it.
-struct Growth;
+/// A resource limiter that stops a call when it exceeds the memory limit.
+struct MemoryLimiter;
 
-/// A store, or who calls an import from it.
-struct Running<S>(S);
+/// Wraps a `Store`, or the `Caller` of an import.
+struct GuestContext<S>(S);
 
 fn config() -> Config {
     let mut config = Config::new();
@@ -91,14 +99,16 @@ fn config() -> Config {
     config
 }
 
-/// Made when the first module is loaded: a node without contracts has neither pool nor clock.
-static LINKER: LazyLock<Result<Linker<Data>, Error>> = LazyLock::new(|| {
+/// Initialized when the first module is loaded, so a node without contracts has no pool and no
+/// epoch thread.
+static LINKER: LazyLock<Result<Linker<StoreData>, Error>> = LazyLock::new(|| {
     let slots = (limits::CONTRACT_WORKERS * limits::CONTRACT_DEPTH_MAX) as u32;
     let mut pool = PoolingAllocationConfig::default();
     pool.total_core_instances(slots).total_memories(slots).total_tables(slots);
     pool.max_memory_size(limits::CONTRACT_MEMORY_MAX as usize);
     pool.table_elements(limits::CONTRACT_FUNCTIONS_MAX as usize).max_core_instance_size(4 << 20);
-    // The few pages that a call wrote are reset in place, where the system can name them: the next call has no page faults.
+    // If the kernel can report dirty pages, reset them in place. The next call then has no page
+    // faults.
     if PoolingAllocationConfig::is_pagemap_scan_available() {
         pool.pagemap_scan(Enabled::Yes).linear_memory_keep_resident(256 << 10);
     }
@@ -106,16 +116,16 @@ static LINKER: LazyLock<Result<Linker<Data>, Error>> = LazyLock::new(|| {
     let engine = Engine::new(config().allocation_strategy(pool))?;
     let mut linker = Linker::new(&engine);
     for import in IMPORTS {
-        let gives = import.gives.of(ValType::I32, ValType::I64);
-        let function = FuncType::new(&engine, vec![ValType::I32; import.parameters], gives);
-        let answer = move |caller: Caller<'_, Data>, taken: &[Val], given: &mut [Val]| {
-            let (host, taken) = (caller.data().host.clone(), taken.iter().filter_map(Val::i32));
-            let result = host.import(&mut Running(caller), import, taken)?;
-            let result = import.gives.of(Val::I32(result as i32), Val::I64(result as i64));
-            given.copy_from_slice(result.as_slice());
+        let result_type = import.result_type.of(ValType::I32, ValType::I64);
+        let function = FuncType::new(&engine, vec![ValType::I32; import.parameters], result_type);
+        let handler = move |caller: Caller<'_, StoreData>, params: &[Val], results: &mut [Val]| {
+            let (host, params) = (caller.data().host.clone(), params.iter().filter_map(Val::i32));
+            let result = host.import(&mut GuestContext(caller), import, params)?;
+            let result = import.result_type.of(Val::I32(result as i32), Val::I64(result as i64));
+            results.copy_from_slice(result.as_slice());
             Ok(())
         };
-        linker.func_new("env", import.name, function, answer)?;
+        linker.func_new("env", import.name, function, handler)?;
     }
     thread::Builder::new().name("contract-clock".into()).spawn(move || {
         loop {
@@ -129,9 +139,9 @@ static LINKER: LazyLock<Result<Linker<Data>, Error>> = LazyLock::new(|| {
 impl Loaded for Native {
     fn start(&self, host: Host) -> Result<Box<dyn Guest>, Stop> {
         let fuel = host.call.fuel.get();
-        let data = Data { host, growth: Growth, started: None };
+        let data = StoreData { host, limiter: MemoryLimiter, started: None };
         let mut store = Store::new(self.ready.module().engine(), data);
-        store.limiter(|data| &mut data.growth);
+        store.limiter(|data| &mut data.limiter);
         store.set_fuel(fuel).map_err(stop)?;
         store.set_epoch_deadline(1);
         store.epoch_deadline_callback(|store| {
@@ -141,7 +151,7 @@ impl Loaded for Native {
         let instance = self.ready.instantiate(&mut store).map_err(stop)?;
         let memory = instance.get_memory(&mut store, "memory").ok_or_else(Stop::trapped)?;
         store.data_mut().started = Some((instance, memory));
-        Ok(Box::new(Running(store)))
+        Ok(Box::new(GuestContext(store)))
     }
 
     fn parameters(&self, function: &str) -> Option<usize> {
@@ -153,7 +163,7 @@ impl Loaded for Native {
     }
 }
 
-impl<S: AsContextMut<Data = Data>> Guest for Running<S> {
+impl<S: AsContextMut<StoreData = StoreData>> Guest for GuestContext<S> {
     fn memory(&mut self) -> &mut [u8] {
         let started = self.0.as_context().data().started;
         started.map(|(_, memory)| memory.data_mut(self.0.as_context_mut())).unwrap_or_default()
@@ -181,9 +191,9 @@ impl<S: AsContextMut<Data = Data>> Guest for Running<S> {
     }
 }
 
-impl ResourceLimiter for Growth {
+impl ResourceLimiter for MemoryLimiter {
     fn memory_growing(&mut self, _: usize, to: usize, own: Option<usize>) -> Result<bool, Error> {
-        // [CON-6] Beyond 4 GiB it fails as WebAssembly says.
+        // [CON-6] Growth beyond 4 GiB fails as WebAssembly specifies.
         if to as u64 > 1 << 32 {
             return Ok(false);
         }
@@ -211,5 +221,5 @@ fn broken(error: &Error) -> Stop {
     Stop::new(Status::INTERNAL_ERROR, format!("machine code can't be run: {error:#}"))
 }
 
-/// Between two looks at the deadline of code that runs.
+/// Interval between deadline checks in running code.
 const TICK: Duration = Duration::from_millis(250);

@@ -1,4 +1,4 @@
-//! Stands for the engine wasmtime in a build without the feature of that name.
+//! Stub for builds without the `wasmtime` feature.
 
 use cmtp_spec::Status;
 
@@ -8,7 +8,7 @@ use crate::stop::Stop;
 /// Whether this build has the engine.
 pub const IS_BUILT: bool = false;
 
-/// Makes no machine code.
+/// Fails, because this build has no compiler.
 ///
 /// # Errors
 /// Always.
@@ -16,7 +16,7 @@ pub fn compile(_module: &[u8]) -> Result<Vec<u8>, Stop> {
     Err(missing())
 }
 
-/// Loads nothing.
+/// Fails, because this build can't run machine code.
 ///
 /// # Errors
 /// Always.

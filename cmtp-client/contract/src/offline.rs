@@ -1,4 +1,4 @@
-//! Contracts without a node.
+//! An in-memory world for running contracts without a node.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -12,24 +12,24 @@ use crate::programs::Programs;
 use crate::stop::Stop;
 use crate::world::{Direction, World};
 
-/// A world in memory, in which everybody may do everything.
+/// An in-memory [`World`] that authorizes every request.
 pub struct Offline {
     rows: RefCell<BTreeMap<Vec<u8>, Bytes>>,
     state: RefCell<HashMap<String, Bytes>>,
     load: fn(&[u8]) -> Result<Program, Stop>,
     programs: Programs,
-    /// Takes what contracts print; by default nobody does.
+    /// Receives the debug output of contracts. The default discards it.
     pub debug: fn(&str),
 }
 
 impl Offline {
-    /// An empty one on an engine, such as [`crate::interpreted::load`].
+    /// Creates an empty world that uses an engine such as [`crate::interpreted::load`].
     pub fn new(load: fn(&[u8]) -> Result<Program, Stop>) -> Self {
         let (rows, state, programs) = Default::default();
         Self { rows, state, load, programs, debug: |_| {} }
     }
 
-    /// Takes what a request wrote.
+    /// Applies the writes of a request.
     pub fn apply(&self, written: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
         let mut rows = self.rows.borrow_mut();
         for (key, value) in written {
@@ -40,7 +40,7 @@ impl Offline {
         }
     }
 
-    /// Has State hold a value.
+    /// Sets a State value.
     pub fn put(&self, key: String, value: Bytes) {
         self.state.borrow_mut().insert(key, value);
     }

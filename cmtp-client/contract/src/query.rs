@@ -1,4 +1,4 @@
-//! Queries: a caller's of a contract, and a contract's of others and of State.
+//! Queries from a caller to a contract, and from a contract to other contracts or State.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::response::{Addressed, Binary, kind};
 use crate::rows;
 use crate::stop::Stop;
 
-/// Why a contract's query has no result.
+/// The failure of a query that a contract made.
 enum QueryError {
     /// CosmWasm's `SystemError`, which the contract may handle.
     System(Value),
@@ -28,28 +28,29 @@ impl Call {
         depth: u64,
     ) -> Result<Vec<u8>, Stop> {
         let frame = Frame::new(self, contract, Access::Read, depth)?;
-        frame.enter("query", &[message]).map(|Binary(answer)| answer)
+        frame.enter("query", &[message]).map(|Binary(result)| result)
     }
 }
 
 impl Frame {
-    /// The import `query_chain`.
+    /// Implements the `query_chain` import.
     pub(crate) fn query_chain(&self, request: &[u8]) -> Result<String, Stop> {
         self.call.charge(prices::READ)?;
         let request = serde_json::from_slice(request).ok();
         let request = request.ok_or_else(|| Stop::failed("a query is JSON"))?;
-        let result = match self.call.read_for(&self.contract.borrow(), || self.answer(&request)) {
-            Ok(answer) => json!({ "ok": { "ok": Binary(answer) } }),
-            Err(QueryError::System(error)) => json!({ "error": error }),
-            Err(QueryError::Stop(stop)) if stop.is_catchable() => {
-                json!({ "ok": { "error": stop.detail } })
-            }
-            Err(QueryError::Stop(stop)) => return Err(stop),
-        };
+        let result =
+            match self.call.read_for(&self.contract.borrow(), || self.dispatch_query(&request)) {
+                Ok(result) => json!({ "ok": { "ok": Binary(result) } }),
+                Err(QueryError::System(error)) => json!({ "error": error }),
+                Err(QueryError::Stop(stop)) if stop.is_catchable() => {
+                    json!({ "ok": { "error": stop.detail } })
+                }
+                Err(QueryError::Stop(stop)) => return Err(stop),
+            };
         Ok(result.to_string())
     }
 
-    fn answer(&self, request: &Value) -> Result<Vec<u8>, QueryError> {
+    fn dispatch_query(&self, request: &Value) -> Result<Vec<u8>, QueryError> {
         if let Some(smart) = request.pointer("/wasm/smart") {
             let Addressed { contract_addr, msg: Binary(message), .. } = Addressed::read(smart)?;
             let contract = self.call.find(&contract_addr)?;
@@ -78,7 +79,8 @@ impl Frame {
             }
             _ => QueryError::Stop(stop),
         })?;
-        // [CON-22] The result names the owner, so for another owner's contract it MUST be authorized as a read.
+        // [CON-22] The result names the owner, so for another owner's contract it MUST be
+        // authorized as a read.
         if of.owner != self.contract.borrow().owner {
             let target = parse_target(&format!("{}:{CODE}:info:{}", Opcode::A, of.name))?;
             self.call.world.admit(&target)?;
@@ -111,7 +113,7 @@ impl Frame {
         if !read.contains_key(key) {
             self.call.world.admit(&target)?;
             let value = self.call.world.state(key)?.map(|it| String::from_utf8(it.into()));
-            let binary = |_where| Stop::not_offered("a State value that is not text");
+            let binary = |_where| Stop::unsupported("a State value that is not text");
             read.insert(key.to_owned(), value.transpose().map_err(binary)?);
             Stop::within(call::json(&*read).len(), limits::FIELD_VALUE_MAX, "bytes of State")?;
         }

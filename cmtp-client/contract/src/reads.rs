@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::contract::Contract;
 use crate::stop::Stop;
 
-/// Patterns that begin with `0xS` or `0xA`.
+/// Declared read patterns, each starting with `0xS` or `0xA`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub(crate) struct Reads(Rc<[Pattern]>);
@@ -22,7 +22,8 @@ pub(crate) struct Reader {
 }
 
 impl Call {
-    /// [CON-18] Rejects a declaration unless the caller, who is the owner, may read all that it covers.
+    /// [CON-18] Rejects a declaration unless the caller, who is the owner, may read all that it
+    /// covers.
     pub(crate) fn admit_declaration(&self, reads: Option<&Reads>) -> Result<(), Stop> {
         let mut patterns = reads.into_iter().flat_map(|reads| reads.0.iter());
         patterns.try_for_each(|pattern| self.world.admit_all(pattern))
@@ -30,7 +31,8 @@ impl Call {
 
     /// Runs `work`, whose result `contract` will see, within that contract's declaration.
     ///
-    /// The limit also applies to the contracts that `work` calls. Otherwise one of them could serve as a proxy.
+    /// The limit also applies to the contracts that `work` calls. Otherwise one of them could serve
+    /// as a proxy.
     pub(crate) fn read_for<T>(&self, contract: &Contract, work: impl FnOnce() -> T) -> T {
         let Some(reads) = contract.reads.clone() else { return work() };
         self.readers.borrow_mut().push(Reader { name: contract.name.clone(), reads });

@@ -23,17 +23,17 @@ pub struct Recorded<'a> {
     pub assemble: &'a Layer,
 }
 
-/// Why a message does not yield a [`Recorded`] call.
+/// An error from [`Recorded::read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordedError {
-    /// It has no assemble layer, or that layer is an error.
+    /// The message has no assemble layer, or that layer is an error.
     #[error("no contract call completed in this message")]
     NoCall,
     /// A layer, a field or the request's body is withheld.
     #[error("parts of this message are withheld, and the call cannot run without them")]
     Withheld,
-    /// A later release ran it.
+    /// The call ran under a newer edition.
     #[error("the call ran under a newer edition of the rules; update cmtp")]
     UnknownEdition,
     /// A node must reject the request, or the assemble layer lacks a field.
@@ -42,7 +42,8 @@ pub enum RecordedError {
 }
 
 impl<'a> Recorded<'a> {
-    /// Parses the layers of a message. The result's body may be withheld, as a journal does for queries.
+    /// Parses the layers of a message. The result's body may be withheld, as a journal does for
+    /// queries.
     ///
     /// # Errors
     /// See [`RecordedError`].

@@ -1,4 +1,4 @@
-//! What target, arguments and body ask of Assembly.
+//! Parsing of a request to Assembly from its target, arguments and body.
 
 use bytes::Bytes;
 use cmtp_codec::{Element, Fqmn, encode_segment};
@@ -12,13 +12,13 @@ use crate::edition::Edition;
 use crate::message::Shape;
 use crate::stop::Stop;
 
-/// A request to a contract, or about one.
+/// A request that calls or manages a contract.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub(crate) edition: Edition,
     pub(crate) opcode: Opcode,
     pub(crate) verb: Verb,
-    /// Name or address; empty where it is about none.
+    /// The contract's name or address. Empty if the request does not concern one.
     pub contract: String,
     /// The message, the module, or the settings.
     pub body: Bytes,
@@ -41,10 +41,10 @@ pub(crate) enum Verb {
 }
 
 impl Request {
-    /// Reads a request; `args` are a JSON array.
+    /// Parses a request. `args` is a JSON array.
     ///
     /// # Errors
-    /// The target has none of the chapter's forms, or the message is not one for it.
+    /// The target has none of the forms in chapter 30, or the message does not match it.
     pub fn read(target: &Fqmn, args: Option<&str>, body: Option<&Bytes>) -> Result<Self, Stop> {
         Self::read_under(Edition::CURRENT, target, args, body)
     }
@@ -60,8 +60,9 @@ impl Request {
         let (opcode, body) = (target.opcode(), body.cloned().unwrap_or_default());
         let (version, elements) = match &elements[..] {
             [CODE, rest @ ..] if matches!(opcode, Opcode::A | Opcode::AW) => {
-                let (verb, contract) = about_code(target.is_write(), rest)?;
-                // [CON-2] Arguments beside a body MUST be rejected: they would be a second set of settings.
+                let (verb, contract) = parse_management(target.is_write(), rest)?;
+                // [CON-2] Arguments beside a body MUST be rejected: they would be a second set of
+                // settings.
                 if args.is_some() && !body.is_empty() && edition != Edition::First {
                     return Err(Stop::failed(
                         "the request has arguments and a body; send only one",
@@ -102,7 +103,8 @@ impl Request {
         is_address(&self.contract)
     }
 
-    /// Returns the targets that this call to the contract `name` is authorized as. A request under `code` has none.
+    /// Returns the targets that this call to the contract `name` is authorized as. A request under
+    /// `code` has none.
     ///
     /// # Errors
     /// The message has no method that can be part of a target.
@@ -114,7 +116,8 @@ impl Request {
         };
         let shape = Shape::parse(&self.body)?;
         let mut opcodes = vec![self.opcode];
-        // [CON-3] A call that a route brings from another opcode MUST be authorized under Assembly's, too.
+        // [CON-3] A call that a route brings from another opcode MUST be authorized under
+        // Assembly's, too.
         if self.opcode != canonical && self.edition != Edition::First {
             opcodes.push(canonical);
         }
@@ -123,12 +126,12 @@ impl Request {
         opcodes.into_iter().flat_map(targets).collect()
     }
 
-    /// Whether it brings a module.
+    /// Whether the request deploys a module.
     pub fn deploys(&self) -> bool {
         self.verb == Verb::Deploy
     }
 
-    /// Whether it is a write under `0xAW:code`.
+    /// Whether the request is a write under `0xAW:code`.
     pub const fn manages_code(&self) -> bool {
         !matches!(self.verb, Verb::Execute | Verb::Query | Verb::Info | Verb::List)
     }
@@ -144,7 +147,7 @@ pub(crate) fn parse_target(target: &str) -> Result<Fqmn, Stop> {
     Fqmn::parse_target(target).map_err(|_wording| Stop::failed(format!("no target: {target}")))
 }
 
-fn about_code<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str), Stop> {
+fn parse_management<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str), Stop> {
     Ok(match (is_write, elements) {
         (true, ["deploy"]) => (Verb::Deploy, ""),
         (true, ["instantiate", name]) => (Verb::Instantiate, name),
@@ -155,7 +158,7 @@ fn about_code<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str
         (true, ["forget", name]) => (Verb::Forget, name),
         (false, ["info", name]) => (Verb::Info, name),
         (false, ["list"]) => (Verb::List, ""),
-        (false, ["list", behind]) => (Verb::List, behind),
+        (false, ["list", after]) => (Verb::List, after),
         _ => {
             let detail = "there are 0xA:code:list, 0xA:code:info:NAME, 0xAW:code:deploy, and \
                 0xAW:code:VERB:NAME with instantiate, announce, upgrade, pause, resume and forget";
@@ -164,17 +167,17 @@ fn about_code<'a>(is_write: bool, elements: &[&'a str]) -> Result<(Verb, &'a str
     })
 }
 
-/// The message that a method and its arguments make.
+/// Builds a message from a method and its arguments.
 fn message(method: &str, args: Option<&str>) -> Bytes {
     let args = args.unwrap_or("{}");
     format!("{{{}:{}}}", Value::from(method), only_object(args).unwrap_or(args)).into()
 }
 
-/// The argument, where there is one only and it is an object.
+/// Returns the argument if there is exactly one and it is an object.
 fn only_object(args: &str) -> Option<&str> {
     let [only] = serde_json::from_str::<[&RawValue; 1]>(args).ok()?;
     Some(only.get()).filter(|it| it.starts_with('{'))
 }
 
-/// The element under which contracts are managed, and which is the name of none.
+/// The target element for contract management. It is reserved, so no contract has this name.
 pub(crate) const CODE: &str = "code";

@@ -1,4 +1,5 @@
-//! Entry points that may write, and what follows from their response: events, messages to other contracts, replies.
+//! Entry points that may write, and the handling of their responses: events, submessages and
+//! replies.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,13 +65,13 @@ struct Attribute {
     value: String,
 }
 
-/// Bytes, which JSON has in base64.
+/// Bytes that are encoded as base64 in JSON.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Binary(pub(crate) Vec<u8>);
 
 impl Call {
-    /// Has a contract execute a message; gives its `data`.
+    /// Executes a message on a contract, and returns its `data`.
     pub(crate) fn execute(
         self: &Rc<Self>,
         contract: Contract,
@@ -85,7 +86,7 @@ impl Call {
         self.respond(contract, "execute", &[info(sender).as_bytes(), message], depth)
     }
 
-    /// Calls an entry point, and then the contracts that its response has messages for.
+    /// Calls an entry point, then dispatches the submessages in its response.
     pub(crate) fn respond(
         self: &Rc<Self>,
         contract: Contract,
@@ -96,15 +97,20 @@ impl Call {
         let frame = Frame::new(self, contract, Access::Write, depth)?;
         let Response { messages, attributes, events, data } = frame.enter(entry, arguments)?;
         let sender = frame.contract.borrow();
-        self.keep(&sender)?;
-        self.tell(&sender.address, attributes, events)?;
+        self.save_record(&sender)?;
+        self.record_events(&sender.address, attributes, events)?;
         messages.into_iter().try_fold(data.map(|Binary(data)| data), |data, message| {
             Ok(self.submessage(&sender, message, depth + 1)?.or(data))
         })
     }
 
-    /// Keeps events as chains name them, each with the contract that it is from.
-    fn tell(&self, from: &str, attributes: Vec<Attribute>, own: Vec<Event>) -> Result<(), Stop> {
+    /// Records events under CosmWasm's type names, each with the emitting contract's address.
+    fn record_events(
+        &self,
+        from: &str,
+        attributes: Vec<Attribute>,
+        own: Vec<Event>,
+    ) -> Result<(), Stop> {
         let first = (!attributes.is_empty()).then(|| Event { kind: "wasm".into(), attributes });
         let own = own.into_iter().map(|it| Event { kind: format!("wasm-{}", it.kind), ..it });
         let mut events = self.events.borrow_mut();
@@ -119,39 +125,40 @@ impl Call {
         Stop::within(json(&*events).len(), limits::FIELD_VALUE_MAX, "bytes of events")
     }
 
-    /// Gives the `data` of the sender's reply, where it wants one.
+    /// Dispatches a submessage. Returns the `data` of the sender's `reply`, if that is called.
     fn submessage(
         self: &Rc<Self>,
         sender: &Contract,
         Submessage { id, payload, msg, reply_on }: Submessage,
         depth: u64,
     ) -> Result<Option<Vec<u8>>, Stop> {
-        let (savepoint, told) = (self.rows.borrow().savepoint(), self.events.borrow().len());
+        let (savepoint, event_count) = (self.rows.borrow().savepoint(), self.events.borrow().len());
         let send = || self.send(&sender.address, &msg, depth);
         let sent = match reply_on {
             ReplyOn::Never => send(),
-            // [CON-18] A reply shows the sender data, events or an error, so the message counts as a read.
+            // [CON-18] A reply shows the sender data, events or an error, so the message counts as
+            // a read.
             _ => self.read_for(sender, send),
         };
         let result = match (sent, reply_on) {
             (Ok(_), ReplyOn::Error | ReplyOn::Never) => return Ok(None),
             (Ok(data), _) => {
-                let events = json(&&self.events.borrow()[told..]);
+                let events = json(&&self.events.borrow()[event_count..]);
                 let data = json(&Binary(protobuf(&data.unwrap_or_default())));
                 let responses = format!(r#"[{{"type_url":"{EXECUTED}","value":{data}}}]"#);
                 format!(
                     r#"{{"ok":{{"events":{events},"data":{data},"msg_responses":{responses}}}}}"#
                 )
             }
-            // [CON-7] A message that failed takes back its own changes only.
+            // [CON-7] A failed submessage rolls back only its own changes.
             (Err(stop), ReplyOn::Always | ReplyOn::Error) if stop.is_catchable() => {
                 self.rows.borrow_mut().roll_back(savepoint);
-                self.events.borrow_mut().truncate(told);
+                self.events.borrow_mut().truncate(event_count);
                 json(&BTreeMap::from([("error", stop.detail)]))
             }
             (Err(stop), _) => return Err(stop),
         };
-        // Fuel is the engine's count, on which no result may rest.
+        // `gas_used` is always 0, because fuel differs between engines and must not affect results.
         let payload = json(&payload);
         let reply = format!(r#"{{"id":{id},"payload":{payload},"gas_used":0,"result":{result}}}"#);
         self.respond(self.find(&sender.address)?, "reply", &[reply.as_bytes()], depth)
@@ -159,11 +166,11 @@ impl Call {
 
     fn send(self: &Rc<Self>, from: &str, msg: &Value, depth: u64) -> Result<Option<Vec<u8>>, Stop> {
         let Some(execute) = msg.pointer("/wasm/execute") else {
-            return Err(Stop::not_offered(&format!("the message {}", kind(msg))));
+            return Err(Stop::unsupported(&format!("the message {}", kind(msg))));
         };
         let Addressed { contract_addr, msg: Binary(message), funds } = Addressed::read(execute)?;
         if !funds.is_empty() {
-            return Err(Stop::not_offered("funds"));
+            return Err(Stop::unsupported("funds"));
         }
         let contract = self.find(&contract_addr)?;
         self.admit(Opcode::AW, &contract, &message)?;
@@ -173,8 +180,8 @@ impl Call {
 
 impl Addressed {
     pub(crate) fn read(value: &Value) -> Result<Self, Stop> {
-        // The library's words may change, and a contract may keep them.
-        let bad = |_words| Stop::failed("expected contract_addr, and a message in base64");
+        // A contract may store the error, so it must not quote a parser whose wording can change.
+        let bad = |_wording| Stop::failed("expected contract_addr, and a message in base64");
         Self::deserialize(value).map_err(bad)
     }
 }
@@ -193,12 +200,12 @@ impl From<Binary> for String {
     }
 }
 
-/// What a contract is told of who calls it.
+/// Builds the `info` argument, which identifies the sender.
 pub(crate) fn info(sender: &str) -> String {
     format!(r#"{{"sender":"{sender}","funds":[]}}"#)
 }
 
-/// `bank.send` of `{"bank":{"send":…}}`.
+/// Names the kind of a message, such as `bank.send` for `{"bank":{"send":…}}`.
 pub(crate) fn kind(message: &Value) -> String {
     fn first(value: &Value) -> Option<(&String, &Value)> {
         value.as_object()?.iter().next()
@@ -207,7 +214,7 @@ pub(crate) fn kind(message: &Value) -> String {
     members.take(2).map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(".")
 }
 
-/// Contracts expect another's `data` as chains wrap it: field 1 of a message in Protocol Buffers.
+/// Wraps `data` in field 1 of a Protocol Buffers message, as contracts expect from a chain.
 fn protobuf(data: &[u8]) -> Vec<u8> {
     if data.is_empty() {
         return Vec::new();

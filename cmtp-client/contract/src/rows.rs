@@ -1,4 +1,4 @@
-//! The keys of rows: one sorted table has code, names, records and storage of all contracts.
+//! Row keys. One sorted table has the code, names, records and storage of all contracts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,12 +16,12 @@ pub fn code(digest: &Digest) -> Vec<u8> {
     [b"c", &digest.0[..]].concat()
 }
 
-/// The digest, where this is the key of a module.
+/// Returns the digest, if this is the key of a module.
 pub fn of_code(key: &[u8]) -> Option<Digest> {
     key.strip_prefix(b"c")?.try_into().ok().map(Digest)
 }
 
-/// The key of the address that a name stands for.
+/// The key of the row that maps a name to an address.
 pub fn name(name: &str) -> Vec<u8> {
     [b"n", name.as_bytes()].concat()
 }
@@ -36,7 +36,7 @@ pub fn record(address: &str) -> Vec<u8> {
     [b"r", address.as_bytes()].concat()
 }
 
-/// The address, where this is the key of a record.
+/// Returns the address, if this is the key of a record.
 pub fn of_record(key: &[u8]) -> Option<&str> {
     str::from_utf8(key.strip_prefix(b"r")?).ok()
 }
@@ -46,7 +46,7 @@ pub fn storage(address: &str, key: &[u8]) -> Vec<u8> {
     [b"s", address.as_bytes(), b":", key].concat()
 }
 
-/// The address, where this is the key of a row of storage.
+/// Returns the address, if this is the key of a storage row.
 pub fn of_storage(key: &[u8]) -> Option<&str> {
     str::from_utf8(key.strip_prefix(b"s")?.split(|byte| *byte == b':').next()?).ok()
 }
@@ -61,12 +61,12 @@ pub(crate) fn all_storage(address: &str) -> Range<Vec<u8>> {
     storage(address, b"")..[b"s", address.as_bytes(), b";"].concat()
 }
 
-/// The rows as one request sees them: the world's, and over them its own changes.
+/// One request's view of the rows: its own changes on top of the world's.
 pub(crate) struct Transaction {
     world: Rc<dyn World>,
     pub(crate) read: BTreeMap<Vec<u8>, Bytes>,
     pub(crate) written: BTreeMap<Vec<u8>, Option<Bytes>>,
-    /// What `written` had under a key before each write.
+    /// The previous entry of `written` for each write.
     undo: Vec<(Vec<u8>, Option<Option<Bytes>>)>,
     bytes: usize,
 }
@@ -90,7 +90,7 @@ impl Transaction {
         Ok(Some(value))
     }
 
-    /// The next row of a scan, which `keys` then leave out.
+    /// Returns the next row of a scan, and advances `keys` past it.
     pub(crate) fn next(
         &mut self,
         keys: &mut Range<Vec<u8>>,
@@ -98,8 +98,8 @@ impl Transaction {
     ) -> Result<Option<(Vec<u8>, Bytes)>, Stop> {
         while !keys.is_empty() {
             let own = direction.first(self.written.range(keys.clone())).map(|it| it.0.clone());
-            let kept = self.world.first(&keys.start..&keys.end, direction)?;
-            let Some(key) = direction.earliest(own.into_iter().chain(kept)) else { break };
+            let stored = self.world.first(&keys.start..&keys.end, direction)?;
+            let Some(key) = direction.earliest(own.into_iter().chain(stored)) else { break };
             direction.pass(keys, &key);
             if let Some(value) = self.get(&key)? {
                 return Ok(Some((key, value)));
@@ -108,7 +108,7 @@ impl Transaction {
         Ok(None)
     }
 
-    /// `None` removes the row.
+    /// Writes a row. `None` removes it.
     pub(crate) fn set(&mut self, key: Vec<u8>, value: Option<Bytes>) -> Result<(), Stop> {
         self.count(key.len() + value.as_ref().map_or(0, Bytes::len))?;
         self.undo.push((key.clone(), self.written.insert(key, value)));

@@ -1,4 +1,4 @@
-//! What a module has to be like to be deployed.
+//! Validation of modules before deployment.
 
 use cmtp_spec::limits;
 use wasmparser::types::{EntityType, TypesRef};
@@ -10,20 +10,20 @@ use crate::edition::Edition;
 use crate::host::IMPORTS;
 use crate::migration;
 
-/// Why a module is not taken.
+/// The reason that a module is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}{}", offset.map(|it| format!(" (at byte {it})")).unwrap_or_default())]
 pub struct Refused {
-    /// For its author.
+    /// A message for the module's author.
     pub reason: String,
-    /// Bytes of the module before the culprit, where it has a place.
+    /// Byte offset of the problem in the module, if known.
     pub offset: Option<usize>,
 }
 
-/// Checks a module, in a time that its length bounds. CON-5 has the rules.
+/// Checks a module against the rules of CON-5. The running time is bounded by the module's length.
 ///
 /// # Errors
-/// The first rule that it breaks.
+/// The first rule that the module violates.
 pub fn check(module: &[u8]) -> Result<(), Refused> {
     check_under(Edition::CURRENT, module)
 }
@@ -31,7 +31,7 @@ pub fn check(module: &[u8]) -> Result<(), Refused> {
 pub(crate) fn check_under(edition: Edition, module: &[u8]) -> Result<(), Refused> {
     within(module.len() as u64, limits::CONTRACT_CODE_MAX, "bytes")?;
     if !module.starts_with(b"\0asm") {
-        return Err(refused("this is no WebAssembly module: expected a .wasm file"));
+        return Err(rejection("this is no WebAssembly module: expected a .wasm file"));
     }
     for payload in Parser::new(0).parse_all(module) {
         match payload? {
@@ -57,7 +57,7 @@ pub(crate) fn check_under(edition: Edition, module: &[u8]) -> Result<(), Refused
     check_exports(types.as_ref())?;
     if edition >= Edition::Third {
         check_capabilities(types.as_ref())?;
-        migration::version(module).map_err(|invalid| refused(invalid.to_string()))?;
+        migration::version(module).map_err(|invalid| rejection(invalid.to_string()))?;
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ fn check_function(body: &FunctionBody<'_>) -> Result<(), Refused> {
     for operator in body.get_operators_reader()?.into_iter_with_offsets() {
         let (operator, offset) = operator?;
         if matches!(operator, Operator::TableGrow { .. }) {
-            return Err(Refused { offset: Some(offset), ..refused("a table may not grow") });
+            return Err(Refused { offset: Some(offset), ..rejection("a table may not grow") });
         }
     }
     Ok(())
@@ -77,11 +77,13 @@ fn check_function(body: &FunctionBody<'_>) -> Result<(), Refused> {
 fn check_imports(types: TypesRef<'_>) -> Result<(), Refused> {
     for (module, name, entity) in types.core_imports().into_iter().flatten() {
         let Some(import) = IMPORTS.iter().find(|it| ("env", it.name) == (module, name)) else {
-            return Err(refused(format!("it imports {module}.{name}, which a node does not have")));
+            return Err(rejection(format!(
+                "it imports {module}.{name}, which a node does not have"
+            )));
         };
-        let gives = import.gives.of(ValType::I32, ValType::I64);
-        if !is_function(types, entity, &[import.parameters], gives) {
-            return Err(refused(format!("it imports {name} with another type than the ABI's")));
+        let result_type = import.result_type.of(ValType::I32, ValType::I64);
+        if !is_function(types, entity, &[import.parameters], result_type) {
+            return Err(rejection(format!("it imports {name} with another type than the ABI's")));
         }
     }
     Ok(())
@@ -109,10 +111,10 @@ fn check_exports(types: TypesRef<'_>) -> Result<(), Refused> {
             _ => true,
         };
         if !is_right {
-            return Err(refused(format!("it exports {name} with another type than the ABI's")));
+            return Err(rejection(format!("it exports {name} with another type than the ABI's")));
         }
     }
-    missing.first().map_or(Ok(()), |name| Err(refused(format!("it does not export {name}"))))
+    missing.first().map_or(Ok(()), |name| Err(rejection(format!("it does not export {name}"))))
 }
 
 /// [CON-9] A module that requires an unknown capability MUST be rejected.
@@ -120,23 +122,23 @@ fn check_capabilities(types: TypesRef<'_>) -> Result<(), Refused> {
     let exports = types.core_exports().into_iter().flatten();
     let mut required = exports.filter_map(|(name, _)| name.strip_prefix("requires_"));
     let Some(unknown) = required.find(|name| !CAPABILITIES.contains(name)) else { return Ok(()) };
-    Err(refused(format!(
+    Err(rejection(format!(
         "it requires the capability {unknown}, which a node does not have; build it without that feature"
     )))
 }
 
-/// Whether it is a function that takes one of these numbers of `i32`.
+/// Whether `entity` is a function with one of `counts` parameters, all `i32`, and this result type.
 fn is_function(
     types: TypesRef<'_>,
     entity: EntityType,
     counts: &[usize],
-    gives: Option<ValType>,
+    result_type: Option<ValType>,
 ) -> bool {
     let EntityType::Func(id) = entity else { return false };
     let function = types[id].unwrap_func();
     counts.contains(&function.params().len())
         && function.params().iter().all(|it| *it == ValType::I32)
-        && function.results() == gives.as_slice()
+        && function.results() == result_type.as_slice()
 }
 
 fn items(count: u32, what: &str) -> Result<(), Refused> {
@@ -151,10 +153,10 @@ fn within(count: u64, max: u64, what: &str) -> Result<(), Refused> {
     if count <= max {
         return Ok(());
     }
-    Err(refused(format!("it has {count} {what}, and may have {max}")))
+    Err(rejection(format!("it has {count} {what}, and may have {max}")))
 }
 
-fn refused(reason: impl Into<String>) -> Refused {
+fn rejection(reason: impl Into<String>) -> Refused {
     Refused { reason: reason.into(), offset: None }
 }
 
@@ -164,11 +166,12 @@ impl From<BinaryReaderError> for Refused {
     }
 }
 
-/// WebAssembly 2.0 without SIMD and references to the host's objects.
+/// WebAssembly 2.0 without SIMD and without references to host objects.
 const FEATURES: WasmFeatures =
     WasmFeatures::WASM2.difference(WasmFeatures::SIMD).difference(WasmFeatures::GC_TYPES);
 
-/// The features of cosmwasm-std 3.0. Any dependency can enable one, so a feature does not show that the contract needs a chain.
+/// The features of cosmwasm-std 3.0. Any dependency can enable one, so a feature does not show that
+/// the contract needs a chain.
 const CAPABILITIES: [&str; 12] = [
     "iterator",
     "staking",

@@ -1,12 +1,13 @@
-//! How Linux schedules the threads that run contracts, and the processes that compile them.
+//! Linux scheduling policies for contract threads and compiler processes.
 
 use std::time::Duration;
 use std::{fs, io, ptr};
 
-/// Has whoever wakes on this thread's core run at once; `nice` is the thread's own. Processes that it starts inherit it.
+/// Lets any thread that wakes on this thread's core preempt it immediately, and sets its `nice`
+/// value. Child processes inherit the setting.
 ///
-/// A low priority alone makes a thread's turns rare, and others still wait for the end of one, which is the next tick. Since
-/// Linux 6.12 a thread with a shorter time slice does not wait.
+/// A low priority alone makes a thread run rarely, but other threads still wait for the next tick
+/// when it does. Since Linux 6.12, a thread with a shorter time slice does not wait.
 ///
 /// # Errors
 /// The system does not allow it.
@@ -21,22 +22,24 @@ pub fn be_preemptible(nice: i32) -> io::Result<()> {
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: the kernel reads `size` bytes of a struct that outlives the call, and keeps no pointer. It writes only where it
-    // does not know that size, which is that of the struct's first version.
+    // SAFETY: the kernel reads `size` bytes of a struct that outlives the call, and retains no
+    // pointer. It writes to the struct only if it does not recognize the size, and this is the size
+    // of the first version.
     #[expect(unsafe_code, reason = "neither the standard library nor rustix has this call")]
     let result =
         unsafe { libc::syscall(libc::SYS_sched_setattr, 0, ptr::from_ref(&attributes), 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Leaves the first thread of a process only the time that no other wants. Only root can undo it.
+/// Moves a process's main thread to `SCHED_IDLE`, so that it runs only on an idle core. Only root
+/// can undo this.
 ///
 /// # Errors
 /// The system does not allow it.
 pub fn make_idle(process: u32) -> io::Result<()> {
-    // The kernel's `sched_param` is this number alone.
+    // The kernel's `sched_param` consists of this one integer.
     let priority: libc::c_int = 0;
-    // SAFETY: the kernel reads a number that outlives the call, and keeps no pointer.
+    // SAFETY: the kernel reads an integer that outlives the call, and retains no pointer.
     #[expect(unsafe_code, reason = "neither the standard library nor rustix has this call")]
     let result = unsafe {
         libc::syscall(libc::SYS_sched_setscheduler, process, libc::SCHED_IDLE, &raw const priority)
@@ -44,14 +47,16 @@ pub fn make_idle(process: u32) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// How long a process has run, where the system tells.
+/// Returns the CPU time that a process has used, if the system reports it.
 pub fn processor_time(process: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // proc_pid_stat(5): the name may have spaces; `utime` and `stime` are fields 14 and 15, in hundredths of a second.
+    // proc_pid_stat(5): the name may have spaces; `utime` and `stime` are fields 14 and 15, in
+    // hundredths of a second.
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
     let ticks: u64 = times.map(|it| it.parse::<u64>().ok()).sum::<Option<_>>()?;
     Some(Duration::from_millis(10 * ticks))
 }
 
-/// Nanoseconds: more than the 3 ms that other threads have at most, and little for one contract to wait behind another.
+/// Time slice in nanoseconds. It exceeds other threads' maximum of 3 ms, but keeps the wait between
+/// contracts short.
 const SLICE: u64 = 10_000_000;

@@ -1,9 +1,9 @@
-//! Stands for Linux's scheduling on other systems.
+//! Stub of the scheduling functions for systems other than Linux.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-/// Changes nothing.
+/// Fails, because idle scheduling is unsupported.
 ///
 /// # Errors
 /// Always.
@@ -11,7 +11,7 @@ pub fn make_idle(_process: u32) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Is never known.
+/// Always returns `None`.
 pub const fn processor_time(_process: u32) -> Option<Duration> {
     None
 }

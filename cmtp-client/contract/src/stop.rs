@@ -1,31 +1,31 @@
-//! How a request ends that changes nothing.
+//! The error type of contract execution.
 
 use cmtp_spec::{Status, limits};
 
-/// Why a request came to no answer. The words are the same on each engine.
+/// The failure of a request, which then changes nothing. The text is the same on every engine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {}: {detail}", status.0, status.name().unwrap_or_default())]
 pub struct Stop {
-    /// 400 or more.
+    /// The status, 400 or more.
     pub status: Status,
-    /// A sentence for a person. A contract may have written it.
+    /// A human-readable message. It may come from a contract.
     pub detail: String,
 }
 
 impl Stop {
-    /// A long `detail` is cut.
+    /// Creates an error. `detail` is truncated to 1024 bytes.
     pub fn new(status: Status, detail: impl Into<String>) -> Self {
         let mut detail = detail.into();
-        detail.truncate(detail.floor_char_boundary(DETAIL));
+        detail.truncate(detail.floor_char_boundary(DETAIL_MAX));
         Self { status, detail }
     }
 
-    /// Whether a limit ended it, which one engine may meet where another does not.
+    /// Whether the request hit a limit that one engine may reach and another may not.
     pub const fn is_limit(&self) -> bool {
         matches!(self.status, Status::OUT_OF_FUEL | Status::TOO_DEEP | Status::OUT_OF_TIME)
     }
 
-    /// [CON-7] Whether a contract that called another learns of it, and goes on.
+    /// [CON-7] Whether a calling contract can handle this error and continue.
     pub(crate) const fn is_catchable(&self) -> bool {
         matches!(self.status, Status::BAD_REQUEST | Status::NOT_FOUND | Status::PAUSED)
     }
@@ -56,13 +56,13 @@ impl Stop {
         Self::new(Status::OUT_OF_TIME, "the call ran for too long; do less at a time")
     }
 
-    /// [CON-9] What needs a chain is refused by name.
-    pub(crate) fn not_offered(what: &str) -> Self {
+    /// [CON-9] Rejects a feature that needs a blockchain, and names it.
+    pub(crate) fn unsupported(what: &str) -> Self {
         let detail = format!("the contract needs {what}, which no node supports; tell its author");
         Self::new(Status::NOT_IMPLEMENTED, detail)
     }
 
-    /// Stops a call that has more than `max` of something.
+    /// Fails if `count` exceeds `max`.
     pub(crate) fn within(count: usize, max: u64, what: &str) -> Result<(), Self> {
         if count as u64 <= max {
             return Ok(());
@@ -71,5 +71,5 @@ impl Stop {
     }
 }
 
-/// Bytes.
-const DETAIL: usize = 1024;
+/// Maximum length of a detail, in bytes.
+const DETAIL_MAX: usize = 1024;

@@ -1,4 +1,4 @@
-//! `cmtp-spec/vectors/contract.json`.
+//! Tests against `cmtp-spec/vectors/contract.json`.
 
 use bytes::Bytes;
 use cmtp_codec::{Digest, Fqmn, PublicKey, encode_segment};
@@ -9,7 +9,7 @@ use crate::contract::{Code, address};
 use crate::{Changes, Request, method_of};
 
 #[test]
-fn each_case_comes_to_what_is_expected() {
+fn vectors_match() {
     let file = include_str!("../../../cmtp-spec/vectors/contract.json");
     let file: Value = serde_json::from_str(file).unwrap();
     for group in file["testGroups"].as_array().unwrap() {

@@ -1,4 +1,4 @@
-//! All that a request sees beside itself.
+//! The environment that a request runs in.
 
 use std::ops::Range;
 
@@ -9,56 +9,62 @@ use cmtp_spec::Status;
 use crate::engine::Program;
 use crate::stop::Stop;
 
-/// The rows of all contracts ([`crate::rows`]), State, and what the caller may.
+/// Read access to the rows of all contracts ([`crate::rows`]), to State, and to the caller's
+/// permissions.
 ///
-/// It has to stay as it is while a request runs, or the outcome is to be thrown away. Each change of a contract's storage
-/// changes its record, too, which is read first: so it is enough to look again at the rows that are no storage. An error ends
-/// the request; a row that can't be read is never "nothing".
+/// The data must not change while a request runs. If it does, discard the outcome. To detect that,
+/// it is enough to recheck the rows other than storage: every change to a contract's storage also
+/// changes its record, which is read first.
+///
+/// An error aborts the request. Never report an unreadable row as absent.
 pub trait World {
-    /// The value of a row.
+    /// Returns the value of a row.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Stop>;
 
-    /// The first key of `keys`, which are not empty, in this direction. It may be one of a row that was removed.
+    /// Returns the first key of the non-empty range `keys` in `direction`. It may be the key of a
+    /// removed row.
     fn first(&self, keys: Range<&[u8]>, direction: Direction) -> Result<Option<Vec<u8>>, Stop>;
 
-    /// What State holds under a key: all that stands behind `0xS:`.
+    /// Returns the State value for `key`, the part of a target after `0xS:`.
     fn state(&self, key: &str) -> Result<Option<Bytes>, Stop>;
 
-    /// Refuses what the caller could not have asked for by itself.
+    /// Rejects a target that the caller could not request directly.
     fn admit(&self, target: &Fqmn) -> Result<(), Stop>;
 
-    /// Rejects the canonical form of an admitted target if policies deny it. The default is [`World::admit`].
+    /// Rejects the canonical form of an admitted target if policies deny it. The default is
+    /// [`World::admit`].
     fn admit_alias(&self, target: &Fqmn) -> Result<(), Stop> {
         self.admit(target)
     }
 
-    /// Rejects a pattern unless the caller may read every target that it covers. The default rejects all patterns.
+    /// Rejects a pattern unless the caller may read every target that it covers. The default
+    /// rejects all patterns.
     fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
         Err(Stop::new(Status::FORBIDDEN, format!("this host does not authorize {pattern}")))
     }
 
-    /// The program with this digest. Where it is not at hand, `code` gives its module.
+    /// Returns the program with this digest. If it is not cached, `code` supplies its module.
     fn program(
         &self,
         digest: Digest,
         code: &dyn Fn() -> Result<Bytes, Stop>,
     ) -> Result<Program, Stop>;
 
-    /// Takes what a contract prints for its author.
+    /// Receives a contract's debug output.
     fn debug(&self, _text: &str) {}
 }
 
 /// The order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the least key on.
+    /// Smallest key first.
     Ascending,
-    /// From the greatest key on.
+    /// Largest key first.
     Descending,
 }
 
 impl Direction {
-    /// The first of items that ascend.
+    /// Returns the first item in this direction. `items` must be in ascending order.
     pub fn first<T>(self, mut items: impl DoubleEndedIterator<Item = T>) -> Option<T> {
         match self {
             Self::Ascending => items.next(),
@@ -66,7 +72,7 @@ impl Direction {
         }
     }
 
-    /// The first of items that have no order.
+    /// Returns the first item in this direction. `items` may be in any order.
     pub fn earliest<T: Ord>(self, items: impl Iterator<Item = T>) -> Option<T> {
         match self {
             Self::Ascending => items.min(),
@@ -74,7 +80,7 @@ impl Direction {
         }
     }
 
-    /// Leaves of `keys` those that come behind `key`.
+    /// Narrows `keys` to those that follow `key` in this direction.
     pub fn pass(self, keys: &mut Range<Vec<u8>>, key: &[u8]) {
         match self {
             Self::Ascending => keys.start = [key, &[0]].concat(),

@@ -1,4 +1,4 @@
-//! Signatures that contracts have checked, with the numbers that the ABI has for what can be wrong.
+//! Signature verification for contracts, with the ABI's error codes.
 
 use cmtp_spec::prices;
 
@@ -17,7 +17,7 @@ impl Regions<'_> {
         Ok(verify(&message?, &signature?, &key?).err().unwrap_or(VALID))
     }
 
-    /// One message, or one key, may stand for all.
+    /// Verifies an Ed25519 batch. A single message, or a single key, applies to all signatures.
     pub(super) fn verify_batch(&mut self, regions: [u32; 3]) -> Result<u64, Stop> {
         let [messages, signatures, keys] = regions.map(|region| self.read(region));
         let (messages, signatures, keys) = (messages?, signatures?, keys?);
@@ -39,18 +39,19 @@ impl Regions<'_> {
         Ok(VALID)
     }
 
-    /// The upper half of the result is the fault, the lower half the key.
+    /// Recovers a public key. The result has the error code in its upper half and the key's region
+    /// in its lower half.
     pub(super) fn recover(&mut self, arguments: [u32; 3], recover: Recover) -> Result<u64, Stop> {
         self.frame.call.charge(2 * prices::SIGNATURE)?;
         let [hash, signature, parity @ (0 | 1)] = arguments else { return Ok(BAD_PARITY << 32) };
         match recover(&self.read(hash)?, &self.read(signature)?, parity == 1) {
-            Ok(key) => self.give(Some(&key)),
+            Ok(key) => self.return_bytes(Some(&key)),
             Err(fault) => Ok(fault << 32),
         }
     }
 }
 
-/// Parts of which each has its length behind it, the last one first.
+/// Splits sections that are each followed by their length. Returns them in reverse order.
 fn sections(mut bytes: &[u8]) -> Result<Vec<&[u8]>, Stop> {
     let mut sections = Vec::new();
     while let Some((before, length)) = bytes.split_last_chunk() {
@@ -68,7 +69,7 @@ pub(super) fn ed25519(message: &[u8], signature: &[u8], key: &[u8]) -> Result<()
     key.and_then(|key| key.verify_strict(message, &signature)).or(Err(INVALID))
 }
 
-/// ECDSA on a curve. Of the two values that `s` can have both are taken.
+/// Defines ECDSA verification and recovery for a curve. Both high and low `s` values are accepted.
 macro_rules! ecdsa {
     ($name:ident, $curve:ident) => {
         pub(super) mod $name {

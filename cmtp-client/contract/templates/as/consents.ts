@@ -1,4 +1,4 @@
-// A register of what people consented to. Each gives and withdraws their own.
+// A consent register. Each user gives and withdraws their own consent.
 import { Region, address, answer, fail, keys, load, now, quote, read, readCall, remove, reply, save, sender } from "./sdk";
 export { allocate, deallocate, interface_version_8 } from "./sdk";
 
@@ -23,7 +23,7 @@ export function execute(env: Region, info: Region, message: Region): Region {
   return reply("given");
 }
 
-/** `{"of":["did:key:…"]}` gives each purpose, and since when in seconds. */
+/** `{"of":["did:key:…"]}` returns each purpose, with the time of consent in seconds. */
 export function query(env: Region, message: Region): Region {
   const own = address(readCall(message).get("of").at(0).text) + " ";
   const purposes = keys(own);
@@ -34,7 +34,7 @@ export function query(env: Region, message: Region): Region {
   return answer(`{${members.join()}}`);
 }
 
-/** The node's operator erases a person. */
+/** Erases a user's data at the request of the node's operator. */
 export function sudo(env: Region, message: Region): Region {
   const own = read(message).get("forget").get("address").text + " ";
   const purposes = keys(own);

@@ -1,4 +1,4 @@
-// A coin that its owners send to each other. It takes the messages of cw20.
+// A transferable token that accepts cw20 messages.
 import { Region, add, address, amount, answer, emit, fail, load, read, readCall, remove, reply, save, sender, subtract } from "./sdk";
 export { allocate, deallocate, interface_version_8 } from "./sdk";
 
@@ -27,7 +27,7 @@ export function query(env: Region, message: Region): Region {
   return answer(`{"balance":"${balance(owner)}"}`);
 }
 
-/** The node's operator erases a person. Coins must not vanish by that. */
+/** Handles an erasure by the node's operator. An erasure must not destroy coins. */
 export function sudo(env: Region, message: Region): Region {
   const owner = read(message).get("forget").get("address").text;
   if (balance(owner) > 0) fail("this person still has coins");
