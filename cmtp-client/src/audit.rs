@@ -1,19 +1,19 @@
-//! Audits what a node left behind: its data folder, an archive of it, or the log that it serves.
+//! Audit of a node's data directory, an archive, or a log served over HTTP:
 //! `cmtp-spec/spec/20-audit.md`.
 //!
-//! What is checked is [`cmtp_codec::audit`]'s; here files are found and read. Nothing is ever changed in what is audited, and
-//! the node may run meanwhile.
+//! This module finds and reads the files, and [`cmtp_codec::audit`] checks them. An audit never
+//! modifies its input, and can run while the node does. Start from [`Audit`].
 
+mod checkpoints;
 mod decisions;
 mod error;
 mod export;
+mod http_log;
+mod indirect_targets;
 mod journal;
-mod checkpoints;
 mod log;
 mod order;
-mod indirect_targets;
 mod rows;
-mod http_log;
 mod subjects;
 
 use std::fs::{self, File, TryLockError};
@@ -28,44 +28,46 @@ use cmtp_codec::log::{
 use cmtp_codec::{Entry, KeyList, PublicKey, Replay, Verified};
 use cmtp_spec::EntryType;
 
+pub use crate::audit::checkpoints::{accept, keep};
 pub use crate::audit::decisions::Decisions;
 pub use crate::audit::error::AuditError;
 pub use crate::audit::export::{Exported, export};
 pub use crate::audit::journal::{Journal, Next, RecordKeys};
-pub use crate::audit::checkpoints::{accept, keep};
-use crate::audit::log::Log;
-use crate::audit::order::Order;
+use crate::audit::log::LogReader;
+use crate::audit::order::WriteChecker;
 pub use crate::audit::rows::{Filter, Row, rows};
 use crate::home::Home;
 
-/// What an audit is to look at.
+/// Options for an [`Audit`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct AuditOptions {
-    /// The root key that the node has to have.
+    /// The expected root key of the node.
     pub pin: Option<PublicKey>,
-    /// The file with the keys of an archive's records.
+    /// The file with an archive's record keys.
     pub keys: Option<PathBuf>,
-    /// Whether records are left alone.
+    /// Whether to check only the log and skip the records.
     pub log_only: bool,
-    /// Which witnesses have to have cosigned the checkpoint.
+    /// The witnesses that must have cosigned the checkpoint.
     pub policy: Option<Policy>,
-    /// Where checkpoints are kept that were seen before, if anywhere.
+    /// The home directory with previously seen checkpoints, if any.
     pub home: Option<Home>,
     /// The node's key list.
     pub key_list: Option<Arc<Verified<KeyList>>>,
-    /// The key of the log's checkpoints, where no key list is to be looked at.
+    /// The key that signs the log's checkpoints. It is used instead of the key list.
     pub log_key: Option<VerifierKey>,
-    /// What judges again what policies decided, if it is to be judged.
+    /// The policies with which to re-evaluate authorization decisions. `None` skips that check.
     pub decisions: Option<Decisions>,
-    /// Whether writes to State, names and channels are decided again; it takes about 100 bytes of memory for each of these.
+    /// Whether to recompute writes to State, names and channels. Uses about 100 bytes of memory per
+    /// key, name or channel.
     pub decide: bool,
-    /// What callers saved, by the name that findings call it.
+    /// Responses that callers saved, each with the name to use in findings.
     pub receipts: Vec<(String, Arc<Verified<Replay>>)>,
 }
 
 impl AuditOptions {
-    /// Whether the log of this checkpoint is trusted by its key, whoever the node is.
+    /// Whether these options have a key for the checkpoint's log, so that it is trusted without the
+    /// node's key list.
     pub fn trusts_log(&self, checkpoint: &SignedCheckpoint) -> bool {
         let named = self.policy.iter().flat_map(|policy| &policy.logs);
         let mut keys = self.log_key.iter().chain(named);
@@ -73,30 +75,30 @@ impl AuditOptions {
     }
 }
 
-/// An audit that is under way.
+/// An audit in progress.
 ///
-/// A clone goes on by itself, if it is made between two steps.
+/// A clone made between two steps continues independently.
 #[derive(Clone, Debug)]
 pub struct Audit {
     node: PublicKey,
     auditor: Auditor,
-    /// `None`: the entries come from the log.
+    /// `None` if the entries come from the log.
     journal: Option<Journal>,
-    log: Option<Log>,
+    log: Option<LogReader>,
     checkpoint: Option<SignedCheckpoint>,
     log_key: Option<VerifierKey>,
     policy: Option<Policy>,
     decisions: Option<Decisions>,
-    order: Option<Order>,
+    order: Option<WriteChecker>,
     log_only: bool,
-    is_ended: bool,
+    is_finished: bool,
 }
 
 impl Audit {
-    /// Begins with a node's data folder, or an archive.
+    /// Starts an audit of a data directory or an archive.
     ///
     /// # Errors
-    /// [`AuditError`] where it holds no journal, or that of another node than the one that is pinned.
+    /// [`AuditError`] if there is no journal, or it does not belong to the pinned node.
     pub fn open(folder: &Path, options: &AuditOptions) -> Result<Self, AuditError> {
         let is_archive = folder.join(KEY_LIST).exists();
         let journal = open_journal(folder, options.keys.clone())?;
@@ -121,18 +123,20 @@ impl Audit {
             }
         }
         let journal = if options.log_only { journal.entries_only() } else { journal };
-        if is_archive || !is_of_running_node(folder) {
+        if is_archive || !is_locked_by_node(folder) {
             auditor = auditor.of_copy();
         }
-        Self::begin(auditor, node, Some(journal), Log::in_folder(folder), options)
+        Self::start(auditor, node, Some(journal), LogReader::in_folder(folder), options)
     }
 
-    /// Begins with a log that is served at `url`, such as `http://127.0.0.1:8080/log/0`: entries, tiles and checkpoint.
+    /// Starts an audit of the entries, tiles and checkpoint served at `url`, such as
+    /// `http://127.0.0.1:8080/log/0`.
     ///
     /// # Errors
-    /// [`AuditError`] where there is none, that of another node than the one that is pinned, or no key to verify it by.
+    /// [`AuditError`] if there is no log, it does not belong to the pinned node, or there is no key
+    /// to verify it.
     pub fn open_url(url: &str, options: &AuditOptions) -> Result<Self, AuditError> {
-        let log = Log::served(url)?;
+        let log = LogReader::from_url(url)?;
         let none = || AuditError::NoLog { url: url.to_owned() };
         let checkpoint = log.checkpoint()?.ok_or_else(none)?;
         let (node, _) = parse_log_origin(&checkpoint.untrusted().origin).ok_or_else(none)?;
@@ -147,27 +151,27 @@ impl Audit {
             (None, None) => return Err(AuditError::NoLogKey),
         }
         let options = AuditOptions { log_only: true, ..options.clone() };
-        Self::begin(auditor, node, None, Some(log), &options)
+        Self::start(auditor, node, None, Some(log), &options)
     }
 
-    fn begin(
+    fn start(
         mut auditor: Auditor,
         node: PublicKey,
         journal: Option<Journal>,
-        log: Option<Log>,
+        log: Option<LogReader>,
         options: &AuditOptions,
     ) -> Result<Self, AuditError> {
         for (name, replay) in &options.receipts {
             auditor.promise(name, replay);
         }
-        let kept = match &options.home {
+        let stored = match &options.home {
             Some(home) => checkpoints::load(home, &node)?,
             None => Vec::new(),
         };
         let checkpoint = match &log {
-            Some(log) => begin_log(&mut auditor, log, &kept)?,
-            None if !kept.is_empty() => {
-                auditor.find(Finding::of_log(What::Checkpoint(GONE.to_owned())));
+            Some(log) => start_log(&mut auditor, log, &stored)?,
+            None if !stored.is_empty() => {
+                auditor.find(Finding::of_log(What::Checkpoint(LOG_GONE.to_owned())));
                 None
             }
             None => None,
@@ -184,31 +188,31 @@ impl Audit {
             log_key,
             policy,
             decisions,
-            order: options.decide.then(Order::default),
+            order: options.decide.then(WriteChecker::default),
             log_only,
-            is_ended: false,
+            is_finished: false,
         })
     }
 
-    /// The checkpoint that the entries are compared with; its signature is checked at the end.
+    /// The checkpoint that the entries are compared with. [`Audit::finish`] verifies its signature.
     pub const fn checkpoint(&self) -> Option<&SignedCheckpoint> {
         self.checkpoint.as_ref()
     }
 
-    /// The node whose journal it says it is.
+    /// The root key of the node that the journal claims to belong to.
     pub const fn node(&self) -> PublicKey {
         self.node
     }
 
-    /// The number of entries so far.
+    /// The number of entries checked so far.
     pub const fn entries(&self) -> u64 {
         self.auditor.next_index()
     }
 
-    /// Reads on, to the end of a file at most; `false` where nothing follows.
+    /// Audits up to the end of the current file. Returns `false` if there is nothing more to read.
     ///
     /// # Errors
-    /// [`AuditError`] where a file can't be read.
+    /// [`AuditError`] if a file can't be read.
     pub fn step(&mut self) -> Result<bool, AuditError> {
         self.step_with(|_, _| {})
     }
@@ -223,7 +227,7 @@ impl Audit {
         &mut self,
         mut check: impl FnMut(&Commit, &mut Auditor),
     ) -> Result<bool, AuditError> {
-        while !self.is_ended {
+        while !self.is_finished {
             let next = match &mut self.journal {
                 Some(journal) => journal.read()?,
                 None => self.next_bundle()?,
@@ -232,31 +236,31 @@ impl Audit {
                 Next::Commit(commit) if self.log_only => {
                     let entries: Vec<_> =
                         commit.pieces.iter().map(|piece| piece.entry.to_bytes()).collect();
-                    self.take_entries(&entries)?;
+                    self.check_entries(&entries)?;
                 }
                 Next::Commit(commit) => {
                     self.commit(&commit)?;
                     check(&commit, &mut self.auditor);
                 }
                 Next::Entries(entries) => {
-                    self.take_entries(&entries)?;
+                    self.check_entries(&entries)?;
                     if self.journal.is_none() {
                         return Ok(true);
                     }
                 }
                 Next::Broken { index, what, entries } => {
-                    self.take_entries(&entries)?;
+                    self.check_entries(&entries)?;
                     self.auditor.broken(index, what);
-                    self.is_ended = true;
+                    self.is_finished = true;
                 }
                 Next::FileEnd => return Ok(true),
-                Next::End => self.is_ended = true,
+                Next::End => self.is_finished = true,
             }
         }
         Ok(false)
     }
 
-    /// What was found since this was last asked.
+    /// Takes the findings since the last call.
     pub fn findings(&mut self) -> Vec<Finding> {
         self.auditor.findings()
     }
@@ -266,14 +270,14 @@ impl Audit {
         self.auditor.unchecked()
     }
 
-    /// Ends the audit; `now` is in microseconds since 1970.
+    /// Completes the audit. `now` is in microseconds since 1970.
     ///
     /// # Errors
-    /// [`AuditError`] where a file can't be read.
+    /// [`AuditError`] if a file can't be read.
     pub fn finish(mut self, now: u64) -> Result<(Summary, Vec<Finding>), AuditError> {
-        self.hand_in_tiles(self.auditor.next_index())?;
+        self.load_tiles(self.auditor.next_index())?;
         if let Some(checkpoint) = &self.checkpoint {
-            // By the keys that the log noted last: those at its beginning may have been others.
+            // Use the last key list in the log, because the keys may have been rotated.
             let origin = &checkpoint.untrusted().origin;
             let named = self.policy.iter().flat_map(|policy| &policy.logs);
             let mut keys: Vec<_> = self
@@ -292,7 +296,7 @@ impl Audit {
         Ok(self.auditor.finish(now))
     }
 
-    /// The next entries of a log without a journal.
+    /// Reads the next bundle of entries, when auditing a log without its journal.
     fn next_bundle(&self) -> Result<Next, AuditError> {
         let size = self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.untrusted().size);
         let next = self.auditor.next_index();
@@ -310,25 +314,25 @@ impl Audit {
 
     fn commit(&mut self, commit: &Commit) -> Result<(), AuditError> {
         let end = commit.first.saturating_add(commit.pieces.len() as u64);
-        self.hand_in_tiles(end.saturating_add(Tile::FULL as u64))?;
+        self.load_tiles(end.saturating_add(Tile::FULL as u64))?;
         self.auditor.commit(commit);
         if let Some(order) = &mut self.order {
-            order.take(commit, &mut self.auditor);
+            order.check(commit, &mut self.auditor);
         }
         if let Some(decisions) = &mut self.decisions {
-            decisions.take(commit, &mut self.auditor);
+            decisions.check(commit, &mut self.auditor);
         }
         Ok(())
     }
 
-    fn take_entries(&mut self, entries: &[[u8; Entry::LENGTH]]) -> Result<(), AuditError> {
-        self.hand_in_tiles(self.auditor.next_index().saturating_add(entries.len() as u64))?;
+    fn check_entries(&mut self, entries: &[[u8; Entry::LENGTH]]) -> Result<(), AuditError> {
+        self.load_tiles(self.auditor.next_index().saturating_add(entries.len() as u64))?;
         self.auditor.entries(entries);
         Ok(())
     }
 
     /// Reads the tiles that the auditor needs for the entries below `through`.
-    fn hand_in_tiles(&mut self, through: u64) -> Result<(), AuditError> {
+    fn load_tiles(&mut self, through: u64) -> Result<(), AuditError> {
         let Some(log) = &self.log else { return Ok(()) };
         while let Some(tile) = self.auditor.wanted(through) {
             let hashes = log.tile(tile)?;
@@ -338,17 +342,17 @@ impl Audit {
     }
 }
 
-/// Tells the auditor what the log's checkpoint says, and what the one that was kept said.
-fn begin_log(
+/// Passes the previously seen checkpoints and the log's current one to the auditor.
+fn start_log(
     auditor: &mut Auditor,
-    log: &Log,
-    kept: &[SignedCheckpoint],
+    log: &LogReader,
+    stored: &[SignedCheckpoint],
 ) -> Result<Option<SignedCheckpoint>, AuditError> {
     let head = |checkpoint: &Checkpoint| TreeHead { size: checkpoint.size, root: checkpoint.root };
     let number =
         |checkpoint: &Checkpoint| parse_log_origin(&checkpoint.origin).map_or(0, |it| it.1);
-    for kept in kept.iter().map(SignedCheckpoint::untrusted) {
-        auditor.kept(number(kept), head(kept));
+    for stored in stored.iter().map(SignedCheckpoint::untrusted) {
+        auditor.kept(number(stored), head(stored));
     }
     let checkpoint = log.checkpoint()?;
     match &checkpoint {
@@ -360,7 +364,8 @@ fn begin_log(
     Ok(checkpoint)
 }
 
-/// [AUD-3] The checkpoint MUST be signed by the log, and by as many witnesses as the policy asks for.
+/// [AUD-3] The checkpoint MUST be signed by the log, and by as many witnesses as the policy
+/// requires.
 fn check_checkpoint(
     auditor: &mut Auditor,
     checkpoint: &SignedCheckpoint,
@@ -386,10 +391,11 @@ fn check_checkpoint(
     }
 }
 
-/// Opens the journal of a data folder or archive; `keys` is the file of an archive's record keys.
+/// Opens the journal of a data directory or an archive. `keys` is the file with an archive's record
+/// keys.
 ///
 /// # Errors
-/// [`AuditError`] where there is none.
+/// [`AuditError`] if there is no journal.
 pub fn open_journal(folder: &Path, keys: Option<PathBuf>) -> Result<Journal, AuditError> {
     let keys = match keys {
         Some(keys) => RecordKeys::In(keys),
@@ -399,40 +405,41 @@ pub fn open_journal(folder: &Path, keys: Option<PathBuf>) -> Result<Journal, Aud
     Journal::open(&folder.join(JOURNAL), keys)
 }
 
-/// Whether a node writes to the journal of a data folder: then it is all that there is, and no copy.
-fn is_of_running_node(folder: &Path) -> bool {
+/// Whether a running node holds the journal's lock. If so, the journal is complete and not a copy.
+fn is_locked_by_node(folder: &Path) -> bool {
     let lock = File::open(folder.join(JOURNAL).join("lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Whether a folder holds what a node signs with: whoever has it is the node.
+/// Whether a directory contains a node's signing keys. Anyone who has them can impersonate the
+/// node.
 pub fn has_private_keys(folder: &Path) -> bool {
-    PRIVATE.iter().any(|name| folder.join(name).exists())
+    PRIVATE_KEY_FILES.iter().any(|name| folder.join(name).exists())
 }
 
-/// The key list that the log notes first: what its beginning was signed under.
+/// Returns the first key list in the journal, which covers its earliest signatures.
 fn first_key_list(mut journal: Journal) -> Result<Option<Verified<KeyList>>, AuditError> {
-    for _ in 0..FIRST_NOTES {
+    for _ in 0..KEY_LIST_SEARCH_COMMITS {
         let commit = match journal.read()? {
             Next::Commit(commit) => commit,
             Next::Entries(_) | Next::FileEnd => continue,
             Next::Broken { .. } | Next::End => break,
         };
-        let noted = commit.pieces.iter().find(|piece| piece.entry.entry_type == EntryType::KEYS);
-        if let Some(noted) = noted {
-            let list = noted.hidden.content(&noted.entry.seal);
+        let record = commit.pieces.iter().find(|piece| piece.entry.entry_type == EntryType::KEYS);
+        if let Some(record) = record {
+            let list = record.hidden.content(&record.entry.seal);
             let list = list.and_then(|list| KeyList::from_bytes(list).ok()?.verify().ok());
-            // One that is no list is found again, and reported, in its turn.
+            // An invalid list is reported later, when the audit reaches it.
             return Ok(list.filter(|list| list.root == journal.node()));
         }
     }
     Ok(None)
 }
 
-/// Reads a key list as a node serves it.
+/// Reads and verifies a key list, in the format that a node serves.
 ///
 /// # Errors
-/// [`AuditError`] where the file is none.
+/// [`AuditError`] if the file can't be read or is not a valid key list.
 pub fn read_key_list(path: &Path) -> Result<Verified<KeyList>, AuditError> {
     let bytes =
         fs::read(path).map_err(|source| AuditError::Io { path: path.to_owned(), source })?;
@@ -440,13 +447,13 @@ pub fn read_key_list(path: &Path) -> Result<Verified<KeyList>, AuditError> {
     list.ok_or_else(|| AuditError::NoKeyList { path: path.to_owned() })
 }
 
-/// There was a log, and there is none.
-const GONE: &str = "there is none, and there was one when this auditor looked last";
-/// The folder of the journal, in a node's data and in an archive.
+/// The finding for a log that has disappeared since the last audit.
+const LOG_GONE: &str = "there is none, and there was one when this auditor looked last";
+/// Name of the journal directory, in a data directory and in an archive.
 const JOURNAL: &str = "journal";
-/// The node's own keys, in its data.
-const PRIVATE: [&str; 2] = ["node.key", "online.keys"];
-/// An archive's key list.
+/// Names of the files with the node's private keys.
+const PRIVATE_KEY_FILES: [&str; 2] = ["node.key", "online.keys"];
+/// Name of an archive's key list file.
 const KEY_LIST: &str = "key-list";
-/// Commits among which the first key list stands: a node notes it before anything else.
-const FIRST_NOTES: usize = 64;
+/// Number of commits to search for the first key list. A node records it before anything else.
+const KEY_LIST_SEARCH_COMMITS: usize = 64;

@@ -2,14 +2,17 @@
 //!
 //! The door signs each HTTP request with its own identity and verifies the node's response. It does
 //! not listen: serve [`Gateway::router`] on a listener that only trusted programs can reach.
+//!
+//! Start from [`Gateway`] and [`GatewayConfig`]. [`Scope`] limits the targets that clients may
+//! call.
 
-mod response;
 mod gateway;
 mod guard;
 mod location;
 mod problem;
-mod request;
 mod recent;
+mod request;
+mod response;
 mod scope;
 mod target;
 mod warnings;

@@ -1,6 +1,6 @@
-//! Load on a node: many calls at a time, each verified, counted and timed.
+//! A load generator that makes concurrent calls, and verifies, counts and times them.
 //!
-//! [`Load`] says what is called and for how long, [`Running`] is one that was started, and [`Report`] what came of it.
+//! Configure a [`Load`], start it to get a [`Running`], and read the results from its [`Report`].
 
 mod report;
 mod unverified;
@@ -20,7 +20,7 @@ pub use crate::load::report::Report;
 use crate::message::answer::Answer;
 use crate::message::request::Request;
 
-/// Calls to make for some time: so many slots, each with one call after the other.
+/// The configuration of a load test. Each of its concurrent slots makes one call at a time.
 ///
 /// ```no_run
 /// # async fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
@@ -43,68 +43,79 @@ pub struct Load {
     span: Duration,
     signed: bool,
     verified: u64,
-    keep: Option<Keep>,
+    keep: Option<ResponseCallback>,
 }
 
-/// Is told of each answer; what it fails with ends the load.
-type Keep = Box<dyn Fn(&Answer, &Fqmn) -> io::Result<()> + Send + Sync>;
+/// A callback for each response. An error stops the slot that called it.
+type ResponseCallback = Box<dyn Fn(&Answer, &Fqmn) -> io::Result<()> + Send + Sync>;
 
 impl Load {
-    /// Seconds that a load lasts at most: its first requests are good to its end and the grace, which no node lets be longer
-    /// than `not-after-max`; a minute is left for clocks that differ.
+    /// Maximum duration of a load, in seconds.
+    ///
+    /// The first requests stay valid until the end plus the grace period, which nodes limit to
+    /// `not-after-max`. One minute is reserved for clock skew.
     pub const SECONDS_MAX: u64 = limits::NOT_AFTER_MAX - 90;
 
-    /// One slot for each target. Calls with an empty body, reads unsigned, for 5 seconds; every answer is verified.
+    /// Creates a load with one slot per target.
+    ///
+    /// By default it runs for 5 seconds, sends empty bodies, does not sign reads, and verifies
+    /// every response.
     pub const fn new(targets: Vec<Fqmn>) -> Self {
         Self {
             slots: targets.len(),
             targets,
             body: Bytes::new(),
-            span: SPAN,
+            span: DEFAULT_DURATION,
             signed: false,
             verified: 1,
             keep: None,
         }
     }
 
-    /// Sets another number of slots, which then take the targets in turn.
+    /// Sets the number of slots. The slots use the targets in rotation.
     #[must_use]
     pub const fn slots(mut self, slots: usize) -> Self {
         self.slots = slots;
         self
     }
 
-    /// Sets how many bytes the body of each request has.
+    /// Sets the size of each request body, in bytes.
     #[must_use]
     pub fn size(mut self, bytes: usize) -> Self {
         self.body = vec![FILLER; bytes].into();
         self
     }
 
-    /// Sets for how long new calls are made, at most [`Load::SECONDS_MAX`]. A call that is under way then is still sent again
-    /// for up to 30 seconds, where its node was lost.
+    /// Sets how long new calls are started, at most [`Load::SECONDS_MAX`].
+    ///
+    /// A call that is in flight at the end is retried for up to 30 more seconds if its connection
+    /// is lost.
     #[must_use]
     pub const fn lasts(mut self, span: Duration) -> Self {
         self.span = span;
         self
     }
 
-    /// Signs reads, too; a signature costs caller and node more than all else in a request.
+    /// Signs reads too. A signature costs the caller and the node more than the rest of a request.
     #[must_use]
     pub const fn signed(mut self) -> Self {
         self.signed = true;
         self
     }
 
-    /// Verifies one answer in `every`, at least 1, of each slot; of the others, where they can be read to their end, only the
-    /// status counts. To verify an answer costs about what it costs to make the request. All are verified where they are kept.
+    /// Verifies only one in `every` responses of each slot. 0 is treated as 1.
+    ///
+    /// The other responses are read to the end, and only their status is checked. Verifying a
+    /// response costs about as much as making the request. With [`Load::keep`], every response is
+    /// verified.
     #[must_use]
     pub const fn verify(mut self, every: u64) -> Self {
         self.verified = if every == 0 { 1 } else { every };
         self
     }
 
-    /// Sets what is told of each answer, and of the target that gave it. An error of it ends the load.
+    /// Sets a callback that receives each response and its target. [`Running::ended`] returns its
+    /// first error.
     #[must_use]
     pub fn keep(
         mut self,
@@ -114,7 +125,8 @@ impl Load {
         self
     }
 
-    /// Starts all slots on the current runtime, spread over the channels in turn. Without a channel nothing is called.
+    /// Starts all slots on the current runtime, assigning the channels round-robin. With no
+    /// channels, no calls are made.
     ///
     /// # Errors
     /// [`LoadError::Length`].
@@ -123,17 +135,17 @@ impl Load {
         if span > Duration::from_secs(Self::SECONDS_MAX) {
             return Err(LoadError::Length);
         }
-        let began = Instant::now();
-        let until = began + span;
+        let started = Instant::now();
+        let until = started + span;
         let report = Mutex::new(Report::new());
         let verified = if keep.is_some() { 1 } else { verified };
-        let shared = Arc::new(Shared { targets, body, signed, verified, keep, until, report });
+        let state = Arc::new(LoadState { targets, body, signed, verified, keep, until, report });
         let mut slots = JoinSet::new();
         for (slot, channel) in (0..count).zip(channels.iter().cycle()) {
-            let (shared, channel) = (Arc::clone(&shared), channel.clone());
-            slots.spawn(async move { shared.slot(&channel, slot, count).await });
+            let (state, channel) = (Arc::clone(&state), channel.clone());
+            slots.spawn(async move { state.slot(&channel, slot, count).await });
         }
-        Ok(Running { shared, channels, began, slots })
+        Ok(Running { state, channels, started, slots })
     }
 }
 
@@ -152,20 +164,20 @@ impl fmt::Debug for Load {
     }
 }
 
-/// A load that was started. Dropping it ends its calls.
+/// A running load. Dropping it cancels its calls.
 #[derive(Debug)]
 pub struct Running {
-    shared: Arc<Shared>,
+    state: Arc<LoadState>,
     channels: Vec<Channel>,
-    began: Instant,
+    started: Instant,
     slots: JoinSet<io::Result<()>>,
 }
 
 impl Running {
-    /// Waits until all slots ended. It may be dropped, and called again.
+    /// Waits until all slots have finished. Cancel safe.
     ///
     /// # Errors
-    /// [`LoadError`] where a slot ended early; the others go on.
+    /// [`LoadError`] if a slot failed. The other slots continue.
     pub async fn ended(&mut self) -> Result<(), LoadError> {
         while let Some(slot) = self.slots.join_next().await {
             slot.map_err(|_panicked| LoadError::Slot)?.map_err(LoadError::Keep)?;
@@ -173,14 +185,14 @@ impl Running {
         Ok(())
     }
 
-    /// What was done so far.
+    /// Returns the results so far.
     pub fn report(&self) -> Report {
         let reconnects = self.channels.iter().map(Channel::reconnects).sum();
         let resent = self.channels.iter().map(Channel::resent).sum();
-        self.shared.report().clone().at(self.began.elapsed(), reconnects, resent)
+        self.state.report().clone().at(self.started.elapsed(), reconnects, resent)
     }
 
-    /// Ends all calls and channels, and says what was done.
+    /// Cancels all calls, closes the channels and returns the results.
     pub async fn finish(mut self) -> Report {
         let report = self.report();
         self.slots.shutdown().await;
@@ -189,45 +201,46 @@ impl Running {
     }
 }
 
-/// What all slots share.
-struct Shared {
+/// State shared by all slots.
+struct LoadState {
     targets: Vec<Fqmn>,
     body: Bytes,
     signed: bool,
     verified: u64,
-    keep: Option<Keep>,
-    /// When no new requests are made any more.
+    keep: Option<ResponseCallback>,
+    /// The deadline for starting new requests.
     until: Instant,
     report: Mutex<Report>,
 }
 
-impl Shared {
-    /// One request after the other.
+impl LoadState {
+    /// Runs one slot, which makes requests sequentially.
     async fn slot(&self, channel: &Channel, slot: usize, slots: usize) -> io::Result<()> {
         let targets = (slot..)
             .step_by(slots)
             .map_while(|turn| self.targets.get(turn.checked_rem(self.targets.len())?));
         for (number, target) in (0..).zip(targets) {
-            let began = Instant::now();
-            if began >= self.until {
+            let started = Instant::now();
+            if started >= self.until {
                 break;
             }
-            let request = self.request(target, began);
+            let request = self.request(target, started);
             let answer = if number % self.verified == 0 {
                 channel.call(request).await
             } else {
-                match channel.call_unjudged(request).await {
+                match channel.call_unverified(request).await {
                     Ok(seen) => {
-                        self.report().take_seen(began.elapsed(), self.body.len() + seen.received);
+                        self.report()
+                            .record_unverified(started.elapsed(), self.body.len() + seen.received);
                         continue;
                     }
                     Err(answer) => answer,
                 }
             };
-            self.report().take(began.elapsed(), self.body.len(), &answer);
+            self.report().record(started.elapsed(), self.body.len(), &answer);
             match (&answer, &self.keep) {
                 (Ok(answer), Some(keep)) => keep(answer, target)?,
-                // Another attempt of the same kind would fail the same way, as fast as this machine can.
+                // A retry would fail in the same way, in a busy loop.
                 (Err(error), _) if !error.is_retryable() => break,
                 _ => {}
             }
@@ -236,9 +249,9 @@ impl Shared {
     }
 
     fn request(&self, target: &Fqmn, now: Instant) -> Request {
-        // Good until the end and the grace: so long the same bytes are sent again.
-        let good_for = self.until.saturating_duration_since(now) + GRACE;
-        let request = Request::new(target.clone()).body(self.body.clone()).valid_for(good_for);
+        // The same bytes may be resent until the end of the grace period.
+        let valid_for = self.until.saturating_duration_since(now) + GRACE;
+        let request = Request::new(target.clone()).body(self.body.clone()).valid_for(valid_for);
         if self.signed { request } else { request.unsigned() }
     }
 
@@ -247,31 +260,31 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for LoadState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("until", &self.until).finish_non_exhaustive()
+        f.debug_struct("LoadState").field("until", &self.until).finish_non_exhaustive()
     }
 }
 
-/// Why a load did not run to its end.
+/// An error that prevents a load from completing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// It is to last longer than a request may be good for.
-    #[error("a load lasts at most {} seconds", Load::SECONDS_MAX)]
+    /// The duration exceeds [`Load::SECONDS_MAX`].
+    #[error("the duration exceeds the maximum of {} seconds", Load::SECONDS_MAX)]
     Length,
-    /// An answer could not be kept.
-    #[error("an answer could not be kept: {0}")]
+    /// The callback from [`Load::keep`] failed.
+    #[error("can't save a response: {0}")]
     Keep(#[source] io::Error),
     /// A slot panicked, which is a bug.
-    #[error("a slot ended early")]
+    #[error("a load task panicked; please report this bug")]
     Slot,
 }
 
-/// The byte that bodies are made of.
+/// The byte that fills request bodies.
 const FILLER: u8 = b'x';
-const SPAN: Duration = Duration::from_secs(5);
-/// How long after the end a request that is under way is still sent again.
+const DEFAULT_DURATION: Duration = Duration::from_secs(5);
+/// Time after the end of the load during which in-flight requests are still retried.
 const GRACE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
@@ -300,11 +313,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slots_are_spread_over_the_channels_and_every_answer_is_kept() {
+    async fn slots_use_all_channels_and_every_response_reaches_the_callback() {
         let nodes = [FakeNode::listen(NODE, binding::ALPN), FakeNode::listen(NODE, binding::ALPN)];
-        let kept = Arc::new(AtomicUsize::new(0));
-        let counter = Arc::clone(&kept);
-        // The third answer can't be kept, and ends the load.
+        let saved = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&saved);
+        // The callback fails on the third response, which stops the load.
         let load = load(4).keep(move |_answer, target| {
             assert_eq!(target.target(), "0xS:echo");
             match counter.fetch_add(1, Ordering::SeqCst) {
@@ -324,7 +337,7 @@ mod tests {
         let scripts = async { tokio::join!(script(&nodes[0]), script(&nodes[1])) };
         let (ended, _open) = tokio::join!(running.ended(), scripts);
         assert!(matches!(ended, Err(LoadError::Keep(_))), "{ended:?}");
-        assert!(kept.load(Ordering::SeqCst) >= 3);
+        assert!(saved.load(Ordering::SeqCst) >= 3);
         let report = running.finish().await;
         assert!(report.is_clean(), "{report}");
         let json = report.to_json();
@@ -333,13 +346,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_answers_that_are_not_verified_only_the_status_counts() {
+    async fn unverified_responses_count_by_status() {
         let node = FakeNode::listen(NODE, binding::ALPN);
         let mut running = load(1).verify(2).start(vec![channel(&node)]).unwrap();
         let script = async {
             let (peer, control) = node.greet().await;
             let good = peer.answer();
-            // One that was made for another connection: no client takes it for an answer.
+            // A response for another connection, which fails verification.
             let foreign = Sample { exporter: Digest([1; 32]), ..good.clone() };
             for sample in [&good, &foreign, &good, &foreign, &foreign] {
                 peer.request().await.answer(sample).await;
@@ -353,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_that_no_request_would_outlive_is_refused() {
+    async fn an_overlong_load_is_rejected() {
         let load = load(1).lasts(Duration::from_secs(Load::SECONDS_MAX + 1));
         assert!(matches!(load.start(Vec::new()), Err(LoadError::Length)));
     }

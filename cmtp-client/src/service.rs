@@ -1,18 +1,21 @@
-//! Layered services: answer what nodes send over NATS, with a layer of one's own. `cmtp-spec/spec/11-nats.md`.
+//! Layered services, which handle a node's requests over NATS and add their own layer to the
+//! message: `cmtp-spec/spec/11-nats.md`.
 //!
-//! Start from [`Service`]. A handler gets a [`Call`], which was verified (who asks, for what, through which node), and gives a
-//! [`Reply`] or a [`Refusal`]; what it gives becomes a layer of the message, authenticated to the node, and signed where the
-//! route wants evidence. This never answers what it could not verify, never runs a request twice in one instance, and holds
-//! nothing for longer than its deadline.
+//! Start from [`Service`]. A handler receives a [`Call`], whose caller, target and node are
+//! verified, and returns a [`Reply`] or a [`Refusal`]. The result becomes a layer that is
+//! authenticated to the node, and signed if the route requires evidence.
+//!
+//! An instance never handles an unverified request, never runs a request twice, and never holds one
+//! past its deadline.
 
 mod admission;
-mod responder;
 mod call;
 mod counters;
 mod instance;
 mod keyring;
 mod rejection;
 mod replay;
+mod responder;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -33,14 +36,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::identity::Identity;
 
-/// A layered service that does not run yet.
+/// A builder for a layered service.
 ///
 /// ```no_run
 /// use cmtp_client::service::{Call, Reply, Service};
 /// use cmtp_client::{Home, Identity};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let identity = Identity::load(&Home::from_env()?)?.ok_or("make one: cmtp id new")?;
+/// let identity = Identity::load(&Home::from_env()?)?.ok_or("no identity; run `cmtp id new`")?;
 /// let node = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK".parse()?;
 /// let running = Service::new("hello", "0.1.0", identity)
 ///     .for_node(node)
@@ -68,13 +71,14 @@ pub struct Service {
     insecure: bool,
 }
 
-/// What answers the requests of an endpoint.
+/// The request handler of an endpoint.
 pub(crate) type Handler =
     Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Reply, Refusal>> + Send + Sync>;
 
 impl Service {
-    /// A service of this name (letters, digits, `-` and `_`) and version (such as 1.0.3), whose answers are by `identity`: the
-    /// actor that routes pin.
+    /// Creates a service with a name (letters, digits, `-` and `_`) and a version such as 1.0.3.
+    ///
+    /// `identity` is the actor of its layers, which routes pin.
     pub fn new(name: impl Into<String>, version: impl Into<String>, identity: Identity) -> Self {
         Self {
             name: name.into(),
@@ -91,15 +95,16 @@ impl Service {
         }
     }
 
-    /// Serves the node with this root key, which is its DID. Requests through other nodes are not acted on.
+    /// Adds a node to serve, by its root key (DID). Requests from other nodes are rejected.
     #[must_use]
     pub fn for_node(mut self, root: PublicKey) -> Self {
         self.nodes.push(root);
         self
     }
 
-    /// Answers what comes on `subject`, as a route names it. The future that `handler` gives is dropped at the request's
-    /// deadline, and when nobody waits any more.
+    /// Handles the requests on `subject`, as named in a route.
+    ///
+    /// The handler's future is dropped at the request's deadline, or when the request is cancelled.
     #[must_use]
     pub fn endpoint<H, F>(mut self, subject: impl Into<String>, handler: H) -> Self
     where
@@ -111,52 +116,54 @@ impl Service {
         self
     }
 
-    /// A sentence for who looks for services.
+    /// Sets a one-sentence description for service discovery.
     #[must_use]
     pub fn description(mut self, text: impl Into<String>) -> Self {
         self.description = Some(text.into());
         self
     }
 
-    /// Shares the requests with the instances that have the same group; the service's name, where this is not set.
+    /// Sets the queue group, whose instances share the requests. Default: the service's name.
     #[must_use]
     pub fn queue_group(mut self, group: impl Into<String>) -> Self {
         self.queue_group = Some(group.into());
         self
     }
 
-    /// How many requests may be in progress, at least 1; what comes then is refused with 503, which tells the caller to come
-    /// again. 256, where this is not set.
+    /// Sets the maximum number of requests in flight, at least 1. Default: 256.
+    ///
+    /// Further requests are rejected with 503, which tells the caller to retry.
     #[must_use]
     pub const fn in_flight(mut self, requests: usize) -> Self {
         self.in_flight = if requests > 0 { requests } else { 1 };
         self
     }
 
-    /// How long bodies may be, in bytes; 16 MiB, where this is not set.
+    /// Sets the maximum body size, in bytes. Default: 16 MiB.
     #[must_use]
     pub const fn body_max(mut self, bytes: u64) -> Self {
         self.body_max = bytes;
         self
     }
 
-    /// Signs each layer, also where the route is content with a MAC: the answer is then graded *signed by service*.
+    /// Signs every layer, even if the route requires only a MAC. Responses are then graded *signed
+    /// by service*.
     #[must_use]
     pub const fn signed(mut self) -> Self {
         self.signed = true;
         self
     }
 
-    /// Acts on requests that nobody authenticated, where a node sends such: anybody on the bus can then be anybody. For
-    /// experiments.
+    /// Accepts unauthenticated requests. Any NATS client can then impersonate any caller, so use
+    /// this only for experiments.
     #[must_use]
     pub const fn insecure_bus(mut self) -> Self {
-        // [NAT-9] Scheme `none` MUST be refused unless the operator asked for it.
+        // [NAT-9] Scheme `none` MUST be rejected unless the operator enabled it.
         self.insecure = true;
         self
     }
 
-    /// Connects to the NATS server at `url`, which may hold `user:password@` or `token@`, and begins to answer.
+    /// Connects to NATS and starts the service. `url` may include `user:password@` or `token@`.
     ///
     /// # Errors
     /// [`StartError`].
@@ -169,7 +176,7 @@ impl Service {
         self.start_on(client).await
     }
 
-    /// Begins to answer on a connection that is there already.
+    /// Starts the service on an existing connection.
     ///
     /// # Errors
     /// [`StartError`].
@@ -197,7 +204,7 @@ impl Service {
             let endpoint = service.endpoint(&subject).await.map_err(StartError::Service)?;
             tasks.spawn(instance.clone().serve(endpoint, handler, tasks.clone()));
         }
-        // The server knows the subscriptions: what is sent from now on is answered.
+        // Wait until the server has the subscriptions, so that no later request is missed.
         settle(&client).await;
         let stop = instance.stop_on_drop();
         Ok(Running { service, instance, tasks, client, _stop: stop })
@@ -221,9 +228,9 @@ impl fmt::Debug for Service {
     }
 }
 
-/// A layered service that runs, until it is drained.
+/// A running service. Stop it with [`Running::drain`].
 ///
-/// Dropped without that it takes no more requests, and drops those in progress unanswered.
+/// Dropping it stops the service immediately, and requests in flight get no response.
 #[derive(Debug)]
 pub struct Running {
     service: async_nats::service::Service,
@@ -234,18 +241,19 @@ pub struct Running {
 }
 
 impl Running {
-    /// What the instance did so far.
+    /// Returns the current request counts.
     pub fn counts(&self) -> Counts {
         self.instance.counts()
     }
 
-    /// The same, for a task that reports it; it does not keep the service running.
+    /// Returns a function that reads the counts, for a reporting task. It does not keep the service
+    /// running.
     pub fn counter(&self) -> impl Fn() -> Counts + Send + Sync + use<> {
         let instance = self.instance.clone();
         move || instance.counts()
     }
 
-    /// Runs until `stop` comes, then drains.
+    /// Runs until `stop` completes, then drains.
     ///
     /// # Errors
     /// As [`Running::drain`].
@@ -254,15 +262,16 @@ impl Running {
         self.drain().await
     }
 
-    /// Takes no more requests, finishes those in progress for up to 30 seconds, answers them, and ends.
+    /// Stops accepting requests, and waits up to 30 seconds for those in flight to complete.
     ///
-    /// A request that the server sends in the moment in which it is told to send no more may be lost: its caller gets a 504.
+    /// A request that the server sends just as the service unsubscribes may be lost. Its caller
+    /// gets a 504.
     ///
     /// # Errors
-    /// [`DrainError`] where requests were not finished by then, or the server can't be told.
+    /// [`DrainError`] if requests are still in flight after that time, or unsubscribing fails.
     pub async fn drain(self) -> Result<(), DrainError> {
         self.service.stop().await.map_err(DrainError::Bus)?;
-        self.instance.take_no_more();
+        self.instance.start_draining();
         self.tasks.close();
         let finished = tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await;
         if finished.is_err() {
@@ -272,76 +281,78 @@ impl Running {
             settle(&self.client).await;
             return Err(DrainError::Unfinished { requests: unfinished });
         }
-        // The server has the answers, and sends no more requests.
+        // Wait until the server has received the responses and the unsubscription.
         settle(&self.client).await;
         Ok(())
     }
 }
 
-/// Waits until the server has done what was sent to it: it takes what a connection sends in its order, and says at once that
-/// nobody listens on a new inbox.
+/// Waits until the server has processed everything sent so far.
 ///
-/// Where the server lets this connection publish to its own subjects alone, that answer never comes; then this waits no
-/// longer than a slow server would need.
+/// The server processes a connection's messages in order, and immediately reports "no responders"
+/// for a request to a new inbox.
+///
+/// If permissions forbid publishing to that inbox, no reply arrives and this waits for
+/// `SETTLE_TIMEOUT`.
 async fn settle(client: &async_nats::Client) {
     let request = async_nats::Request::new().timeout(Some(SETTLE_TIMEOUT));
-    let _nobody_listens = client.send_request(client.new_inbox(), request).await;
+    let _no_responders = client.send_request(client.new_inbox(), request).await;
 }
 
-/// Why a service does not start.
+/// An error starting a service.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// No server, or it lets nobody in.
-    #[error("no NATS server at {url}: {source}")]
+    /// The NATS server is unreachable or rejected the credentials.
+    #[error("can't connect to NATS at {url}: {source}")]
     Connect {
-        /// Where it should be, without credentials.
+        /// The URL, without credentials.
         url: String,
-        /// What went wrong.
+        /// The cause.
         source: async_nats::ConnectError,
     },
-    /// It is not said whom the service serves.
+    /// [`Service::for_node`] was not called.
     #[error("a service needs the DID of the node that it serves: call for_node")]
     NoNode,
-    /// An endpoint's subject can't be used.
+    /// An endpoint's subject is invalid.
     #[error("subject {subject:?}: {source}")]
     Subject {
         /// The subject.
         subject: String,
-        /// What is wrong with it.
+        /// The cause.
         source: SubjectError,
     },
-    /// Name, version or subscription.
-    #[error("the service can't be set up: {0}")]
+    /// The name or version is invalid, or subscribing failed.
+    #[error("can't set up the service: {0}")]
     Service(async_nats::Error),
-    /// No randomness for an instance id.
+    /// The random number generator failed.
     #[error("the system has no randomness for an instance id")]
     Randomness,
 }
 
 impl StartError {
-    /// Whether the same may work later: where the server was not reached.
+    /// Whether a later attempt may succeed, which is the case for connection errors.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Connect { .. })
     }
 }
 
-/// Why a service did not end as it should.
+/// An error draining a service.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DrainError {
-    /// Requests took too long.
-    #[error("{requests} requests were not finished within 30 seconds, and were stopped")]
+    /// Some requests did not complete in time.
+    #[error("cancelled {requests} {} still in flight after 30 seconds", if *requests == 1 { "request" } else { "requests" })]
     Unfinished {
-        /// How many.
+        /// The number of cancelled requests.
         requests: u64,
     },
-    /// The connection.
-    #[error("the bus: {0}")]
+    /// A NATS error.
+    #[error("can't unsubscribe from NATS: {0}")]
     Bus(async_nats::Error),
 }
 
 const IN_FLIGHT: usize = limits::SERVICE_IN_FLIGHT as usize;
-/// As long as a node gives a service, so that what was taken can be answered.
+/// Equal to the node's service deadline, so that every accepted request can complete.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(limits::DRAIN_TIMEOUT);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The checkpoints of each node's log that audits saw, so that the next one demands consistency with them.
+//! Stored checkpoints of each node's log. The next audit checks the log for consistency with them.
 
 use std::fs;
 use std::io;
@@ -12,17 +12,19 @@ use crate::audit::error::AuditError;
 use crate::home::Home;
 use crate::trust::known_logs::{KnownLogs, set_aside};
 
-/// The checkpoints that were kept of a node's log: those of audits, and those of each persona's last call.
+/// Loads the stored checkpoints of a node's log, from earlier audits and from each persona's last
+/// call.
 pub(crate) fn load(home: &Home, node: &PublicKey) -> Result<Vec<SignedCheckpoint>, AuditError> {
-    let mut kept = Vec::new();
+    let mut stored = Vec::new();
     for path in files(home, node)? {
-        kept.extend(read(&path)?);
+        stored.extend(read(&path)?);
     }
-    kept.extend(KnownLogs::all_in_home(home, node).map_err(AuditError::Known)?);
-    Ok(kept)
+    stored.extend(KnownLogs::all_in_home(home, node).map_err(AuditError::Known)?);
+    Ok(stored)
 }
 
-/// Keeps a checkpoint for the next audit: the newest, and beside it those of before, by which copies of before are judged.
+/// Stores a checkpoint for the next audit. Older checkpoints are retained, to verify older copies
+/// of the log.
 ///
 /// # Errors
 /// [`AuditError`] names the file.
@@ -34,23 +36,23 @@ pub fn keep(
     let newest = path(home, node);
     let before = read(&newest)?;
     let (older, newer) = match &before {
-        Some(before) if place(before.untrusted()) > place(checkpoint.untrusted()) => {
+        Some(before) if sort_key(before.untrusted()) > sort_key(checkpoint.untrusted()) => {
             (Some(checkpoint), None)
         }
-        Some(before) if place(before.untrusted()) < place(checkpoint.untrusted()) => {
+        Some(before) if sort_key(before.untrusted()) < sort_key(checkpoint.untrusted()) => {
             (Some(before), Some(checkpoint))
         }
         _ => (None, Some(checkpoint)),
     };
     let write = |path: &Path, checkpoint: &SignedCheckpoint| {
         home.create()
-            .and_then(|()| fs::create_dir_all(home.file(FOLDER)))
+            .and_then(|()| fs::create_dir_all(home.file(DIRECTORY)))
             .and_then(|()| write_whole(path, checkpoint.note().as_bytes(), Existing::Replace))
             .map_err(|source| AuditError::Io { path: path.to_owned(), source })
     };
     if let Some(older) = older {
-        let (number, size) = place(older.untrusted());
-        // So that the oldest is the first by its name.
+        let (number, size) = sort_key(older.untrusted());
+        // Zero-padded, so that the names sort by age.
         write(&newest.with_extension(format!("{number:010}-{size:020}")), older)?;
         let files = files(home, node)?;
         for old in files.iter().skip(1).rev().skip(OLDER_MAX) {
@@ -60,8 +62,10 @@ pub fn keep(
     newer.map_or(Ok(()), |newer| write(&newest, newer))
 }
 
-/// Takes the node's log as it shows it next, to callers and audits, at a person's word: what was known of it is moved to the
-/// evidence. The checkpoints that were known are given back, each with its new place.
+/// Forgets a node's checkpoints at the user's request, so that calls and audits accept the log that
+/// it presents next.
+///
+/// The checkpoints are moved to the evidence directory. Returns each with its new path.
 ///
 /// # Errors
 /// [`AuditError`] names the file.
@@ -69,20 +73,20 @@ pub fn accept(home: &Home, node: &PublicKey) -> Result<Vec<(Checkpoint, PathBuf)
     let mut accepted = KnownLogs::accept(home, node).map_err(AuditError::Known)?;
     for path in files(home, node)? {
         let Some(note) = read(&path)? else { continue };
-        let kept = set_aside(home, node, &path, &note).map_err(AuditError::Known)?;
-        accepted.push((note.untrusted().clone(), kept));
+        let stored = set_aside(home, node, &path, &note).map_err(AuditError::Known)?;
+        accepted.push((note.untrusted().clone(), stored));
     }
     Ok(accepted)
 }
 
-/// Which log, and how far it had come.
-fn place(checkpoint: &Checkpoint) -> (u32, u64) {
+/// Returns the log number and the size, by which checkpoints are ordered.
+fn sort_key(checkpoint: &Checkpoint) -> (u32, u64) {
     (parse_log_origin(&checkpoint.origin).map_or(0, |(_, number)| number), checkpoint.size)
 }
 
-/// The files of a node, the newest checkpoint's first, then the others from the oldest on.
+/// Lists a node's checkpoint files: the newest first, then the others from oldest to newest.
 fn files(home: &Home, node: &PublicKey) -> Result<Vec<PathBuf>, AuditError> {
-    let folder = home.file(FOLDER);
+    let folder = home.file(DIRECTORY);
     let io = |source| AuditError::Io { path: folder.clone(), source };
     let found = match fs::read_dir(&folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -112,9 +116,9 @@ fn read(path: &Path) -> Result<Option<SignedCheckpoint>, AuditError> {
 }
 
 fn path(home: &Home, node: &PublicKey) -> PathBuf {
-    home.file(FOLDER).join(node.multibase())
+    home.file(DIRECTORY).join(node.multibase())
 }
 
-const FOLDER: &str = "audited";
-/// Checkpoints that are kept beside the newest, of each node.
+const DIRECTORY: &str = "audited";
+/// Maximum number of older checkpoints stored per node.
 const OLDER_MAX: usize = 64;

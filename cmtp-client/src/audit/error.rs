@@ -1,4 +1,4 @@
-//! Why there is nothing to audit.
+//! Errors that prevent an audit.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,87 +10,87 @@ use cmtp_policy::PolicyError;
 
 use crate::trust::known_logs::KnownLogsError;
 
-/// Why a journal, an archive or a log can't be audited.
+/// An error that prevents auditing a journal, an archive or a log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuditError {
     /// A file can't be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file that is served can't be had.
+    /// An HTTP request failed.
     #[error("{url}: {source}")]
     Http {
-        /// The file.
+        /// The requested URL.
         url: String,
-        /// What went wrong.
+        /// The cause.
         source: Box<ureq::Error>,
     },
-    /// There is no log.
-    #[error("{url}: no log is served there; name one such as http://127.0.0.1:8080/log/0")]
+    /// The URL serves no log.
+    #[error("{url}: no log is served there; use a URL such as http://127.0.0.1:8080/log/0")]
     NoLog {
-        /// Where it was looked for.
+        /// The URL.
         url: String,
     },
-    /// Nothing to verify a checkpoint by.
+    /// There is no key to verify the checkpoint.
     #[error(
-        "a log that is served is verified by its key: name the node's key list (--key-list) or the log's key (--vkey)"
+        "no key to verify the log; pass the node's key list (--key-list) or the log's key (--vkey)"
     )]
     NoLogKey,
-    /// A checkpoint that was kept and can't be read.
-    #[error("{}: {source}; restore the file from a backup, or remove it, and with it what was known of this log", path.display())]
+    /// A stored checkpoint is invalid.
+    #[error("{}: {source}; restore the file from a backup, or remove it to forget that checkpoint", path.display())]
     Kept {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: CheckpointError,
     },
-    /// What is known of the log from calls can't be read.
+    /// The checkpoints stored by earlier calls can't be read.
     #[error(transparent)]
     Known(KnownLogsError),
     /// There is no journal.
-    #[error("{}: no journal of a node; name a node's data folder, or an archive that `cmtp audit export` made", folder.display())]
+    #[error("{}: no journal found; specify a node's data directory, or an archive from `cmtp audit export`", folder.display())]
     NoJournal {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
     },
-    /// A journal that can't be read on.
-    #[error("{}: entry {index}: {what}; `cmtp audit verify` says more", folder.display())]
+    /// The journal is damaged.
+    #[error("{}: entry {index}: {what}; run `cmtp audit verify` for details", folder.display())]
     Broken {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
         /// The first entry that can't be read.
         index: u64,
-        /// What is wrong.
+        /// The damage.
         what: What,
     },
-    /// A file that holds no record keys.
-    #[error("{}: no record keys of this node; name the file that `cmtp audit export --with-keys` made with this archive", path.display())]
+    /// A file does not contain this node's record keys.
+    #[error("{}: no record keys of this node; use the file that `cmtp audit export --with-keys` created with this archive", path.display())]
     NoKeys {
         /// The file.
         path: PathBuf,
     },
-    /// A file that holds no key list.
-    #[error("{}: no key list that a node signed", path.display())]
+    /// A file does not contain a valid key list.
+    #[error("{}: no key list with a valid signature", path.display())]
     NoKeyList {
         /// The file.
         path: PathBuf,
     },
-    /// Policies that are none.
+    /// A policy set can't be loaded.
     #[error(
-        "{0}; --policies takes a folder of .cedar files, a folder of such folders, or the word journal"
+        "{0}; --policies takes a directory of .cedar files, a directory of such directories, or the word journal"
     )]
     Policies(PolicyError),
-    /// Another node.
-    #[error("it is of the node {found}, and {expected} was meant")]
+    /// The data belongs to a different node.
+    #[error("the data belongs to node {found}, expected {expected}")]
     OtherNode {
-        /// The node that was meant.
+        /// The pinned node.
         expected: PublicKey,
-        /// The node that it is of.
+        /// The node that the data belongs to.
         found: PublicKey,
     },
 }

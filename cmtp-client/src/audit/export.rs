@@ -1,4 +1,4 @@
-//! Copies a journal and its log to a folder that outlives the node. `cmtp-spec/spec/20-audit.md`.
+//! Export of a journal and its log to a standalone archive: `cmtp-spec/spec/20-audit.md`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -11,40 +11,42 @@ use cmtp_spec::EntryType;
 
 use crate::audit::error::AuditError;
 use crate::audit::journal::{ENTRIES, Journal, Next, RECORDS, RecordKeys};
-use crate::audit::log::{CHECKPOINT, LOG, Log};
+use crate::audit::log::{CHECKPOINT, LOG, LogReader};
 use crate::audit::{JOURNAL, KEY_LIST};
 
-/// What was copied.
+/// The result of an [`export`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exported {
-    /// Entries.
+    /// Number of entries copied.
     pub entries: u64,
-    /// Entries under the checkpoint that was copied; 0 where there is none.
+    /// Number of entries that the copied checkpoint covers, or 0 if there is no checkpoint.
     pub logged: u64,
 }
 
-/// Copies what is under the last checkpoint of the node whose data are in `data`, or all where there is none, to the new
-/// folder `archive`; the keys of the records to the new file `keys`, where one is named. The node may run.
+/// Copies the journal and the log from the data directory `data` to the new directory `archive`.
 ///
-/// Each file is durable once this returns. No later erasure reaches the copy.
+/// Copies the entries that the last checkpoint covers, or all entries if there is no checkpoint. If
+/// `keys` is given, the record keys are written to that new file. The node may be running.
+///
+/// All files are durable when this returns. A later erasure does not affect the copy.
 ///
 /// # Errors
-/// [`AuditError`] names the file; [`AuditError::Broken`] where the journal can't be read to its end.
+/// [`AuditError`] names the file. [`AuditError::Broken`] if the journal is damaged.
 pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Exported, AuditError> {
     let mut journal = Journal::open(&data.join(JOURNAL), RecordKeys::Beside)?;
-    let log = Log::in_folder(data);
+    let log = LogReader::in_folder(data);
     let checkpoint = match &log {
         Some(log) => log.checkpoint()?,
         None => None,
     };
     let logged = checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.untrusted().size);
     let folder = archive.join(JOURNAL);
-    make_new(archive)?;
-    make_new(&folder)?;
+    create_directory(archive)?;
+    create_directory(&folder)?;
     let mut keys = match keys {
         Some(path) => {
-            let mut out = Out::create(path)?;
+            let mut out = OutputFile::create(path)?;
             out.write(&header(&journal.node(), 0))?;
             Some(out)
         }
@@ -52,7 +54,7 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
     };
     let (mut files, mut entries, mut list) = (None, 0, None);
     loop {
-        // A commit is copied whole, since one signature is over all of it.
+        // Copy whole commits, because one signature covers each.
         if checkpoint.is_some() && entries >= logged {
             break;
         }
@@ -60,43 +62,43 @@ pub fn export(data: &Path, archive: &Path, keys: Option<&Path>) -> Result<Export
             Next::Commit(commit) => {
                 let files = match &mut files {
                     Some(files) => files,
-                    None => files.insert(Files::create(&folder, &journal, commit.first)?),
+                    None => files.insert(JournalWriter::create(&folder, &journal, commit.first)?),
                 };
                 files.add(&commit, keys.as_mut())?;
                 entries = commit.first + commit.pieces.len() as u64;
                 list = key_list(&commit).or(list);
             }
             Next::Entries(_) => {}
-            Next::FileEnd => files.take().map_or(Ok(()), Files::finish)?,
+            Next::FileEnd => files.take().map_or(Ok(()), JournalWriter::finish)?,
             Next::Broken { index, what, .. } => {
                 return Err(AuditError::Broken { folder: data.to_owned(), index, what });
             }
             Next::End => break,
         }
     }
-    files.take().map_or(Ok(()), Files::finish)?;
-    keys.map_or(Ok(()), Out::finish)?;
+    files.take().map_or(Ok(()), JournalWriter::finish)?;
+    keys.map_or(Ok(()), OutputFile::finish)?;
     if let (Some(log), Some(checkpoint)) = (&log, &checkpoint) {
         let folder = archive.join(LOG).join(log.number().to_string());
         copy_log(log, &folder, logged)?;
         write(&folder.join(CHECKPOINT), checkpoint.note().as_bytes())?;
     }
     let list = list.ok_or_else(|| AuditError::NoKeyList { path: data.to_owned() })?;
-    // Last, since it is what an archive is told by.
+    // Write this last, because its presence marks the directory as an archive.
     write(&archive.join(KEY_LIST), &list)?;
     sync(archive)?;
     Ok(Exported { entries, logged })
 }
 
-/// The key list that a commit notes, as bytes.
+/// Returns the bytes of the key list in a commit.
 fn key_list(commit: &Commit) -> Option<Vec<u8>> {
-    let noted = commit.pieces.iter().rev().find(|it| it.entry.entry_type == EntryType::KEYS)?;
-    let content = noted.hidden.content(&noted.entry.seal)?;
+    let record = commit.pieces.iter().rev().find(|it| it.entry.entry_type == EntryType::KEYS)?;
+    let content = record.hidden.content(&record.entry.seal)?;
     KeyList::from_bytes(content.clone()).ok()?;
     Some(content.to_vec())
 }
 
-fn copy_log(log: &Log, to: &Path, size: u64) -> Result<(), AuditError> {
+fn copy_log(log: &LogReader, to: &Path, size: u64) -> Result<(), AuditError> {
     let full = Tile::FULL as u64;
     let (mut hashes, mut level) = (size, 0);
     while hashes > 0 {
@@ -121,22 +123,26 @@ fn copy_log(log: &Log, to: &Path, size: u64) -> Result<(), AuditError> {
     Ok(())
 }
 
-/// Records and entries of one file of the journal.
-struct Files {
-    records: Out,
-    entries: Out,
+/// Writers for the records and entries of one journal file.
+struct JournalWriter {
+    records: OutputFile,
+    entries: OutputFile,
     record: Vec<u8>,
 }
 
-impl Files {
+impl JournalWriter {
     fn create(folder: &Path, journal: &Journal, first: u64) -> Result<Self, AuditError> {
-        let path = |ending: &str| folder.join(format!("{first:020}.{ending}"));
-        let mut records = Out::create(&path(RECORDS))?;
+        let path = |extension: &str| folder.join(format!("{first:020}.{extension}"));
+        let mut records = OutputFile::create(&path(RECORDS))?;
         records.write(&header(&journal.node(), first))?;
-        Ok(Self { records, entries: Out::create(&path(ENTRIES))?, record: Vec::new() })
+        Ok(Self { records, entries: OutputFile::create(&path(ENTRIES))?, record: Vec::new() })
     }
 
-    fn add(&mut self, commit: &Commit, mut keys: Option<&mut Out>) -> Result<(), AuditError> {
+    fn add(
+        &mut self,
+        commit: &Commit,
+        mut keys: Option<&mut OutputFile>,
+    ) -> Result<(), AuditError> {
         commit.encode_record(&mut self.record);
         self.records.write(&self.record)?;
         for piece in &commit.pieces {
@@ -154,13 +160,13 @@ impl Files {
     }
 }
 
-/// A new file, for its owner only.
-struct Out {
+/// A new file that only its owner can access.
+struct OutputFile {
     path: PathBuf,
     file: BufWriter<File>,
 }
 
-impl Out {
+impl OutputFile {
     fn create(path: &Path) -> Result<Self, AuditError> {
         let mut options = OpenOptions::new();
         options.create_new(true).write(true);
@@ -185,12 +191,12 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), AuditError> {
     if let Some(folder) = path.parent().filter(|folder| !folder.is_dir()) {
         fs::create_dir_all(folder).map_err(io_at(folder))?;
     }
-    let mut out = Out::create(path)?;
+    let mut out = OutputFile::create(path)?;
     out.write(bytes)?;
     out.finish()
 }
 
-fn make_new(folder: &Path) -> Result<(), AuditError> {
+fn create_directory(folder: &Path) -> Result<(), AuditError> {
     fs::create_dir(folder).map_err(io_at(folder))
 }
 

@@ -1,4 +1,4 @@
-//! A log that a node, or anybody, serves over HTTP.
+//! Fetching of log files over HTTP, from a node or a mirror.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use ureq::Agent;
 
 use crate::audit::error::AuditError;
 
-/// Where a log is served; connections are kept open between files.
+/// An HTTP client for one log. It reuses its connections.
 #[derive(Clone, Debug)]
-pub(crate) struct Served {
+pub(crate) struct HttpLog {
     url: String,
     agent: Agent,
 }
 
-impl Served {
+impl HttpLog {
     pub(crate) fn new(url: String) -> Result<Self, AuditError> {
         let mut config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -26,7 +26,7 @@ impl Served {
         Ok(Self { url, agent: config.build().into() })
     }
 
-    /// A file; `None` where there is none, or a longer one.
+    /// Fetches a file. Returns `None` if it is missing or longer than `max` bytes.
     pub(crate) fn get(&self, name: &str, max: u64) -> Result<Option<Vec<u8>>, AuditError> {
         let url = format!("{}/{name}", self.url);
         let failed = |source: ureq::Error| AuditError::Http {
@@ -47,5 +47,5 @@ impl Served {
     }
 }
 
-/// For one file of at most 18 kB.
+/// Timeout for one file, which has at most 18 kB.
 const TIMEOUT: Duration = Duration::from_secs(30);

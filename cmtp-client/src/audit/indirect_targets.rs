@@ -1,4 +1,5 @@
-//! The targets that a successful request reached besides its own: batch keys, contract methods and a contract's State reads.
+//! Targets that a successful request accessed indirectly: batch keys, contract methods and a
+//! contract's State reads.
 
 use std::collections::HashMap;
 
@@ -9,13 +10,14 @@ use cmtp_spec::{Opcode, Step};
 
 use crate::audit::order::is_batch;
 
-/// Finds these targets in messages. It keeps the name of each contract, because policies name no addresses.
+/// Finds the indirect targets of messages. It tracks contract names, because policies do not use
+/// addresses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reached {
+pub(crate) struct IndirectTargets {
     names_by_address: HashMap<String, String>,
 }
 
-impl Reached {
+impl IndirectTargets {
     /// Learns the names of the contracts that a `changes` entry creates.
     pub(crate) fn learn(&mut self, changes: &Record) {
         for (key, address) in Changes::of(changes).unwrap_or_default().written {

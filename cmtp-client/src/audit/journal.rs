@@ -1,4 +1,4 @@
-//! A journal's files, read in order: a node's own, or those of an archive. `cmtp-spec/spec/17-journal.md`.
+//! Sequential reading of a node's or an archive's journal: `cmtp-spec/spec/17-journal.md`.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -16,104 +16,104 @@ use cmtp_spec::binding;
 
 use crate::audit::error::AuditError;
 
-/// The files of a journal, and how far they were read.
+/// A sequential reader of a journal's files.
 #[derive(Debug)]
 pub struct Journal {
     folder: PathBuf,
     node: PublicKey,
     keys: RecordKeys,
-    /// Whether records are left alone.
+    /// Whether to skip the records.
     entries_only: bool,
     next: u64,
-    /// First index of the file that was begun last: one without entries is not begun again.
-    begun: Option<u64>,
-    /// Whether that was a log with no file behind it. The reading ends with it: a node that runs may add to it, and then begin
-    /// another, which does not go on where this one ended when it was read.
+    /// First index of the most recently opened file. Prevents reopening a file that has no entries.
+    opened: Option<u64>,
+    /// Whether that file is the newest write-ahead log. Reading stops after it: a running node may
+    /// append to it and then start another, which would not continue from the point that we read.
     is_last: bool,
-    current: Option<Current>,
-    /// Nothing expires while it is read.
-    held: Option<Arc<File>>,
+    current: Option<OpenFile>,
+    /// The lock that blocks retention while the journal is read.
+    retention_lock: Option<Arc<File>>,
 }
 
-/// Where the keys of the records are.
+/// The location of the record keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordKeys {
-    /// Beside the records, as a node has them.
+    /// Next to the records, as in a data directory.
     Beside,
-    /// In a file of their own, as an archive may have them.
+    /// In a separate file, as exported with an archive.
     In(PathBuf),
-    /// Nowhere.
+    /// Not available.
     Nowhere,
 }
 
-/// What comes next in a journal.
+/// An item from [`Journal::read`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Next {
     /// A commit.
     Commit(Box<Commit>),
-    /// Entries alone, where nothing else was asked for.
+    /// Entries without their records, after [`Journal::entries_only`].
     Entries(Vec<[u8; Entry::LENGTH]>),
-    /// The files can't be read on.
+    /// The journal is damaged, and reading can't continue.
     Broken {
-        /// The first entry that it concerns.
+        /// Index of the first affected entry.
         index: u64,
-        /// What is wrong.
+        /// The damage.
         what: What,
-        /// The entries of the commit that is not whole, as far as they are: one of them may be what was changed.
+        /// The intact entries of the damaged commit. One of them may be the one that was modified.
         entries: Vec<[u8; Entry::LENGTH]>,
     },
-    /// One file is read to its end; there may be others.
+    /// The end of one file. More files may follow.
     FileEnd,
-    /// Nothing follows.
+    /// The end of the journal.
     End,
 }
 
 #[derive(Debug)]
-enum Current {
-    Log { bytes: Bytes, at: usize },
-    Moved(Box<Moved>),
+enum OpenFile {
+    Wal { bytes: Bytes, at: usize },
+    MovedFiles(Box<MovedFiles>),
     Entries(BufReader<File>),
 }
 
-/// Records, entries and keys, read side by side.
+/// The records, entries and keys that were moved out of a write-ahead log, read in step.
 #[derive(Debug)]
-struct Moved {
+struct MovedFiles {
     records: BufReader<File>,
-    left: u64,
+    remaining: u64,
     entries: BufReader<File>,
     keys: Option<BufReader<File>>,
 }
 
 impl Clone for Journal {
-    /// Goes on with the next file; for a journal of which no file is half read.
+    /// The clone continues with the next file, so clone only between files.
     fn clone(&self) -> Self {
         let (folder, keys) = (self.folder.clone(), self.keys.clone());
-        let Self { node, entries_only, next, begun, is_last, .. } = *self;
+        let Self { node, entries_only, next, opened, is_last, .. } = *self;
         Self {
             folder,
             node,
             keys,
             entries_only,
             next,
-            begun,
+            opened,
             is_last,
             current: None,
-            held: self.held.clone(),
+            retention_lock: self.retention_lock.clone(),
         }
     }
 }
 
 impl Journal {
-    /// Opens the journal in `folder`, of whichever node it is.
+    /// Opens the journal in `folder`, whichever node it belongs to.
     ///
     /// # Errors
-    /// [`AuditError`] where there is none.
+    /// [`AuditError`] if there is no journal.
     pub fn open(folder: &Path, keys: RecordKeys) -> Result<Self, AuditError> {
-        let held = hold_records(folder).map(Arc::new);
+        let retention_lock = hold_records(folder).map(Arc::new);
         let first = files(folder)?.into_iter().next();
         let (_, path) = first.ok_or_else(|| AuditError::NoJournal { folder: folder.to_owned() })?;
-        let path = if path.extension().is_some_and(|ending| ending == ENTRIES) {
+        let path = if path.extension().is_some_and(|extension| extension == ENTRIES) {
             path.with_extension(RECORDS)
         } else {
             path
@@ -121,7 +121,7 @@ impl Journal {
         let mut head = [0; HEADER];
         let mut read =
             |path: &Path| File::open(path)?.read_exact(&mut head).and_then(|()| fs::metadata(path));
-        // A node that runs may have moved its log meanwhile.
+        // A running node may have moved its write-ahead log in the meantime.
         let read = read(&path).or_else(|error| read(&path.with_extension(RECORDS)).or(Err(error)));
         read.map_err(|source| AuditError::Io { path: path.clone(), source })?;
         let node = head[NODE].try_into().map(PublicKey).unwrap_or(PublicKey([0; 32]));
@@ -138,31 +138,31 @@ impl Journal {
             keys,
             entries_only: false,
             next: 0,
-            begun: None,
+            opened: None,
             is_last: false,
             current: None,
-            held,
+            retention_lock,
         })
     }
 
-    /// Leaves the records alone from here on.
+    /// Skips the records from now on.
     #[must_use]
     pub const fn entries_only(mut self) -> Self {
         self.entries_only = true;
         self
     }
 
-    /// The root key of the node whose journal it says it is.
+    /// The root key of the node that the journal claims to belong to.
     pub const fn node(&self) -> PublicKey {
         self.node
     }
 
-    /// The folder.
+    /// The journal's directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Whether the keys of the records are there.
+    /// Whether the record keys are available.
     pub fn has_keys(&self) -> bool {
         self.keys != RecordKeys::Nowhere
     }
@@ -175,23 +175,24 @@ impl Journal {
     /// Reads the next commit.
     ///
     /// # Errors
-    /// [`AuditError`] where a file can't be read; what is wrong with what it holds is no error, but [`Next::Broken`].
+    /// [`AuditError`] if a file can't be read. Damaged content is reported as [`Next::Broken`], not
+    /// as an error.
     pub fn read(&mut self) -> Result<Next, AuditError> {
-        let Some(current) = &mut self.current else { return self.begin_file() };
+        let Some(current) = &mut self.current else { return self.open_next_file() };
         let path = self.folder.join(format!("{:020}", self.next));
         let next = match current {
-            Current::Log { bytes, at } => {
-                let log = self.folder.join(format!("{:020}.{LOG}", self.begun.unwrap_or(0)));
-                Ok(match next_of_written_log((bytes, at), &log, self.next, &self.node) {
-                    // It was moved before the second look, which one that is damaged can't be.
+            OpenFile::Wal { bytes, at } => {
+                let log = self.folder.join(format!("{:020}.{WAL}", self.opened.unwrap_or(0)));
+                Ok(match next_of_live_wal(bytes, at, &log, self.next, &self.node) {
+                    // The node moved the log before we reread it. It can't move a damaged log.
                     Next::Broken { .. } if self.is_last && log.with_extension(ENTRIES).exists() => {
                         Next::FileEnd
                     }
                     next => next,
                 })
             }
-            Current::Moved(moved) => moved.next(self.next),
-            Current::Entries(file) => next_entries(file, self.next),
+            OpenFile::MovedFiles(moved) => moved.next(self.next),
+            OpenFile::Entries(file) => next_entries(file, self.next),
         };
         let next = next.map_err(|source| AuditError::Io { path, source })?;
         match &next {
@@ -203,36 +204,36 @@ impl Journal {
         Ok(next)
     }
 
-    fn begin_file(&mut self) -> Result<Next, AuditError> {
+    fn open_next_file(&mut self) -> Result<Next, AuditError> {
         if self.is_last {
             return Ok(Next::End);
         }
         for _ in 0..ATTEMPTS {
             let files = files(&self.folder)?;
             let newest = files.last().map(|(first, _)| *first);
-            let is_next = |first: u64| first >= self.next && Some(first) != self.begun;
+            let is_next = |first: u64| first >= self.next && Some(first) != self.opened;
             let Some((first, path)) = files.into_iter().find(|(first, _)| is_next(*first)) else {
                 return Ok(Next::End);
             };
             if first != self.next {
                 return Ok(broken(self.next, "entries are missing before the next file"));
             }
-            let begun = if path.extension().is_some_and(|ending| ending == ENTRIES) {
-                self.begin_moved(&path)
+            let opened = if path.extension().is_some_and(|extension| extension == ENTRIES) {
+                self.open_moved(&path)
             } else {
-                self.begin_log(&path)
+                self.open_wal(&path)
             };
-            match begun {
-                // A node that runs moved it meanwhile.
+            match opened {
+                // A running node moved the file in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(source) => return Err(AuditError::Io { path, source }),
                 Ok(false) => {
                     return Ok(broken(self.next, "a header is not that of this node's journal"));
                 }
                 Ok(true) => {
-                    self.begun = Some(first);
+                    self.opened = Some(first);
                     self.is_last =
-                        newest == self.begun && matches!(self.current, Some(Current::Log { .. }));
+                        newest == self.opened && matches!(self.current, Some(OpenFile::Wal { .. }));
                     return self.read();
                 }
             }
@@ -241,23 +242,24 @@ impl Journal {
         Err(AuditError::Io { path: self.folder.clone(), source })
     }
 
-    fn begin_log(&mut self, path: &Path) -> io::Result<bool> {
+    fn open_wal(&mut self, path: &Path) -> io::Result<bool> {
         let bytes = Bytes::from(fs::read(path)?);
-        // A log that was moved loses its name before it is written over for the next: what still has it was read whole.
+        // A moved log is renamed before it is reused. If the path still exists, the read was
+        // consistent.
         fs::metadata(path)?;
         let is_ours = bytes.get(..HEADER) == Some(&header(&self.node, self.next));
-        self.current = Some(Current::Log { bytes, at: HEADER });
+        self.current = Some(OpenFile::Wal { bytes, at: HEADER });
         Ok(is_ours)
     }
 
-    fn begin_moved(&mut self, path: &Path) -> io::Result<bool> {
+    fn open_moved(&mut self, path: &Path) -> io::Result<bool> {
         if self.entries_only {
             let file = BufReader::with_capacity(BUFFER, File::open(path)?);
-            self.current = Some(Current::Entries(file));
+            self.current = Some(OpenFile::Entries(file));
             return Ok(true);
         }
         let records = File::open(path.with_extension(RECORDS))?;
-        let left = records.metadata()?.len().saturating_sub(HEADER as u64);
+        let remaining = records.metadata()?.len().saturating_sub(HEADER as u64);
         let mut records = BufReader::with_capacity(BUFFER, records);
         let mut head = [0; HEADER];
         let is_ours = match records.read_exact(&mut head) {
@@ -276,21 +278,25 @@ impl Journal {
         };
         let keys = keys.map(|keys| BufReader::with_capacity(BUFFER, keys));
         let entries = BufReader::with_capacity(BUFFER, File::open(path)?);
-        self.current = Some(Current::Moved(Box::new(Moved { records, left, entries, keys })));
+        self.current =
+            Some(OpenFile::MovedFiles(Box::new(MovedFiles { records, remaining, entries, keys })));
         Ok(is_ours)
     }
 }
 
-/// What comes next in a log that a node may be writing to. A commit that was written while the file was read may be there
-/// in part, and the next one whole, as if the disk had lost something: another look finds both.
-fn next_of_written_log(
-    (bytes, at): (&mut Bytes, &mut usize),
+/// Reads the next commit of a write-ahead log that a node may be appending to.
+///
+/// A read that races with writes can see one commit in part and the next in full, which looks like
+/// data loss. Rereading the file finds both.
+fn next_of_live_wal(
+    bytes: &mut Bytes,
+    at: &mut usize,
     log: &Path,
     next: u64,
     node: &PublicKey,
 ) -> Next {
     for _ in 0..ATTEMPTS {
-        let found = next_of_log(bytes, at, next, node);
+        let found = next_of_wal(bytes, at, next, node);
         if !matches!(found, Next::Broken { .. }) {
             return found;
         }
@@ -299,10 +305,10 @@ fn next_of_written_log(
             _ => return found,
         }
     }
-    next_of_log(bytes, at, next, node)
+    next_of_wal(bytes, at, next, node)
 }
 
-fn next_of_log(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Next {
+fn next_of_wal(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Next {
     if let Some(body) = framed(bytes, *at) {
         *at = body.end.next_multiple_of(ALIGN);
         return match Commit::decode(bytes.slice(body)) {
@@ -311,7 +317,7 @@ fn next_of_log(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Ne
         };
     }
     let rest = bytes.get(*at..).unwrap_or_default();
-    // [JRN-7] A torn end is no damage, unless a later commit says that what is there was durable.
+    // [JRN-7] A torn tail is not damage, unless a later commit shows that it was durable.
     let first = bytes.get(FIRST).and_then(|first| first.try_into().ok()).map(u64::from_be_bytes);
     let is_damaged =
         !is_unwritten(rest) && first.is_some_and(|first| scan(bytes, node, first).is_err());
@@ -319,8 +325,8 @@ fn next_of_log(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Ne
 }
 
 fn next_entries(file: &mut impl Read, next: u64) -> io::Result<Next> {
-    let mut entries = vec![0; ENTRIES_AT_ONCE * Entry::LENGTH];
-    let length = read_most(file, &mut entries)?;
+    let mut entries = vec![0; ENTRIES_PER_READ * Entry::LENGTH];
+    let length = read_up_to(file, &mut entries)?;
     let (chunks, rest) = entries[..length].as_chunks::<{ Entry::LENGTH }>();
     Ok(match (chunks, rest) {
         ([], []) => Next::FileEnd,
@@ -329,9 +335,9 @@ fn next_entries(file: &mut impl Read, next: u64) -> io::Result<Next> {
     })
 }
 
-impl Moved {
+impl MovedFiles {
     fn next(&mut self, next: u64) -> io::Result<Next> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             let mut more = [0];
             return match self.entries.read(&mut more)? {
                 0 => Ok(Next::FileEnd),
@@ -339,37 +345,37 @@ impl Moved {
             };
         }
         let mut record = vec![0; PREFIX];
-        if self.left < PREFIX as u64 || !read_all(&mut self.records, &mut record)? {
+        if self.remaining < PREFIX as u64 || !read_all(&mut self.records, &mut record)? {
             return Ok(broken(next, NO_COMMIT));
         }
         let length = u64::from(body_length(&record).unwrap_or(0));
         let size = PREFIX as u64 + length;
-        // A length beyond the file is damage, and no reason to make room for it.
-        if size > self.left {
+        // Do not allocate for a length that exceeds the file.
+        if size > self.remaining {
             return Ok(broken(next, NO_COMMIT));
         }
-        let padded = size.next_multiple_of(ALIGN as u64).min(self.left);
+        let padded = size.next_multiple_of(ALIGN as u64).min(self.remaining);
         record.resize(usize::try_from(padded).unwrap_or(PREFIX), 0);
         if !read_all(&mut self.records, &mut record[PREFIX..])? {
             return Ok(broken(next, NO_COMMIT));
         }
-        self.left -= padded;
+        self.remaining -= padded;
         let Some(body) = framed(&record, 0) else { return Ok(broken(next, NO_COMMIT)) };
         let body = Bytes::from(record).slice(body);
         let Some((_, count)) = Commit::decode_bare(body.clone()) else {
             return Ok(broken(next, NO_COMMIT));
         };
-        // Each has a row in the record, so that there is no room made for more than the record has.
+        // Each entry has a row in the record, so the record's size bounds the allocation.
         if count > body.len() {
             return Ok(broken(next, NO_COMMIT));
         }
         let mut entries = vec![0; count * Entry::LENGTH];
-        let whole = read_most(&mut self.entries, &mut entries)? / Entry::LENGTH;
+        let whole = read_up_to(&mut self.entries, &mut entries)? / Entry::LENGTH;
         let (chunks, _) = entries.as_chunks::<{ Entry::LENGTH }>();
         let chunks = &chunks[..whole];
         let is_none = |bytes: &[u8; Entry::LENGTH]| Entry::from_bytes(bytes).is_none();
-        if let Some(place) = chunks.iter().position(is_none) {
-            let (index, entries) = (next + place as u64, chunks[..place].to_vec());
+        if let Some(offset) = chunks.iter().position(is_none) {
+            let (index, entries) = (next + offset as u64, chunks[..offset].to_vec());
             return Ok(Next::Broken { index, what: What::NoEntry, entries });
         }
         let cut = |whole: usize, what| {
@@ -381,7 +387,7 @@ impl Moved {
         }
         let mut keys = vec![0; count * EncryptionKeys::LENGTH];
         if let Some(file) = &mut self.keys {
-            let whole = read_most(file, &mut keys)? / EncryptionKeys::LENGTH;
+            let whole = read_up_to(file, &mut keys)? / EncryptionKeys::LENGTH;
             if whole < count {
                 return cut(whole, "the keys end before the records");
             }
@@ -393,21 +399,21 @@ impl Moved {
     }
 }
 
-/// Files that can't be read on, in a place where no entry is known.
+/// Reports damage at a point where no entries are readable.
 const fn broken(index: u64, what: &'static str) -> Next {
     Next::Broken { index, what: What::Files(what), entries: Vec::new() }
 }
 
-/// Fills `room`, unless the file ends before.
-fn read_all(file: &mut impl Read, room: &mut [u8]) -> io::Result<bool> {
-    Ok(read_most(file, room)? == room.len())
+/// Fills `buffer`. Returns `false` if the file ends first.
+fn read_all(file: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
+    Ok(read_up_to(file, buffer)? == buffer.len())
 }
 
-/// Fills `room` as far as the file goes.
-pub(crate) fn read_most(file: &mut impl Read, room: &mut [u8]) -> io::Result<usize> {
+/// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
+pub(crate) fn read_up_to(file: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut length = 0;
-    while length < room.len() {
-        match file.read(&mut room[length..]) {
+    while length < buffer.len() {
+        match file.read(&mut buffer[length..]) {
             Ok(0) => break,
             Ok(more) => length += more,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -417,7 +423,8 @@ pub(crate) fn read_most(file: &mut impl Read, room: &mut [u8]) -> io::Result<usi
     Ok(length)
 }
 
-/// The files with entries, in their order; where there are both, what was moved and not its log.
+/// Lists the files that contain entries, in order. A moved file takes precedence over its
+/// write-ahead log.
 pub(crate) fn files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, AuditError> {
     let io = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => AuditError::NoJournal { folder: folder.to_owned() },
@@ -426,36 +433,36 @@ pub(crate) fn files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, AuditError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(io)? {
         let path = entry.map_err(io)?.path();
-        let ending = path.extension().and_then(|ending| ending.to_str());
+        let extension = path.extension().and_then(|extension| extension.to_str());
         let first = path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
-        if let (Some(ENTRIES | LOG), Some(first)) = (ending, first) {
+        if let (Some(ENTRIES | WAL), Some(first)) = (extension, first) {
             found.push((first, path));
         }
     }
-    // `entries` stands before `wal`.
+    // `entries` sorts before `wal`.
     found.sort();
     found.dedup_by_key(|(first, _)| *first);
     Ok(found)
 }
 
-/// Whether a file of record keys is one of this node's.
+/// Checks that a file of record keys belongs to this node.
 fn check_keys(path: &Path, node: &PublicKey) -> Result<(), AuditError> {
     let mut head = [0; HEADER];
-    let read = File::open(path).and_then(|mut file| read_most(&mut file, &mut head));
+    let read = File::open(path).and_then(|mut file| read_up_to(&mut file, &mut head));
     read.map_err(|source| AuditError::Io { path: path.to_owned(), source })?;
     if head == header(node, 0) { Ok(()) } else { Err(AuditError::NoKeys { path: path.to_owned() }) }
 }
 
-/// Where a file's header names its first entry.
+/// Position of the first entry's index in a file header.
 const FIRST: std::ops::Range<usize> = 8..16;
-/// Where it names the node.
+/// Position of the node's root key in a file header.
 const NODE: std::ops::Range<usize> = 16..48;
 pub(crate) const ENTRIES: &str = "entries";
 pub(crate) const RECORDS: &str = "records";
 const KEYS: &str = "keys";
-const LOG: &str = "wal";
+const WAL: &str = "wal";
 const NO_COMMIT: &str = "a record is no whole commit";
 const BUFFER: usize = 1 << 20;
-const ENTRIES_AT_ONCE: usize = 4096;
-/// A node moves a log once; a second look finds it moved.
+const ENTRIES_PER_READ: usize = 4096;
+/// Maximum number of reads. A node moves each log only once, so a retry finds it.
 const ATTEMPTS: usize = 3;

@@ -1,4 +1,4 @@
-//! A log's files: in a folder, or served by a node. C2SP tlog-tiles.
+//! Reading of a log's files (C2SP tlog-tiles) from a directory or over HTTP.
 
 use std::fs;
 use std::io;
@@ -8,34 +8,34 @@ use cmtp_codec::log::{SignedCheckpoint, Tile};
 use cmtp_codec::{Digest, Entry};
 
 use crate::audit::error::AuditError;
-use crate::audit::http_log::Served;
+use crate::audit::http_log::HttpLog;
 
-/// Where a log's checkpoint and tiles are.
+/// A reader of a log's checkpoint, tiles and entry bundles.
 #[derive(Clone, Debug)]
-pub(crate) struct Log {
+pub(crate) struct LogReader {
     number: u32,
-    place: Place,
+    source: LogSource,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum LogSource {
     Folder(PathBuf),
-    Served(Served),
+    Http(HttpLog),
 }
 
-impl Log {
-    /// The newest log below a data folder or archive: that with the highest number that has a checkpoint.
+impl LogReader {
+    /// Opens the highest-numbered log that has a checkpoint, in a data directory or an archive.
     pub(crate) fn in_folder(folder: &Path) -> Option<Self> {
         let logs = fs::read_dir(folder.join(LOG)).ok()?;
         let numbers = logs.filter_map(|log| log.ok()?.file_name().to_str()?.parse::<u32>().ok());
         let log = |number: u32| folder.join(LOG).join(number.to_string());
         let newest = numbers.filter(|&number| log(number).join(CHECKPOINT).exists()).max()?;
-        Some(Self { number: newest, place: Place::Folder(log(newest)) })
+        Some(Self { number: newest, source: LogSource::Folder(log(newest)) })
     }
 
-    /// The checkpoint; `None` where it is none.
+    /// Reads the checkpoint. Returns `None` if it is missing or invalid.
     pub(crate) fn checkpoint(&self) -> Result<Option<SignedCheckpoint>, AuditError> {
-        // Who mirrors a log may add what others signed.
+        // A mirror may add other parties' signatures.
         let bytes = self.read(CHECKPOINT, SignedCheckpoint::FOREIGN_MAX as u64)?;
         let note = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
         let checkpoint = note.and_then(|note| SignedCheckpoint::parse_foreign(&note).ok());
@@ -43,19 +43,20 @@ impl Log {
         Ok(checkpoint.filter(SignedCheckpoint::is_bare))
     }
 
-    /// The log that is served below `url`, which ends in its number.
-    pub(crate) fn served(url: &str) -> Result<Self, AuditError> {
+    /// Opens the log served at `url`, which ends with the log number.
+    pub(crate) fn from_url(url: &str) -> Result<Self, AuditError> {
         let url = url.trim_end_matches('/').trim_end_matches("/checkpoint").to_owned();
         let number = url.rsplit('/').next().and_then(|number| number.parse().ok()).unwrap_or(0);
-        Ok(Self { number, place: Place::Served(Served::new(url)?) })
+        Ok(Self { number, source: LogSource::Http(HttpLog::new(url)?) })
     }
 
-    /// Its number.
+    /// The log number.
     pub(crate) const fn number(&self) -> u32 {
         self.number
     }
 
-    /// The entries beside a tile of leaves, each behind its length; of a narrow one that was filled since, its beginning.
+    /// Reads the length-prefixed entries of a leaf tile. If a partial tile has since been filled,
+    /// reads a prefix of the full one.
     pub(crate) fn bundle(&self, tile: Tile) -> Result<Option<Vec<u8>>, AuditError> {
         let max = (Tile::FULL * ENTRY) as u64;
         let mut bytes = self.read(&tile.bundle_path(), max)?;
@@ -68,7 +69,8 @@ impl Log {
         }))
     }
 
-    /// The hashes of a tile; of a narrow one that was filled since, its beginning.
+    /// Reads the hashes of a tile. If a partial tile has since been filled, reads a prefix of the
+    /// full one.
     pub(crate) fn tile(&self, tile: Tile) -> Result<Option<Vec<Digest>>, AuditError> {
         let max = (Tile::FULL * HASH) as u64;
         let mut bytes = self.read(&tile.path(), max)?;
@@ -82,11 +84,11 @@ impl Log {
         Ok(bytes.map(hashes))
     }
 
-    /// A file of the log; `None` where there is none, or a longer one.
+    /// Reads a file of the log. Returns `None` if it is missing or longer than `max` bytes.
     pub(crate) fn read(&self, name: &str, max: u64) -> Result<Option<Vec<u8>>, AuditError> {
-        match &self.place {
-            Place::Served(served) => served.get(name, max),
-            Place::Folder(folder) => {
+        match &self.source {
+            LogSource::Http(http) => http.get(name, max),
+            LogSource::Folder(folder) => {
                 let path = folder.join(name);
                 let read = fs::metadata(&path).and_then(|found| match found.len() > max {
                     true => Ok(None),
@@ -101,10 +103,10 @@ impl Log {
     }
 }
 
-/// The folder of the logs, below a node's data and in an archive.
+/// Name of the directory of logs, in a data directory and in an archive.
 pub(crate) const LOG: &str = "log";
 /// The file with a log's last checkpoint.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 const HASH: usize = 32;
-/// An entry in a bundle: its length in two bytes, and itself.
+/// Size of an entry in a bundle, with its two-byte length prefix.
 pub(crate) const ENTRY: usize = 2 + Entry::LENGTH;

@@ -1,7 +1,7 @@
-//! Decides writes to State, names and channels again. `cmtp-spec/spec/20-audit.md`.
+//! Recomputation of writes to State, names and channels: `cmtp-spec/spec/20-audit.md`.
 //!
-//! It shares the batch parser with the node, so that both read the same request. It shares none of the node's decisions, whose
-//! bugs it would then repeat.
+//! The auditor shares the batch parser with the node, so that both read the same request. It shares
+//! none of the decision logic, because it would then repeat the same bugs.
 
 mod names;
 mod state;
@@ -12,16 +12,16 @@ use cmtp_codec::journal::{Commit, Record, read_links};
 use cmtp_codec::{Fqmn, Layer, Link};
 use cmtp_spec::{EntryType, FieldIndex, Opcode, Status, Step};
 
-use crate::audit::order::names::Names;
-use crate::audit::order::state::Keys;
+use crate::audit::order::names::RegistrarModel;
+use crate::audit::order::state::StateModel;
 pub(crate) use crate::audit::order::state::is_batch;
 use crate::audit::order::table::Table;
 
-/// The state that the writes so far have left.
+/// The state after the writes checked so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Order {
-    keys: Keys,
-    names: Names,
+pub(crate) struct WriteChecker {
+    keys: StateModel,
+    names: RegistrarModel,
     channels: Table<u64>,
 }
 
@@ -32,25 +32,26 @@ struct Write<'a> {
     serve: &'a Layer,
 }
 
-/// The node's result and the auditor's, in words.
+/// Descriptions of the node's result and the auditor's.
 #[derive(Debug, PartialEq, Eq)]
-struct Compared {
+struct Comparison {
     recorded: String,
     decided: String,
 }
 
-impl Order {
-    /// Checks a commit that the auditor has taken.
-    pub(crate) fn take(&mut self, commit: &Commit, auditor: &mut Auditor) {
+impl WriteChecker {
+    /// Checks a commit that the auditor has processed.
+    pub(crate) fn check(&mut self, commit: &Commit, auditor: &mut Auditor) {
         let mut is_contract_call = false;
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             let entry = &piece.entry;
             let is_done =
                 entry.entry_type == EntryType::OUTCOME && entry.status < Status::BAD_REQUEST;
-            let is_refused = matches!(entry.status, Status::NOT_FOUND | Status::VERSION_CONFLICT);
-            let is_kept = matches!(entry.opcode, Opcode::SW | Opcode::RW | Opcode::EW);
+            let is_rejected = matches!(entry.status, Status::NOT_FOUND | Status::VERSION_CONFLICT);
+            let is_modelled = matches!(entry.opcode, Opcode::SW | Opcode::RW | Opcode::EW);
             // A write with an earlier piece was dispatched to another service.
-            if (is_done || is_refused) && is_kept && piece.begin == index && !is_contract_call {
+            if (is_done || is_rejected) && is_modelled && piece.begin == index && !is_contract_call
+            {
                 self.write(index, piece, auditor);
             }
             is_contract_call = entry.entry_type == EntryType::CHANGES;
@@ -64,7 +65,7 @@ impl Order {
         let links = content.and_then(|content| read_links(content, 0).ok());
         let serve = links.as_ref().map(|it| it.iter().position(|link| link.step() == Step::SERVE));
         if !is_done && serve == Some(None) {
-            // It was rejected before it reached a service.
+            // The write was rejected before it reached a service.
             return;
         }
         let compared = match links.as_deref().and_then(Write::of) {
@@ -83,7 +84,7 @@ impl Order {
             }
         };
         match compared {
-            Ok(Compared { recorded, decided }) => {
+            Ok(Comparison { recorded, decided }) => {
                 auditor.decided(1, 0);
                 if recorded != decided {
                     let layer = serve.flatten().and_then(|it| it.try_into().ok());
@@ -100,7 +101,7 @@ impl Order {
         }
     }
 
-    fn event(&mut self, write: &Write<'_>) -> Result<Compared, UncheckedReason> {
+    fn event(&mut self, write: &Write<'_>) -> Result<Comparison, UncheckedReason> {
         let Some(sequence) = write.serve.number(FieldIndex::SEQUENCE) else {
             if write.origin.literal(VERB).is_some() {
                 return Err(UncheckedReason::Group);
@@ -113,12 +114,13 @@ impl Order {
         let last = self.channels.get(key(&write.target));
         self.channels.set(key(&write.target), sequence);
         let next = last.ok_or(UncheckedReason::AfterGap)?.saturating_add(1);
-        Ok(Compared { recorded: format!("event {sequence}"), decided: format!("event {next}") })
+        Ok(Comparison { recorded: format!("event {sequence}"), decided: format!("event {next}") })
     }
 }
 
 impl<'a> Write<'a> {
-    /// Returns `None` if a part is withheld: a withheld body would pass for a delete, and a withheld condition for none.
+    /// Returns `None` if a part is withheld: a withheld body would pass for a delete, and a
+    /// withheld condition for none.
     fn of(links: &'a [Link]) -> Option<Self> {
         let complete = |link: &'a Link| link.layer().filter(|layer| layer.is_complete());
         let origin = complete(links.first()?)?;
@@ -163,10 +165,10 @@ mod tests {
     #[test]
     fn a_key_is_decided_by_its_condition_and_its_time() {
         // [AUD-14]
-        let mut order = Order::default();
+        let mut order = WriteChecker::default();
         let ttl = || Field::new("ttl", "10").unwrap();
         // The time, the condition, the version that the node claims, and the correct result.
-        for (seconds, condition, made, follows) in [
+        for (seconds, condition, made, expected) in [
             (1, 0, Some(1), "version 1"),
             (2, 0, None, REFUSED),
             (3, 1, None, "version 2"),
@@ -186,14 +188,14 @@ mod tests {
                 None => serve.with_status(Status::VERSION_CONFLICT),
             };
             let compared = order.keys.decide(&write("0xSW:0x001:key", origin, serve)).unwrap();
-            assert_eq!(compared.decided, follows, "at {seconds}");
+            assert_eq!(compared.decided, expected, "at {seconds}");
         }
     }
 
     #[test]
-    fn a_setback_of_the_clock_excuses_only_the_end_of_a_ttl() {
+    fn a_clock_setback_excuses_only_an_expired_ttl() {
         // [AUD-14] [STT-4]
-        let put = |order: &mut Order, version, fields: &[(&str, &str)]| {
+        let put = |order: &mut WriteChecker, version, fields: &[(&str, &str)]| {
             let [origin, serve] = layers(1, 100 - version);
             let origin = origin.with_body(Salt([0; 16]), "x");
             let origin = origin.with_public(Field::number(FieldIndex::IF_STATE_VERSION, 0));
@@ -205,7 +207,7 @@ mod tests {
             order.keys.decide(&write("0xSW:0x001:key", origin, serve)).map(|it| it.decided)
         };
         let (order, ttl, set_back) =
-            (&mut Order::default(), ("ttl", "60"), ("clock-set-back", "true"));
+            (&mut WriteChecker::default(), ("ttl", "60"), ("clock-set-back", "true"));
         assert_eq!(put(order, 1, &[ttl]).unwrap(), "version 1");
         assert_eq!(put(order, 2, &[ttl]).unwrap(), REFUSED);
         assert_eq!(put(order, 3, &[set_back]), Err(UncheckedReason::ClockSetBack));
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setback_of_the_clock_excuses_only_the_rejected_delete_of_a_value_with_a_ttl() {
+    fn a_clock_setback_excuses_only_the_rejected_delete_of_a_value_with_a_ttl() {
         // [AUD-14] [STT-4]
         let allowed = || Ok("version 2".to_owned());
         for (has_ttl, deletes, expected) in [
@@ -222,7 +224,7 @@ mod tests {
             (false, true, allowed()),
             (false, false, allowed()),
         ] {
-            let mut order = Order::default();
+            let mut order = WriteChecker::default();
             let [origin, serve] = layers(1, 1);
             let origin = origin.with_body(Salt([0; 16]), "x");
             let serve = serve.with_public(Field::number(FieldIndex::STATE_VERSION, 1));
@@ -242,10 +244,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_and_a_number_that_was_given_are_not_given_again() {
+    fn names_and_sequence_numbers_are_not_reassigned() {
         // [AUD-14]
-        let mut order = Order::default();
-        for (seed, days, holds) in [(1, 0, true), (1, 1, true), (2, 395, false), (3, 790, true)] {
+        let mut order = WriteChecker::default();
+        for (seed, days, is_valid) in [(1, 0, true), (1, 1, true), (2, 395, false), (3, 790, true)]
+        {
             let [origin, serve] = &layers(seed, days * 86_400);
             let until = Timestamp::from_second((days as i64 + 365) * 86_400).unwrap().to_string();
             let owner = caller(seed).to_string();
@@ -253,15 +256,15 @@ mod tests {
                 json!({"name": "a.mcom", "owner": owner, "target": "0xS:echo", "until": until});
             let serve = &serve.clone().with_body(Salt([0; 16]), record.to_string());
             let register = write("0xRW:register:a.mcom:0xS:echo", origin, serve);
-            let Compared { recorded, decided } = order.names.decide(&register).unwrap();
-            assert_eq!(recorded == decided, holds, "day {days}");
+            let Comparison { recorded, decided } = order.names.decide(&register).unwrap();
+            assert_eq!(recorded == decided, is_valid, "day {days}");
         }
-        for (sequence, holds) in [(1, true), (1, false), (2, true), (4, false)] {
+        for (sequence, is_valid) in [(1, true), (1, false), (2, true), (4, false)] {
             let [origin, serve] = &layers(1, 0);
             let serve = &serve.clone().with_public(Field::number(FieldIndex::SEQUENCE, sequence));
-            let Compared { recorded, decided } =
+            let Comparison { recorded, decided } =
                 order.event(&write("0xEW:news", origin, serve)).unwrap();
-            assert_eq!(recorded == decided, holds, "event {sequence}");
+            assert_eq!(recorded == decided, is_valid, "event {sequence}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Entries of a journal as people look for them.
+//! Search and display of journal entries.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 use crate::audit::error::AuditError;
 use crate::audit::journal::{Journal, Next};
 
-/// Which entries are looked for; what is not set does not matter.
+/// Search criteria for [`rows`]. An unset field matches every entry.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Filter {
-    /// First time, microseconds since 1970.
+    /// Start of the time range, inclusive, in microseconds since 1970.
     pub since: Option<u64>,
-    /// First time that is too late.
+    /// End of the time range, exclusive.
     pub until: Option<u64>,
     /// Lowest and highest status.
     pub status: Option<(u16, u16)>,
@@ -26,41 +26,41 @@ pub struct Filter {
     pub opcode: Option<Opcode>,
     /// Type of the entry.
     pub entry_type: Option<EntryType>,
-    /// What the target contains, where it can be read.
+    /// A substring of the target. Matches only readable messages.
     pub target: Option<String>,
-    /// What the caller's DID contains, where it can be read.
+    /// A substring of the caller's DID. Matches only readable messages.
     pub caller: Option<String>,
-    /// What a field or body contains, where they can be read.
+    /// A substring of any field or body. Matches only readable messages.
     pub text: Option<String>,
 }
 
-/// An entry, and what can be read of it.
+/// A journal entry, with the readable details of its message.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Row {
-    /// Its index.
+    /// The index of the entry.
     pub index: u64,
     /// The entry.
     pub entry: Entry,
-    /// Index of the entry with which its message began.
+    /// Index of the message's first entry.
     pub begin: u64,
-    /// The target of its message, where it can be read.
+    /// The message's target, if it is readable.
     pub target: Option<String>,
-    /// Who asked, where that can be read: the actor of the message's first layer.
+    /// The actor of the message's first layer, if it is readable.
     pub caller: Option<PublicKey>,
 }
 
-/// What the first layer of a message says.
+/// The target and the caller from a message's origin layer.
 #[derive(Clone, Debug, Default)]
 struct Request {
     target: Option<String>,
     caller: Option<PublicKey>,
 }
 
-/// Shows the entries of a journal that `filter` looks for, in their order.
+/// Calls `show` for each journal entry that matches `filter`, in order.
 ///
 /// # Errors
-/// [`AuditError`]; [`AuditError::Broken`] where the journal can't be read to its end.
+/// [`AuditError::Broken`] if the journal is damaged, or any error from reading or from `show`.
 pub fn rows(
     mut journal: Journal,
     filter: &Filter,
@@ -82,18 +82,18 @@ pub fn rows(
         };
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
             let (entry, begin) = (piece.entry, piece.begin);
-            let goes_on = matches!(entry.entry_type, EntryType::INTENT | EntryType::SEGMENT);
-            let is_wanted = filter.takes(&entry);
+            let continues = matches!(entry.entry_type, EntryType::INTENT | EntryType::SEGMENT);
+            let is_wanted = filter.matches(&entry);
             let is_later = begin != index;
-            if !is_wanted && !goes_on && !is_later {
+            if !is_wanted && !continues && !is_later {
                 continue;
             }
             let links = if is_wanted || !is_later { links(piece, index) } else { Vec::new() };
             let request = requests.remove(&begin).unwrap_or_else(|| request(&links));
-            if goes_on {
+            if continues {
                 requests.insert(begin, request.clone());
             }
-            if is_wanted && filter.takes_content(&request, &links) {
+            if is_wanted && filter.matches_content(&request, &links) {
                 let Request { target, caller } = request;
                 show(Row { index, entry, begin, target, caller })?;
             }
@@ -102,7 +102,7 @@ pub fn rows(
 }
 
 impl Filter {
-    fn takes(&self, entry: &Entry) -> bool {
+    fn matches(&self, entry: &Entry) -> bool {
         self.since.is_none_or(|since| entry.time >= since)
             && self.until.is_none_or(|until| entry.time < until)
             && self.status.is_none_or(|(low, high)| (low..=high).contains(&entry.status.0))
@@ -110,32 +110,33 @@ impl Filter {
             && self.entry_type.is_none_or(|entry_type| entry.entry_type == entry_type)
     }
 
-    /// Whether it looks for something that entries do not say, but the messages under them.
+    /// Whether the filter needs the message records, and not only the entries.
     pub const fn needs_records(&self) -> bool {
         self.target.is_some() || self.caller.is_some() || self.text.is_some()
     }
 
-    fn takes_content(&self, request: &Request, links: &[Link]) -> bool {
-        let asks = |text: &String| request.target.as_ref().is_some_and(|it| it.contains(text));
-        let is_by = |text: &String| request.caller.is_some_and(|it| it.to_string().contains(text));
-        self.target.as_ref().is_none_or(asks)
-            && self.caller.as_ref().is_none_or(is_by)
-            && self
-                .text
-                .as_ref()
-                .is_none_or(|text| links.iter().filter_map(Link::layer).any(|it| holds(it, text)))
+    fn matches_content(&self, request: &Request, links: &[Link]) -> bool {
+        let has_target =
+            |text: &String| request.target.as_ref().is_some_and(|it| it.contains(text));
+        let has_caller =
+            |text: &String| request.caller.is_some_and(|it| it.to_string().contains(text));
+        self.target.as_ref().is_none_or(has_target)
+            && self.caller.as_ref().is_none_or(has_caller)
+            && self.text.as_ref().is_none_or(|text| {
+                links.iter().filter_map(Link::layer).any(|it| contains_text(it, text))
+            })
     }
 }
 
 impl Row {
-    /// A line for people: index, time, type, status, caller, target. Of the caller's DID it has as much as tells callers apart.
+    /// Formats the row as a line: index, time, type, status, abbreviated caller and target.
     pub fn line(&self) -> String {
         let Entry { entry_type, opcode, status, time, .. } = self.entry;
         let status = if status.0 == 0 { "-".to_owned() } else { status.0.to_string() };
         let caller = self.caller.map(|caller| caller.multibase()).unwrap_or_default();
-        let caller = caller.get(..TELLING).unwrap_or("-");
+        let caller = caller.get(..CALLER_WIDTH).unwrap_or("-");
         let target = self.target.as_deref().map(value::printable);
-        // Without its target an entry says at least of what kind it was.
+        // Fall back to the opcode if the target is unreadable.
         let target = target
             .unwrap_or_else(|| if opcode.0 == 0 { String::new() } else { opcode.to_string() });
         let time = value::calendar(time, |at| format!("{at:.0}"));
@@ -144,7 +145,7 @@ impl Row {
             .to_owned()
     }
 
-    /// An object for programs.
+    /// Formats the row as a JSON object.
     pub fn json(&self) -> Value {
         let Entry { entry_type, opcode, flags, status, layers, time, message_id, seal } =
             self.entry;
@@ -165,7 +166,7 @@ impl Row {
     }
 }
 
-/// The layers of a piece, as far as they can be read.
+/// Returns the layers of a piece, or none if it is unreadable.
 fn links(piece: &Record, index: u64) -> Vec<Link> {
     let content = piece.hidden.content(&piece.entry.seal);
     let number = u32::from(piece.begin != index);
@@ -180,11 +181,11 @@ fn request(links: &[Link]) -> Request {
     }
 }
 
-fn holds(layer: &Layer, text: &str) -> bool {
+fn contains_text(layer: &Layer, text: &str) -> bool {
     let is_in = |bytes: &[u8]| bytes.windows(text.len().max(1)).any(|it| it == text.as_bytes());
     layer.fields().any(|field| is_in(&field.value))
         || matches!(&layer.body, Body::Present { data, .. } if is_in(data))
 }
 
-/// Characters of a caller's key that are shown: the first four are the same for all.
-const TELLING: usize = 12;
+/// Number of characters shown of a caller's key. The first four are the same for every key.
+const CALLER_WIDTH: usize = 12;

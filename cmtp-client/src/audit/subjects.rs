@@ -1,4 +1,4 @@
-//! Whose tokens they are: what a journal says of the holder of a token that a message names by its digest.
+//! Lookup of a token's holder by the token's digest, from the sessions in the journal.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,32 +10,32 @@ use cmtp_spec::{FieldIndex, Step};
 
 /// The subjects of tokens.
 ///
-/// A session's tokens stand in the answers of its consent and its renewals, with the groups and attributes of its grant. Any
-/// other token is the operator's, who says nothing of its holder.
+/// A session's tokens appear in the responses to its consent and renewals, with the groups and
+/// attributes of its grant. Any other token is from the operator, and has an empty subject.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subjects {
-    nobody: Arc<Subject>,
+    empty: Arc<Subject>,
     grants: HashMap<GrantName, Arc<Subject>>,
-    /// By the digest of a token.
+    /// Subjects by token digest.
     tokens: HashMap<Digest, Arc<Subject>>,
 }
 
 impl Subjects {
-    /// Learns from a message which tokens it gave to whom.
+    /// Records the token that a message issued, if any.
     pub(crate) fn learn(&mut self, message: &[Link]) {
         let layers = || message.iter().filter_map(Link::layer);
         let target = layers().next().and_then(|origin| origin.text(FieldIndex::TARGET));
-        let gives_tokens = matches!(
+        let issues_token = matches!(
             target.and_then(SessionTarget::of),
             Some(SessionTarget::Consent | SessionTarget::Renew)
         );
         let serve = layers().find(|layer| layer.step == Step::SERVE);
-        if let Some(serve) = serve.filter(|_| gives_tokens) {
-            self.take(serve);
+        if let Some(serve) = serve.filter(|_| issues_token) {
+            self.add_token(serve);
         }
     }
 
-    fn take(&mut self, serve: &Layer) {
+    fn add_token(&mut self, serve: &Layer) {
         let issued = serve.data().map(|body| Issued::from_bytes(body));
         let Some(Ok(issued)) = issued else { return };
         if let Some(granted) = granted_of(serve) {
@@ -48,11 +48,11 @@ impl Subjects {
         }
     }
 
-    /// How a token was granted, and what is known of its holder.
+    /// Returns the source of a token and the subject of its holder.
     pub(crate) fn of(&self, token: &Digest) -> (GrantedBy, Arc<Subject>) {
         match self.tokens.get(token) {
             Some(subject) => (GrantedBy::Session, Arc::clone(subject)),
-            None => (GrantedBy::Operator, Arc::clone(&self.nobody)),
+            None => (GrantedBy::Operator, Arc::clone(&self.empty)),
         }
     }
 }

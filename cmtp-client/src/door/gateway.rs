@@ -1,4 +1,4 @@
-//! Takes requests of HTTP to a node, as the persona whose door it is.
+//! Forwarding of HTTP requests to a node, under the door's persona.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -19,8 +19,8 @@ use uuid::Uuid;
 use crate::connection::channel::{Channel, ChannelError};
 use crate::connection::streaming::Streaming;
 use crate::door::problem::Problem;
-use crate::door::request::{Question, allowed};
-use crate::door::recent::{Exchange, ONE_MAX, Recent};
+use crate::door::recent::{EXCHANGE_MAX, Exchange, Recent};
+use crate::door::request::{HttpRequest, allowed};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
 use crate::door::{guard, response, target};
@@ -29,14 +29,33 @@ use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
 use crate::trust::known_logs::{LogBroken, LogSeen};
 
-/// The way to one node.
+/// An HTTP gateway to one node.
+///
+/// The path of an HTTP request names a target, such as `/0xS:echo`. The gateway checks the target
+/// against its [`Scope`], sends the request on its [`Channel`], and returns the verified response
+/// with a `cmtp-message-id` header. Its own errors are `application/problem+json` (RFC 9457).
+///
+/// HTTP clients are not authenticated. Every client acts with the channel's identity.
+///
+/// ```no_run
+/// # fn example(channel: cmtp_client::Channel) -> Result<(), Box<dyn std::error::Error>> {
+/// use cmtp_client::door::{Gateway, GatewayConfig};
+/// use cmtp_codec::Pattern;
+///
+/// let mut config = GatewayConfig::default();
+/// config.scope.write.push(Pattern::parse("0xS:orders:**")?);
+/// let router = Gateway::new(channel, config).router(); // Pass it to `axum::serve`.
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Gateway {
     channel: Channel,
     scope: Scope,
     recent: Recent,
     warnings: Warnings,
-    /// What is wrong with the node's log, from when it was seen on: another connection begins without knowing.
+    /// The first inconsistency seen in the node's log. It is stored here because a new connection
+    /// would not know of it.
     broken: OnceLock<Arc<LogBroken>>,
 }
 
@@ -46,7 +65,7 @@ pub struct Gateway {
 pub struct GatewayConfig {
     /// The targets that HTTP clients may call. Default: all reads and no writes.
     pub scope: Scope,
-    /// Whether to store the last exchanges for [`Gateway::recent`]. Default: no.
+    /// Whether to store the latest exchanges for [`Gateway::recent`]. Default: `false`.
     pub keeps_recent: bool,
     /// Receives warnings for the operator. Default: they are logged with `tracing`.
     pub warn: fn(&str),
@@ -59,21 +78,23 @@ impl Default for GatewayConfig {
     }
 }
 
-/// An answer, or the beginning of one that goes on.
-enum Came {
-    Whole(Box<Answer>),
-    Begun(Box<Streaming>, Bytes),
+/// A complete response, or a streamed one with its first chunk.
+enum NodeResponse {
+    Complete(Box<Answer>),
+    Streamed(Box<Streaming>, Bytes),
 }
 
-impl Came {
+impl NodeResponse {
     /// The targets that the request's name resolved to, as the node signed them.
     fn resolved(&self) -> Vec<&str> {
         match self {
-            Self::Whole(answer) => {
+            Self::Complete(answer) => {
                 let layers = answer.replay().message.links.iter().filter_map(Link::layer);
                 layers.filter_map(|layer| layer.text(FieldIndex::RESOLVED)).collect()
             }
-            Self::Begun(streaming, _) => streaming.resolved().iter().map(String::as_str).collect(),
+            Self::Streamed(streaming, _) => {
+                streaming.resolved().iter().map(String::as_str).collect()
+            }
         }
     }
 }
@@ -86,17 +107,17 @@ impl Gateway {
         Arc::new(Self { channel, scope, recent, warnings, broken: OnceLock::new() })
     }
 
-    /// The last exchanges that went through this door.
+    /// Returns the latest exchanges. It is empty unless [`GatewayConfig::keeps_recent`] is set.
     pub const fn recent(&self) -> &Recent {
         &self.recent
     }
 
-    /// Answers every path, on whatever listener.
+    /// Returns a router that forwards every path to the node, with [`guard`](guard::guard) applied.
     pub fn router(self: &Arc<Self>) -> Router {
         Router::new().fallback(respond).layer(from_fn(guard::guard)).with_state(Arc::clone(self))
     }
 
-    async fn ask(self: Arc<Self>, http: Request) -> Result<Response, Problem> {
+    async fn forward(self: Arc<Self>, http: Request) -> Result<Response, Problem> {
         let (head, body) = http.into_parts();
         let target = target::read(head.uri.path());
         let target = target.map_err(|error| Problem::bad_request(error.to_string()))?;
@@ -107,29 +128,31 @@ impl Gateway {
         self.scope.check(&target)?;
         self.check_log()?;
         let is_write = target.is_write();
-        let failed = |error: ChannelError| Problem::of_error(&error, is_write);
-        let connection = self.channel.connect_within(PATIENCE).await.map_err(failed)?;
+        let failed = |error: ChannelError| Problem::from_error(&error, is_write);
+        let connection = self.channel.connect_within(TIMEOUT).await.map_err(failed)?;
         let body_max = connection.settings().body_max;
-        let question = Question::read(target.clone(), head, body, body_max).await?;
-        let prepared = self.channel.prepare(question.request.clone()).await.map_err(failed)?;
-        let came = match is_write {
+        let http_request = HttpRequest::read(target.clone(), head, body, body_max).await?;
+        let prepared = self.channel.prepare(http_request.request.clone()).await.map_err(failed)?;
+        let received = match is_write {
             true => self.write(&prepared).await,
-            false => self.read(&prepared, question.wants_exchange).await,
+            false => self.read(&prepared, http_request.wants_exchange).await,
         };
         self.check_log()?;
-        let came = came.map_err(failed)?;
+        let received = received.map_err(failed)?;
         // Anyone may register a name, so the scope applies to its target too.
-        self.scope.check_resolved(came.resolved())?;
-        let mut response = match came {
-            Came::Whole(answer) => {
-                let mut response = response::whole(&answer, &question);
+        self.scope.check_resolved(received.resolved())?;
+        let mut response = match received {
+            NodeResponse::Complete(answer) => {
+                let mut response = response::whole(&answer, &http_request);
                 self.warnings.check_token(&answer);
                 self.warnings.add(&target, &answer, response.headers_mut());
-                let (method, status) = (question.method.as_str(), response.status().as_u16());
+                let (method, status) = (http_request.method.as_str(), response.status().as_u16());
                 self.recent.add(|| Exchange::new(&prepared, method, status).with(&answer));
                 response
             }
-            Came::Begun(streaming, first) => self.stream(*streaming, first, &question.method),
+            NodeResponse::Streamed(streaming, first) => {
+                self.stream(*streaming, first, &http_request.method)
+            }
         };
         let id = Uuid::from_bytes(prepared.message_id()).to_string();
         if let Ok(id) = HeaderValue::try_from(id) {
@@ -138,19 +161,23 @@ impl Gateway {
         Ok(response)
     }
 
-    async fn write(&self, request: &PreparedRequest) -> Result<Came, ChannelError> {
-        let answer = self.channel.send_until_answered(request, PATIENCE).await?;
-        Ok(Came::Whole(Box::new(answer)))
+    async fn write(&self, request: &PreparedRequest) -> Result<NodeResponse, ChannelError> {
+        let answer = self.channel.send_until_answered(request, TIMEOUT).await?;
+        Ok(NodeResponse::Complete(Box::new(answer)))
     }
 
-    /// Reads once more where the connection was lost before anything came of the answer.
-    async fn read(&self, request: &PreparedRequest, whole: bool) -> Result<Came, ChannelError> {
-        let begun = Instant::now();
+    /// Sends a read, and retries once if the connection is lost before the response starts.
+    async fn read(
+        &self,
+        request: &PreparedRequest,
+        whole: bool,
+    ) -> Result<NodeResponse, ChannelError> {
+        let started = Instant::now();
         match self.read_once(request, whole).await {
-            Err(error) if error.is_retryable() && begun.elapsed() < PATIENCE => {
+            Err(error) if error.is_retryable() && started.elapsed() < TIMEOUT => {
                 self.read_once(request, whole).await
             }
-            came => came,
+            received => received,
         }
     }
 
@@ -158,39 +185,40 @@ impl Gateway {
         &self,
         request: &PreparedRequest,
         whole: bool,
-    ) -> Result<Came, ChannelError> {
-        let connection = self.channel.connect_within(PATIENCE).await?;
+    ) -> Result<NodeResponse, ChannelError> {
+        let connection = self.channel.connect_within(TIMEOUT).await?;
         let streaming = connection.open_prepared(request).await?;
-        let mut streaming = streaming.begins_within(PATIENCE).keeping();
+        let mut streaming = streaming.begins_within(TIMEOUT).keeping();
         let mut bytes = 0;
         while let Some(chunk) = streaming.next().await? {
             if chunk.is_sealed() && !streaming.is_over() {
                 if !whole {
-                    if !self.recent.is_shown() {
+                    if !self.recent.is_enabled() {
                         streaming.forget();
                     }
-                    return Ok(Came::Begun(Box::new(streaming), chunk.data));
+                    return Ok(NodeResponse::Streamed(Box::new(streaming), chunk.data));
                 }
                 bytes += chunk.data.len() as u64;
-                if bytes > WHOLE_MAX {
-                    return Err(CallError::TooLarge { max: WHOLE_MAX }.into());
+                if bytes > BUFFERED_MAX {
+                    return Err(CallError::TooLarge { max: BUFFERED_MAX }.into());
                 }
             }
         }
         let answer = streaming.finish().await?.into_answer();
-        Ok(Came::Whole(Box::new(answer.ok_or(CallError::Lost)?)))
+        Ok(NodeResponse::Complete(Box::new(answer.ok_or(CallError::Lost)?)))
     }
 
-    /// Gives out each part of an answer once the node signed for it. One that was cut ends without HTTP's own end.
+    /// Forwards each chunk once the node has signed it. If the stream is cut, the HTTP body is
+    /// aborted.
     fn stream(self: &Arc<Self>, streaming: Streaming, first: Bytes, method: &Method) -> Response {
         let deciding = streaming.deciding().cloned();
         let status = deciding.as_ref().map_or(cmtp_spec::Status::OK, |layer| layer.status);
         let exchange = Exchange::new(streaming.request(), method.as_str(), status.0);
         let sent = first.len();
-        let reading = Reading { gateway: Arc::clone(self), streaming, exchange, sent };
-        let rest = stream::try_unfold(Some(reading), |reading| async move {
-            match reading {
-                Some(reading) => reading.next().await,
+        let state = ResponseStream { gateway: Arc::clone(self), streaming, exchange, sent };
+        let rest = stream::try_unfold(Some(state), |state| async move {
+            match state {
+                Some(state) => state.next().await,
                 None => Ok(None),
             }
         });
@@ -199,7 +227,7 @@ impl Gateway {
         response::streamed(status, deciding.iter().flat_map(Layer::fields), body)
     }
 
-    /// Gives out nothing more of a node whose log is not what it was.
+    /// Fails with 502 if the node's log was found to be inconsistent.
     fn check_log(&self) -> Result<(), Problem> {
         match self.broken_log() {
             Some(broken) => {
@@ -211,36 +239,37 @@ impl Gateway {
         }
     }
 
-    /// What is wrong with the node's log, where anything was since the door was opened.
+    /// Returns the first inconsistency found in the node's log, if any. From then on, requests fail
+    /// with 502.
     pub fn broken_log(&self) -> Option<&LogBroken> {
-        // What the node shows of it comes beside the answers; nobody waits for it here.
+        // The log is checked concurrently with responses. Do not wait for the result.
         if let Some(LogSeen::Broken(broken)) = self.channel.log_seen().now_or_never().flatten() {
             self.distrust(broken);
         }
         self.broken.get().map(|broken| &**broken)
     }
 
-    /// Gives out nothing more of this node.
+    /// Marks the node's log as inconsistent, so that all further requests fail with 502.
     pub fn distrust(&self, broken: Arc<LogBroken>) {
-        // The first is as good as any.
+        // Only the first inconsistency is stored.
         let _known = self.broken.set(broken);
     }
 }
 
-/// A streamed answer on its way.
-struct Reading {
+/// The remainder of a streamed response.
+struct ResponseStream {
     gateway: Arc<Gateway>,
     streaming: Streaming,
     exchange: Exchange,
     sent: usize,
 }
 
-impl Reading {
+impl ResponseStream {
     async fn next(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         while let Some(chunk) = self.streaming.next().await.map_err(io::Error::other)? {
             if chunk.is_sealed() {
                 self.sent = self.sent.saturating_add(chunk.data.len());
-                if self.sent > ONE_MAX {
+                if self.sent > EXCHANGE_MAX {
                     self.streaming.forget();
                 }
                 return Ok(Some((chunk.data, Some(self))));
@@ -258,12 +287,14 @@ impl Reading {
 }
 
 async fn respond(State(gateway): State<Arc<Gateway>>, http: Request) -> Response {
-    gateway.ask(http).await.unwrap_or_else(IntoResponse::into_response)
+    gateway.forward(http).await.unwrap_or_else(IntoResponse::into_response)
 }
 
-/// By which the exchange is found again: in the node's journal, and by `cmtp verify --id`.
+/// The header with the message id, for finding the exchange in the node's journal or with
+/// `cmtp verify --id`.
 const MESSAGE_ID: HeaderName = HeaderName::from_static("cmtp-message-id");
-/// As long as a node gives a service; then HTTP's side is told, which may be waiting for longer.
-const PATIENCE: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
-/// Of a stream that is wanted as one exchange, in memory.
-const WHOLE_MAX: u64 = 2 * limits::BODY_MAX;
+/// Equal to the node's service deadline. The HTTP client, which might wait longer, then gets an
+/// error.
+const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
+/// Maximum size of a stream that is buffered to be returned as one exchange, in bytes.
+const BUFFERED_MAX: u64 = 2 * limits::BODY_MAX;

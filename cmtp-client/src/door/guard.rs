@@ -1,4 +1,4 @@
-//! Who may ask: programs of this machine, and no page of somebody else's that a browser shows.
+//! Protection against DNS rebinding and cross-site requests from browsers.
 
 use std::net::IpAddr;
 
@@ -10,14 +10,24 @@ use axum::response::{IntoResponse, Response};
 
 use crate::door::problem::Problem;
 
-/// Lets a request pass that is meant for this door, and adds to its answer what keeps it from caches and pages.
+/// Axum middleware that rejects requests for other hosts and from other sites' pages.
+///
+/// - `Host` must be a loopback address or a name without dots, such as `localhost`. Any other host
+///   gets 421, and a missing one 400.
+/// - A request with a foreign `Origin` or `Sec-Fetch-Site` gets 403. Navigation to `/` is exempt
+///   from the `Sec-Fetch-Site` check.
+/// - Responses get headers that prevent caching, content sniffing and scripts, unless the handler
+///   has set them.
+///
+/// [`Gateway::router`](crate::door::Gateway::router) already applies it. Add it to any other routes
+/// on the same listener with [`axum::middleware::from_fn`].
 pub async fn guard(request: Request, next: Next) -> Response {
     let mut response = match check(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
     let headers = response.headers_mut();
-    for (name, value) in ALWAYS {
+    for (name, value) in DEFAULT_HEADERS {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
     response
@@ -26,8 +36,8 @@ pub async fn guard(request: Request, next: Next) -> Response {
 fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     let host = single(headers, &header::HOST)?;
     let host = host.ok_or_else(|| Problem::bad_request("the request has no Host; add one"))?;
-    let asked = uri.authority().map_or(host, Authority::as_str);
-    if let Some(foreign) = [host, asked].into_iter().find(|host| !is_own(host)) {
+    let authority = uri.authority().map_or(host, Authority::as_str);
+    if let Some(foreign) = [host, authority].into_iter().find(|host| !is_local(host)) {
         let detail = format!("this door answers to localhost, and not to {foreign}");
         return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail));
     }
@@ -39,7 +49,8 @@ fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     }
     // Fetch Metadata: a browser sends no Origin with an image or a link.
     let site = single(headers, &SEC_FETCH_SITE)?;
-    // To a browser, the file that `--open` starts it with is another site. The page at `/` is static and holds no data.
+    // The browser treats the file that `--open` launches as another site. The page at `/` is static
+    // and contains no data.
     let opens_page = uri.path() == "/" && single(headers, &SEC_FETCH_DEST)? == Some("document");
     if !opens_page && site.is_some_and(|site| !["same-origin", "none"].contains(&site)) {
         return Err(Problem::new(StatusCode::FORBIDDEN, FOREIGN_PAGE));
@@ -47,7 +58,7 @@ fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The value of a field that comes once at most.
+/// Returns the value of a header that may appear at most once.
 pub(super) fn single<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
@@ -61,8 +72,9 @@ pub(super) fn single<'a>(
     text.map_err(|_other| Problem::bad_request(format!("the field {name} is no ASCII text")))
 }
 
-/// Whether a `Host` is this machine: an address of the loopback, or one word, which no page can have lead here.
-fn is_own(host: &str) -> bool {
+/// Whether a `Host` is local: a loopback address, or a single label, which a website can't rebind
+/// to this machine.
+fn is_local(host: &str) -> bool {
     let Ok(host) = host.parse::<Authority>() else { return false };
     let name = host.host();
     let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -74,11 +86,11 @@ fn is_own(host: &str) -> bool {
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FOREIGN_PAGE: &str = "a page of another site asks; the door is for programs of this machine";
-const ALWAYS: [(HeaderName, &str); 4] = [
+const DEFAULT_HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "private, no-store"),
     (header::VARY, "accept"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    // What a service answers is never a page with rights here.
+    // A service's response must never run as a page with the door's origin.
     (header::CONTENT_SECURITY_POLICY, "default-src 'none'; sandbox"),
 ];
 
@@ -87,9 +99,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machine_is_asked() {
+    fn only_local_hosts_are_accepted() {
         for own in ["d", "localhost", "LOCALHOST:80", "127.0.0.1:8080", "[::1]", "127.9.9.9"] {
-            assert!(is_own(own), "{own}");
+            assert!(is_local(own), "{own}");
         }
         for foreign in [
             "evil.example",
@@ -100,7 +112,7 @@ mod tests {
             "d@localhost",
             "localhost.",
         ] {
-            assert!(!is_own(foreign), "{foreign}");
+            assert!(!is_local(foreign), "{foreign}");
         }
     }
 }

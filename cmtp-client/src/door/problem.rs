@@ -1,4 +1,4 @@
-//! What a program is told that gets no answer: RFC 9457.
+//! Error responses as problem details (RFC 9457).
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -9,11 +9,11 @@ use crate::connection::channel::ChannelError;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 
-/// A refusal, by the node or by the door itself.
+/// An error from the node or from the door itself.
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
-    /// The status in CMTP's words, which is the node's own where `status` had to be another.
+    /// The name of the CMTP status. It preserves the node's status if `status` had to differ.
     title: String,
     detail: String,
     remedy: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// One that the door found; `detail` names the culprit and the cure.
+    /// Creates an error of the door's own. `detail` gives the cause and the fix.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let known = Status(status.as_u16());
         let reason = || status.canonical_reason().unwrap_or_default().to_owned();
@@ -46,13 +46,13 @@ impl Problem {
         Self { remedy: Some(remedy.0.to_owned()), ..self }
     }
 
-    /// Names the methods that the target takes.
+    /// Sets the `Allow` header.
     pub(super) fn allowing(self, methods: &'static str) -> Self {
         Self { allow: Some(methods), ..self }
     }
 
-    /// What a node or service refused, without a body of its own.
-    pub(super) fn of_answer(answer: &Answer, is_write: bool) -> Self {
+    /// Converts an error response that has no body.
+    pub(super) fn from_response(answer: &Answer, is_write: bool) -> Self {
         let (status, is_outcome_unknown) =
             (answer.status(), is_write && answer.is_outcome_unknown());
         Self {
@@ -66,8 +66,8 @@ impl Problem {
         }
     }
 
-    /// Why there is no answer.
-    pub(super) fn of_error(error: &ChannelError, is_write: bool) -> Self {
+    /// Converts a failure to get a response.
+    pub(super) fn from_error(error: &ChannelError, is_write: bool) -> Self {
         let is_outcome_unknown = is_write && error.is_outcome_unknown();
         let status = match error {
             ChannelError::Prepare(_) | ChannelError::Call { source: CallError::Prepare(_), .. } => {
@@ -96,13 +96,13 @@ impl IntoResponse for Problem {
         body.insert("type".to_owned(), json!(format!("cmtp:problem:{name}")));
         body.insert("title".to_owned(), json!(self.title));
         body.insert("status".to_owned(), json!(self.status.as_u16()));
-        let mut say = |name: &str, value: Option<Value>| {
+        let mut insert_optional = |name: &str, value: Option<Value>| {
             body.extend(value.map(|value| (name.to_owned(), value)));
         };
-        say("detail", Some(self.detail).filter(|it| !it.is_empty()).map(Value::from));
-        say("remedy", self.remedy.map(Value::from));
-        say("retry-after", self.retry_after.map(Value::from));
-        say("outcome-unknown", self.is_outcome_unknown.then_some(Value::Bool(true)));
+        insert_optional("detail", Some(self.detail).filter(|it| !it.is_empty()).map(Value::from));
+        insert_optional("remedy", self.remedy.map(Value::from));
+        insert_optional("retry-after", self.retry_after.map(Value::from));
+        insert_optional("outcome-unknown", self.is_outcome_unknown.then_some(Value::Bool(true)));
         let mut response = (self.status, format!("{:#}\n", Value::Object(body))).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM));
@@ -116,17 +116,20 @@ impl IntoResponse for Problem {
     }
 }
 
-/// HTTP's status for one of CMTP's, which has HTTP's numbers.
+/// Converts a CMTP status to an HTTP status, which usually has the same number.
+///
+/// If the outcome of a write is unknown, the statuses that clients retry automatically (408, 425,
+/// 429 and 502 to 504) become 500. A number that is not a final HTTP status becomes 502.
 pub fn http_status(status: Status, is_outcome_unknown: bool) -> StatusCode {
-    // Clients and proxies send a request again by themselves that was refused with one of these, as if nothing was done.
-    if is_outcome_unknown && REPEATED.contains(&status.0) {
+    // An automatic retry could apply the write twice.
+    if is_outcome_unknown && RETRIED_STATUSES.contains(&status.0) {
         return StatusCode::INTERNAL_SERVER_ERROR;
     }
     let http = StatusCode::from_u16(status.0).ok().filter(|it| !it.is_informational());
     http.unwrap_or(StatusCode::BAD_GATEWAY)
 }
 
-const REPEATED: [u16; 6] = [408, 425, 429, 502, 503, 504];
+const RETRIED_STATUSES: [u16; 6] = [408, 425, 429, 502, 503, 504];
 const PROBLEM: &str = "application/problem+json";
 
 #[cfg(test)]
@@ -134,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_repeats_by_himself_what_may_have_been_done() {
+    fn unknown_outcomes_are_not_retried_automatically() {
         for (status, unknown, expected) in [
             (503, false, 503),
             (503, true, 500),

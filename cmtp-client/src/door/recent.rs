@@ -1,4 +1,4 @@
-//! The last exchanges that went through this door, in memory, for who looks at them.
+//! An in-memory history of the door's latest exchanges.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,28 +9,30 @@ use uuid::Uuid;
 use crate::message::answer::Answer;
 use crate::message::request::PreparedRequest;
 
-/// The last exchanges; the oldest make room.
+/// The latest exchanges of a [`Gateway`](crate::door::Gateway), in memory.
+///
+/// It stores at most 256 exchanges and 16 MiB, and evicts the oldest first.
 #[derive(Debug)]
 pub struct Recent {
-    /// Whether anybody looks at them: to be kept, each is encoded as a file.
-    is_shown: bool,
-    kept: Mutex<VecDeque<Arc<Exchange>>>,
+    /// Whether exchanges are stored. Each costs an encoding to the saved-file format.
+    is_enabled: bool,
+    exchanges: Mutex<VecDeque<Arc<Exchange>>>,
 }
 
-/// A request and its answer.
+/// A request that the door forwarded, and the node's response.
 #[derive(Debug)]
 pub struct Exchange {
     /// The message id.
     pub id: Uuid,
-    /// When it was asked, by this machine's clock, in microseconds since 1970.
+    /// The time of the request by this machine's clock, in microseconds since 1970.
     pub time: u64,
     /// The HTTP method.
     pub method: String,
-    /// Without arguments.
+    /// The target, without arguments.
     pub target: String,
     /// The HTTP status of the response.
     pub status: u16,
-    /// As `cmtp call --save` writes it; `None` of what was too long to be kept.
+    /// The exchange in the format of `cmtp call --save`, or `None` if it exceeds 4 MiB.
     pub stored: Option<Bytes>,
 }
 
@@ -48,45 +50,45 @@ impl Exchange {
 
     pub(super) fn with(self, answer: &Answer) -> Self {
         let stored = answer.to_saved().to_stored();
-        Self { stored: (stored.len() <= ONE_MAX).then_some(stored), ..self }
+        Self { stored: (stored.len() <= EXCHANGE_MAX).then_some(stored), ..self }
     }
 }
 
 impl Recent {
-    pub(super) fn new(is_shown: bool) -> Self {
-        Self { is_shown, kept: Mutex::default() }
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, exchanges: Mutex::default() }
     }
 
-    pub(super) const fn is_shown(&self) -> bool {
-        self.is_shown
+    pub(super) const fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
-    /// Keeps an exchange, which is only made where somebody looks.
+    /// Stores an exchange. The closure is called only if the history is enabled.
     pub(super) fn add(&self, exchange: impl FnOnce() -> Exchange) {
-        if !self.is_shown {
+        if !self.is_enabled {
             return;
         }
         let exchange = Arc::new(exchange());
-        let mut kept = self.kept();
-        kept.push_back(exchange);
-        let mut bytes: usize = kept.iter().map(|it| size(it)).sum();
-        while kept.len() > COUNT_MAX || bytes > BYTES_MAX {
-            bytes -= kept.pop_front().map_or(bytes, |oldest| size(&oldest));
+        let mut exchanges = self.exchanges();
+        exchanges.push_back(exchange);
+        let mut bytes: usize = exchanges.iter().map(|it| size(it)).sum();
+        while exchanges.len() > COUNT_MAX || bytes > BYTES_MAX {
+            bytes -= exchanges.pop_front().map_or(bytes, |oldest| size(&oldest));
         }
     }
 
-    /// All that are kept, the newest first.
+    /// Returns all stored exchanges, newest first.
     pub fn list(&self) -> Vec<Arc<Exchange>> {
-        self.kept().iter().rev().cloned().collect()
+        self.exchanges().iter().rev().cloned().collect()
     }
 
-    /// The newest with this message id.
+    /// Returns the newest exchange with this message id.
     pub fn find(&self, id: Uuid) -> Option<Arc<Exchange>> {
-        self.kept().iter().rev().find(|it| it.id == id).cloned()
+        self.exchanges().iter().rev().find(|it| it.id == id).cloned()
     }
 
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<Exchange>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn exchanges(&self) -> MutexGuard<'_, VecDeque<Arc<Exchange>>> {
+        self.exchanges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -94,12 +96,12 @@ fn size(exchange: &Exchange) -> usize {
     exchange.stored.as_ref().map_or(0, Bytes::len)
 }
 
-/// More than a person looks through.
+/// Maximum number of exchanges: more than a user would scroll through.
 const COUNT_MAX: usize = 256;
-/// With their targets, of up to 4 KiB each, at most 17 MiB are in memory.
+/// Maximum total size. With targets of up to 4 KiB each, memory use stays within 17 MiB.
 const BYTES_MAX: usize = 16 << 20;
-/// So that one answer does not drive all others out.
-pub(super) const ONE_MAX: usize = 4 << 20;
+/// Maximum size of one exchange, so that a single response can't evict all the others.
+pub(super) const EXCHANGE_MAX: usize = 4 << 20;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -113,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_make_room() {
+    fn the_oldest_exchanges_are_evicted() {
         let recent = Recent::new(true);
         (0..300).for_each(|number| recent.add(|| exchange(number, 1)));
         assert_eq!(recent.list().len(), COUNT_MAX);
         assert_eq!(recent.list()[0].id, Uuid::from_u128(299));
         assert!(recent.find(Uuid::from_u128(43)).is_none());
         assert_eq!(recent.find(Uuid::from_u128(44)).unwrap().stored.as_ref().unwrap().len(), 1);
-        (300..310).for_each(|number| recent.add(|| exchange(number, ONE_MAX)));
-        assert_eq!(recent.list().len(), BYTES_MAX / ONE_MAX);
+        (300..310).for_each(|number| recent.add(|| exchange(number, EXCHANGE_MAX)));
+        assert_eq!(recent.list().len(), BYTES_MAX / EXCHANGE_MAX);
     }
 }

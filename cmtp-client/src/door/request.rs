@@ -1,4 +1,4 @@
-//! What HTTP asks, as a request to a node.
+//! Conversion of HTTP requests to CMTP requests.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use crate::door::guard::single;
 use crate::door::problem::Problem;
 use crate::message::request::Request;
 
-/// A request of HTTP, read.
+/// A parsed HTTP request.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct HttpRequest {
     pub(super) request: Request,
     pub(super) is_write: bool,
     pub(super) method: Method,
-    /// Whether the stored exchange is the answer.
+    /// Whether the client wants the stored exchange instead of the response body.
     pub(super) wants_exchange: bool,
-    /// What the program has already, by its tags.
+    /// The entity tags that the client has cached.
     pub(super) if_none_match: Option<String>,
 }
 
-impl Question {
-    /// Reads all but the target; a body may have `body_max` bytes.
+impl HttpRequest {
+    /// Parses the method, query and headers, and reads a body of at most `body_max` bytes.
     pub(super) async fn read(
         target: Fqmn,
         head: request::Parts,
@@ -38,7 +38,7 @@ impl Question {
         let request::Parts { method, uri, headers, .. } = head;
         let is_write = target.is_write();
         check_method(&target, &method)?;
-        // RFC 9110 section 14.5: the part would be taken for the whole.
+        // RFC 9110 section 14.5: the part would be stored as the whole value.
         if is_write && headers.contains_key(header::CONTENT_RANGE) {
             return Err(Problem::bad_request(
                 "partial writes are not supported; send the whole body, without Content-Range",
@@ -47,7 +47,8 @@ impl Question {
         let wants_exchange = accepts_exchange(&headers);
         let id = single(&headers, &IDEMPOTENCY_KEY)?.map(message_id).transpose()?;
         let mut request = Request::new(target);
-        // Chapter 26: GET and HEAD are reads, all others writes; a read with a body has no method of HTTP's.
+        // Chapter 26: GET and HEAD are reads, and other methods are writes. A read with a body has
+        // no HTTP method.
         if is_write || method != Method::POST {
             request = request.field(field(binding::HTTP_METHOD, method.as_str())?);
         }
@@ -57,7 +58,7 @@ impl Question {
             }
             request = request.field(field(binding::HTTP_QUERY, query)?);
         }
-        for name in OF_CONTENT {
+        for name in CONTENT_HEADERS {
             if let Some(value) = single(&headers, &name)? {
                 request = request.field(field(name.as_str(), value)?);
             }
@@ -67,7 +68,7 @@ impl Question {
                 request = request.field(precondition(&name, value, is_write)?);
             }
         }
-        // A program that sends the same again may say these in other words.
+        // A retry must produce the same request, but may spell these headers differently.
         if id.is_none() && !wants_exchange {
             for name in PREFERENCES {
                 let value = single(&headers, &name)?.filter(|value| *value != "*/*");
@@ -83,7 +84,7 @@ impl Question {
                 "{method} has no body; send it by POST or PUT"
             )));
         }
-        // An empty value is one; only DELETE removes.
+        // An empty body is a value. Only DELETE removes one.
         if may_have_body && (is_write || !body.is_empty()) {
             request = request.body(body);
         }
@@ -96,7 +97,7 @@ impl Question {
     }
 }
 
-/// The methods that a target takes.
+/// Returns the `Allow` header for a target.
 pub(super) fn allowed(target: &Fqmn) -> &'static str {
     if target.is_write() { "POST, PUT, PATCH, DELETE, OPTIONS" } else { "GET, HEAD, POST, OPTIONS" }
 }
@@ -126,14 +127,14 @@ fn check_method(target: &Fqmn, method: &Method) -> Result<(), Problem> {
     Err(problem.allowing(allowed(target)))
 }
 
-/// Whether `application/cmtp` is among what the program accepts.
+/// Whether `Accept` lists `application/cmtp`.
 fn accepts_exchange(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|it| it.to_str().ok());
     let types = accepted.flat_map(|it| it.split(',')).filter_map(|it| it.split(';').next());
     types.into_iter().any(|it| it.trim().eq_ignore_ascii_case(EXCHANGE))
 }
 
-/// The id that a program gives its request, so that it is done once however often it comes.
+/// Parses an `Idempotency-Key` as a message id, so that retries take effect only once.
 fn message_id(key: &str) -> Result<Uuid, Problem> {
     let quoted = key.strip_prefix('"').and_then(|key| key.strip_suffix('"'));
     let id = quoted.unwrap_or(key);
@@ -154,7 +155,7 @@ fn precondition(name: &HeaderName, value: &str, is_write: bool) -> Result<Field,
     let version = value.strip_prefix(STATE_TAG).and_then(|it| it.strip_suffix('"'));
     match version.map(str::parse) {
         Some(Ok(version)) => Ok(Field::number(FieldIndex::IF_STATE_VERSION, version)),
-        // A service may have tags of its own; State refuses what is none of its versions.
+        // A service may have its own tags. State rejects any that is not one of its versions.
         _ => field(name.as_str(), value),
     }
 }
@@ -196,7 +197,7 @@ const NO_ID: &str = "the Idempotency-Key is to be a UUIDv7 such as 019b4240-5c00
                      and sent again with it: uuid.uuid7() in Python 3.14, v7() of npm's uuid, uuid.NewV7() in Go";
 const UUID_LENGTH: usize = 36;
 
-const OF_CONTENT: [HeaderName; 3] =
+const CONTENT_HEADERS: [HeaderName; 3] =
     [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_LANGUAGE];
 const PRECONDITIONS: [HeaderName; 4] = [
     header::IF_MATCH,
@@ -206,11 +207,13 @@ const PRECONDITIONS: [HeaderName; 4] = [
 ];
 const PREFERENCES: [HeaderName; 2] = [header::ACCEPT, header::ACCEPT_LANGUAGE];
 
-/// From the id's time on; less than a node takes, because its clock may be behind.
+/// Validity of a repeatable request, from the time in its id. It is below the node's limit to allow
+/// for clock skew.
 const REPEATABLE: Duration = Duration::from_secs(limits::NOT_AFTER_MAX - 600);
-/// As long as a node gives its clients.
+/// Equal to the node's own timeout for a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(limits::BODY_TIMEOUT);
 /// The media type of a stored exchange.
 pub(super) const EXCHANGE: &str = "application/cmtp";
-/// How the tag of a version of State begins: a service may have numbers for tags, too.
+/// Prefix of the entity tag for a State version. It distinguishes these from a service's numeric
+/// tags.
 pub(super) const STATE_TAG: &str = "\"state-";

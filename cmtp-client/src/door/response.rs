@@ -1,4 +1,4 @@
-//! What a node answered, as HTTP has it.
+//! Conversion of CMTP responses to HTTP responses.
 
 use std::convert::Infallible;
 
@@ -11,38 +11,39 @@ use futures::stream;
 
 use crate::door::location;
 use crate::door::problem::{Problem, http_status};
-use crate::door::request::{EXCHANGE, Question, STATE_TAG};
+use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
 use crate::message::answer::Answer;
 
-/// The answer's body, or the stored exchange where that is asked for.
-pub(super) fn whole(answer: &Answer, question: &Question) -> Response {
-    let is_outcome_unknown = question.is_write && answer.is_outcome_unknown();
+/// Converts a complete response. The HTTP body is the response's body, or the stored exchange if
+/// the client requested that.
+pub(super) fn whole(answer: &Answer, http_request: &HttpRequest) -> Response {
+    let is_outcome_unknown = http_request.is_write && answer.is_outcome_unknown();
     let status = http_status(answer.status(), is_outcome_unknown);
     let mut headers = headers(answer.fields());
-    headers.extend(location::at_door(answer).map(|place| (header::LOCATION, place)));
-    if question.wants_exchange {
+    headers.extend(location::door_path(answer).map(|path| (header::LOCATION, path)));
+    if http_request.wants_exchange {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EXCHANGE));
         headers.remove(header::CONTENT_ENCODING);
         return (status, headers, answer.to_saved().to_stored()).into_response();
     }
     let body = answer.body().filter(|body| !body.is_empty());
-    // To HEAD a service says what its refusal would be, without it.
-    let is_told = body.is_some() || headers.contains_key(header::CONTENT_TYPE);
-    if !answer.is_success() && !is_told {
-        return Problem::of_answer(answer, question.is_write).into_response();
+    // A service's error response to HEAD has a content type but no body.
+    let has_content = body.is_some() || headers.contains_key(header::CONTENT_TYPE);
+    if !answer.is_success() && !has_content {
+        return Problem::from_response(answer, http_request.is_write).into_response();
     }
     let tag = headers.get(header::ETAG).and_then(|it| it.to_str().ok());
-    if !question.is_write
+    if !http_request.is_write
         && answer.is_success()
-        && let (Some(tag), Some(known)) = (tag, &question.if_none_match)
-        && is_among(tag, known)
+        && let (Some(tag), Some(known)) = (tag, &http_request.if_none_match)
+        && matches_tag(tag, known)
     {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
     let body = match body {
         Some(body) => Body::from(body),
-        // How long it would be nobody said: a body of a known length would be announced as empty.
-        None if question.method == Method::HEAD => {
+        // The length is unknown. An empty body would be sent with `Content-Length: 0`.
+        None if http_request.method == Method::HEAD => {
             Body::from_stream(stream::empty::<Result<Bytes, Infallible>>())
         }
         None => Body::empty(),
@@ -50,7 +51,7 @@ pub(super) fn whole(answer: &Answer, question: &Question) -> Response {
     (status, headers, body).into_response()
 }
 
-/// The beginning of an answer that goes on.
+/// Builds the HTTP response for a streamed body.
 pub(super) fn streamed<'a>(
     status: Status,
     fields: impl Iterator<Item = &'a Field>,
@@ -59,7 +60,8 @@ pub(super) fn streamed<'a>(
     (http_status(status, false), headers(fields), body).into_response()
 }
 
-/// The headers that describe a body or a result; no cookie, and nothing of the connection to a service.
+/// Selects the headers that describe the body or the result. Cookies and connection headers are
+/// dropped.
 fn headers<'a>(fields: impl Iterator<Item = &'a Field>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for field in fields {
@@ -69,8 +71,8 @@ fn headers<'a>(fields: impl Iterator<Item = &'a Field>) -> HeaderMap {
                 headers.insert(header::ETAG, tag);
             }
         }
-        let name = PASSED.iter().find(|name| name.as_str() == field.name.as_str());
-        // A value that would break out of its line is none.
+        let name = FORWARDED.iter().find(|name| name.as_str() == field.name.as_str());
+        // Invalid values are dropped, which prevents header injection.
         if let (Some(name), Ok(value)) = (name, HeaderValue::from_bytes(&field.value)) {
             headers.entry(name).or_insert(value);
         }
@@ -78,13 +80,13 @@ fn headers<'a>(fields: impl Iterator<Item = &'a Field>) -> HeaderMap {
     headers
 }
 
-/// RFC 9110 section 13.1.2, by the weak comparison.
-fn is_among(tag: &str, known: &str) -> bool {
+/// Whether `If-None-Match` matches `tag`, by the weak comparison of RFC 9110 section 13.1.2.
+fn matches_tag(tag: &str, known: &str) -> bool {
     let strong = |tag: &str| tag.trim().trim_start_matches("W/").to_owned();
     known.trim() == "*" || known.split(',').any(|it| strong(it) == strong(tag))
 }
 
-const PASSED: [HeaderName; 9] = [
+const FORWARDED: [HeaderName; 9] = [
     header::CONTENT_TYPE,
     header::CONTENT_ENCODING,
     header::CONTENT_LANGUAGE,
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_describes_the_answer_passes() {
+    fn only_content_headers_are_forwarded() {
         let fields = [
             Field::new("content-type", "text/plain").unwrap(),
             Field::new("set-cookie", "a=b").unwrap(),
@@ -125,7 +127,7 @@ mod tests {
             ("*", true),
             ("\"b\"", false),
         ] {
-            assert_eq!(is_among("\"a\"", known), expected, "{known}");
+            assert_eq!(matches_tag("\"a\"", known), expected, "{known}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The door's own limits on what programs may call: `--scope` and `--write`.
+//! The door's allowlist of targets: `--scope` and `--write`.
 
 use axum::http::StatusCode;
 use cmtp_codec::session::SessionTarget;
@@ -6,12 +6,17 @@ use cmtp_codec::{Fqmn, Pattern};
 
 use crate::door::problem::Problem;
 
-/// What programs may call. The node still applies the persona's own rights.
+/// The targets that HTTP clients may call through a [`Gateway`](crate::door::Gateway).
+///
+/// The default allows all reads and no writes. A target outside the scope gets 403, and so does a
+/// name that resolves to one. Targets that open, renew or revoke a session are always rejected. The
+/// node still applies the persona's own permissions.
 #[derive(Debug, Default)]
 pub struct Scope {
-    /// Patterns of the allowed reads. Empty allows all reads.
+    /// Patterns of the allowed reads. An empty list allows all reads.
     pub read: Vec<Pattern>,
-    /// Patterns of the allowed writes.
+    /// Patterns of the allowed writes, with the read opcode, such as `0xS:orders:**`. An empty list
+    /// allows no writes.
     pub write: Vec<Pattern>,
 }
 
@@ -33,7 +38,8 @@ impl Scope {
             let pattern = format!("{}:{resource}", opcode.trim_end_matches('W'));
             return Err(forbidden(name, option, &pattern));
         }
-        // A change feed names every key below its target. The door cannot filter a signed stream, so all of them must be in scope.
+        // A change feed names every key below its target. The door cannot filter a signed stream,
+        // so all of them must be in scope.
         if let ("0xE", Ok(watched)) = (opcode, Fqmn::parse_target(resource)) {
             self.check(&watched)?;
             let below = format!("{resource}:**");

@@ -1,19 +1,20 @@
-//! The path of a request, which names a target: `/0xS:echo`, `/greeter.mcom`.
+//! Parsing of a request path, such as `/0xS:echo` or `/greeter.mcom`, as a target.
 
 use std::borrow::Cow;
 
 use cmtp_codec::{Fqmn, FqmnError, encode_segment};
 use percent_encoding::percent_decode_str;
 
-/// Reads the target, and the arguments that may stand behind it as a JSON array.
+/// Parses the target and its optional arguments, a trailing JSON array.
 ///
-/// Each element is decoded once. What another server might read as another path is refused, and not made good.
+/// Each element is percent-decoded once. A path that another server could interpret differently is
+/// rejected, not normalized.
 pub(super) fn read(path: &str) -> Result<Fqmn, BadPath> {
     let text = path.strip_prefix('/').filter(|it| !it.is_empty()).ok_or(BadPath::Empty)?;
     let (target, args) = split_args(text);
     let first = target.split(':').next().unwrap_or_default();
     if has_encoded(first, b":") {
-        // As `encodeURIComponent` writes a whole target.
+        // The result of applying `encodeURIComponent` to a whole target.
         return Err(BadPath::EncodedColon(decode(text)?.into_owned()));
     }
     let elements: Vec<_> = target.split(':').map(element).collect::<Result<_, _>>()?;
@@ -24,7 +25,7 @@ pub(super) fn read(path: &str) -> Result<Fqmn, BadPath> {
     }
 }
 
-/// Parts a path before its arguments, which begin at the first element whose first byte is `[`.
+/// Splits off the arguments, which start at the first element that starts with `[`.
 fn split_args(text: &str) -> (&str, Option<&str>) {
     let begins = |at: usize| {
         let rest = &text.as_bytes()[at + 1..];
@@ -34,7 +35,7 @@ fn split_args(text: &str) -> (&str, Option<&str>) {
     colon.map_or((text, None), |at| (&text[..at], Some(&text[at + 1..])))
 }
 
-/// An element in normal form.
+/// Converts an element to its normal form.
 fn element(raw: &str) -> Result<String, BadPath> {
     if has_encoded(raw, br"/\%") || raw.contains('\\') {
         return Err(BadPath::Separator);
@@ -60,13 +61,13 @@ fn decode(raw: &str) -> Result<Cow<'_, str>, BadPath> {
     percent_decode_str(raw).decode_utf8().map_err(|_other| BadPath::Encoding)
 }
 
-/// Whether one of these bytes stands in `raw` percent-encoded.
+/// Whether `raw` contains one of `bytes` in percent-encoded form.
 fn has_encoded(raw: &str, bytes: &[u8]) -> bool {
     let is_one = |code: &str| u8::from_str_radix(code, 16).is_ok_and(|it| bytes.contains(&it));
     raw.match_indices('%').any(|(at, _)| raw.get(at + 1..at + 3).is_some_and(is_one))
 }
 
-/// Why a path names no target.
+/// A path that is not a valid target.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadPath {
     #[error("the path names no target; ask for one such as /0xS:echo (cmtp ls URL lists them)")]
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_read_as_another_path_is_refused() {
+    fn ambiguous_paths_are_rejected() {
         for (path, fault) in [
             ("/", BadPath::Empty),
             ("*", BadPath::Empty),

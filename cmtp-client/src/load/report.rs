@@ -1,4 +1,4 @@
-//! What a load counted.
+//! The results of a load test.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,14 +11,14 @@ use crate::connection::channel::ChannelError;
 use crate::message::answer::Answer;
 use crate::message::error::CallError;
 
-/// Counts and times of a [`Load`](crate::load::Load). Its text form is a table.
+/// Counts and latencies of a [`Load`](crate::load::Load). `Display` formats them as a table.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Requests that ended, well or not.
+    /// Number of completed requests, including failures.
     requests: u64,
-    /// Requests without an answer below 400, by kind.
+    /// Number of requests with no response or a status of 400 or more, by kind.
     errors: BTreeMap<String, u64>,
-    /// Microseconds from the first attempt to the answer.
+    /// Microseconds from the first attempt to the response.
     latency: Histogram<u64>,
     /// Bytes of bodies, in both directions.
     bytes: u64,
@@ -40,17 +40,17 @@ impl Report {
         }
     }
 
-    /// Counts a request that ended, after `took`, with a body of `sent` bytes.
-    pub(crate) fn take(
+    /// Records a completed request with a body of `sent` bytes.
+    pub(crate) fn record(
         &mut self,
-        took: Duration,
+        latency: Duration,
         sent: usize,
         answer: &Result<Answer, ChannelError>,
     ) {
         self.requests += 1;
         let error = match answer {
             Ok(answer) => {
-                let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+                let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
                 self.latency.saturating_record(micros);
                 let received = answer.body().map_or(0, |body| body.len());
                 self.bytes += (sent + received) as u64;
@@ -64,10 +64,11 @@ impl Report {
         }
     }
 
-    /// Counts a request that was answered well, as far as was looked, with so many bytes of bodies.
-    pub(crate) fn take_seen(&mut self, took: Duration, bytes: usize) {
+    /// Records a successful, unverified request. `bytes` is the size of the bodies in both
+    /// directions.
+    pub(crate) fn record_unverified(&mut self, latency: Duration, bytes: usize) {
         self.requests += 1;
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.latency.saturating_record(micros);
         self.bytes += bytes as u64;
     }
@@ -77,12 +78,12 @@ impl Report {
         self
     }
 
-    /// Whether every request had an answer below 400, and there was one.
+    /// Whether there was at least one request, and every request got a status below 400.
     pub fn is_clean(&self) -> bool {
         self.requests > 0 && self.errors.is_empty()
     }
 
-    /// One line for a terminal, while the load runs.
+    /// Formats a one-line progress summary.
     pub fn progress(&self) -> String {
         format!(
             "{:.0} s  {} requests  {:.0}/s  {} errors  {} reconnects",
@@ -94,9 +95,13 @@ impl Report {
         )
     }
 
-    /// For programs: `requests`, `errors` (counts by kind), `seconds`, `requests_per_second`, microseconds `p50_us`, `p75_us`,
-    /// `p90_us`, `p99_us`, `p99_9_us` and `max_us` of the requests that were answered, `bytes` of bodies in both directions,
-    /// `reconnects`, `resent`.
+    /// Converts the report to a JSON object with these fields:
+    ///
+    /// - `requests`, `seconds`, `requests_per_second`, `reconnects` and `resent`
+    /// - `errors`: counts by kind
+    /// - `p50_us`, `p75_us`, `p90_us`, `p99_us`, `p99_9_us` and `max_us`: latency of the requests
+    ///   that got a response, in microseconds
+    /// - `bytes`: size of the bodies in both directions
     pub fn to_json(&self) -> Value {
         let mut value = json!({
             "requests": self.requests, "errors": self.errors,
@@ -161,17 +166,17 @@ fn kind(error: &ChannelError) -> &'static str {
     }
 }
 
-#[expect(clippy::expect_used, reason = "the bounds are constants, and a test makes one")]
+#[expect(clippy::expect_used, reason = "the bounds are constants, and a test covers them")]
 fn latency() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("the bounds are in order")
 }
 
-/// By name, in percent.
+/// Reported quantiles, each with its name as a percentile.
 const QUANTILES: [(&str, f64); 5] =
     [("50", 0.5), ("75", 0.75), ("90", 0.9), ("99", 0.99), ("99.9", 0.999)];
-/// An hour, which no request is good for; what takes longer counts as that.
+/// One hour in microseconds, longer than any request is valid. Larger latencies are clamped.
 const LATENCY_MAX: u64 = 3_600_000_000;
-/// Values are good to one part in a thousand.
+/// Significant digits: values are accurate to 0.1 %.
 const DIGITS: u8 = 3;
 
 #[cfg(test)]
@@ -182,7 +187,7 @@ mod tests {
     fn a_failure_counts_and_has_no_latency() {
         let mut report = Report::new();
         assert!(!report.is_clean(), "nothing was called");
-        report.take(Duration::from_secs(1), 5, &Err(CallError::TimedOut.into()));
+        report.record(Duration::from_secs(1), 5, &Err(CallError::TimedOut.into()));
         let report = report.at(Duration::from_secs(2), 3, 4);
         assert!(!report.is_clean());
         let json = report.to_json();

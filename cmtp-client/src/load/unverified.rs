@@ -1,4 +1,4 @@
-//! Answers that load has to read and others judge in their stead.
+//! Responses that the load generator reads without verifying.
 
 use std::pin::pin;
 
@@ -13,34 +13,35 @@ use crate::message::error::CallError;
 use crate::message::request::{PreparedRequest, Request};
 use crate::quic::reading::in_time;
 
-/// What an answer says, whether or not it is true.
+/// The claimed status and the size of an unverified response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Unjudged {
+pub(crate) struct UnverifiedResponse {
     pub(crate) status: Status,
-    /// Bytes of bodies.
+    /// Total size of the bodies, in bytes.
     pub(crate) received: usize,
 }
 
 impl Connection {
-    /// Sends a request and reads its answer to the end without judging it; `None` where the node has not answered on this
-    /// connection yet.
+    /// Sends a request and reads the whole response without verifying it. Returns `None` if this
+    /// connection has not had a response yet.
     ///
-    /// For load alone, which has other answers judged in this one's stead.
-    pub(crate) async fn read_unjudged(
+    /// Only for the load generator, which verifies a sample of the other responses.
+    pub(crate) async fn read_unverified(
         &self,
         request: &PreparedRequest,
-    ) -> Result<Option<Unjudged>, CallError> {
+    ) -> Result<Option<UnverifiedResponse>, CallError> {
         let authentication = self.authenticator.current();
         if !authentication.was_answered() {
             return Ok(None);
         }
         let reading = pin!(async {
             let mut exchange = self.wire().exchange(request, &authentication, false).await?;
-            let mut seen = Unjudged { status: Status::NONE, received: 0 };
+            let mut seen = UnverifiedResponse { status: Status::NONE, received: 0 };
             loop {
                 match exchange.next().await? {
                     Part::Link(link) => {
-                        // [PRC-4] The status of a message is that of its last layer whose status is not 0.
+                        // [PRC-4] The status of a message is that of its last layer whose status is
+                        // not 0.
                         if link.status() != Status::NONE {
                             seen.status = link.status();
                         }
@@ -56,20 +57,21 @@ impl Connection {
 }
 
 impl Channel {
-    /// As [`Channel::call`], but where all goes well its answer is read and not judged; `Err` is an answer or an error of
-    /// [`Channel::call`].
-    pub(crate) async fn call_unjudged(
+    /// Like [`Channel::call`], but does not verify a successful response.
+    ///
+    /// In any other case it falls back to a normal call, and returns that result in `Err`.
+    pub(crate) async fn call_unverified(
         &self,
         request: Request,
-    ) -> Result<Unjudged, Result<Answer, ChannelError>> {
+    ) -> Result<UnverifiedResponse, Result<Answer, ChannelError>> {
         let request = self.prepare(request).await.map_err(Err)?;
         let seen = match self.connect().await {
-            Ok(connection) => connection.read_unjudged(&request).await,
+            Ok(connection) => connection.read_unverified(&request).await,
             Err(_) => Ok(None),
         };
         match seen {
             Ok(Some(seen)) if is_success(seen.status) => Ok(seen),
-            // [IDM-6] The same origin bytes.
+            // [IDM-6] Resend the same origin bytes.
             _ => Err(Box::pin(self.send(&request)).await),
         }
     }

@@ -1,4 +1,4 @@
-//! Which requests a service acts on: `[NAT-7]` and `[NAT-9]`.
+//! Admission and verification of requests: `[NAT-7]` and `[NAT-9]`.
 
 use bytes::Bytes;
 use cmtp_codec::{BusRequest, Envelope, Proof, PublicKey, Unverified, Verified};
@@ -7,27 +7,27 @@ use cmtp_spec::{BusAuth, KeyUse, limits};
 use super::keyring::RouteKeys;
 use super::rejection::Rejection;
 
-/// What a service is told about the nodes that it serves.
+/// The admission settings of a service.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    /// Their root keys.
+    /// Root keys of the nodes that it serves.
     pub(crate) nodes: Vec<PublicKey>,
-    /// The operator asked for scheme `none`.
+    /// Whether the operator enabled scheme `none`.
     pub(crate) insecure: bool,
     pub(crate) body_max: u64,
 }
 
-/// A request that can be read, and what is needed to verify it.
+/// A decoded request that is not verified yet.
 #[derive(Debug)]
-pub(crate) struct Readable {
+pub(crate) struct DecodedRequest {
     pub(crate) request: Unverified<BusRequest>,
     pub(crate) node: PublicKey,
     pub(crate) scheme: BusAuth,
 }
 
 impl Admission {
-    /// Reads what came, and looks whether it can be for this service at all.
-    pub(crate) fn read(&self, payload: Bytes) -> Result<Readable, Rejection> {
+    /// Decodes a request and checks its audience and scheme.
+    pub(crate) fn read(&self, payload: Bytes) -> Result<DecodedRequest, Rejection> {
         let decoded = Envelope::decode(payload, self.body_max)
             .and_then(|envelope| BusRequest::decode(envelope, self.body_max));
         let Ok(request) = decoded else { return Err(Rejection::Malformed) };
@@ -35,16 +35,16 @@ impl Admission {
         let audience = request.untrusted().audience();
         let node = audience.filter(|node| self.nodes.contains(node)).ok_or(Rejection::OtherNode)?;
         let scheme = request.untrusted().envelope().scheme();
-        // [NAT-9] Scheme `none` MUST be refused unless the operator asked for it.
+        // [NAT-9] Scheme `none` MUST be rejected unless the operator enabled it.
         if scheme == BusAuth::NONE && !self.insecure {
             return Err(Rejection::NotAuthenticated);
         }
-        Ok(Readable { request, node, scheme })
+        Ok(DecodedRequest { request, node, scheme })
     }
 }
 
-impl Readable {
-    /// Verifies the request, which came on `subject` at `now`; `keys` are those that its key id names.
+impl DecodedRequest {
+    /// Verifies a request that arrived on `subject` at `now`. `keys` are the keys for its key id.
     pub(crate) fn verify(
         self,
         keys: Option<&RouteKeys>,
@@ -72,9 +72,10 @@ impl Readable {
                 }
             }
         };
-        // [NAT-7] … the tag is right, the origin's signature holds where it has one, …
+        // [NAT-7] … the tag is correct, the origin's signature is valid if it has one, …
         let Ok(request) = self.request.verify(proof) else { return Err(Rejection::BadTag) };
-        // [NAT-7] … `subject` is the subject that the request came on, and `deadline` has not passed.
+        // [NAT-7] … `subject` is the subject that the request arrived on, and `deadline` has not
+        // passed.
         if request.subject() != subject {
             return Err(Rejection::OtherSubject);
         }

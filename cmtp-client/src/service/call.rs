@@ -1,4 +1,4 @@
-//! What a handler gets, and what it gives back.
+//! The input and the result of a handler.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 
-/// An admitted request: who asks for what. It was verified before the handler saw it.
+/// A request that the node admitted and the service verified.
 #[derive(Debug)]
 pub struct Call {
     request: Arc<Verified<BusRequest>>,
@@ -31,17 +31,19 @@ impl Call {
         Ok(Self { request, target, is_write, cancelled })
     }
 
-    /// Who asks, by the key that the node admitted.
+    /// The caller's public key, as admitted by the node.
     pub fn caller(&self) -> PublicKey {
         self.origin().actor
     }
 
-    /// Whether the caller signed the request; else only the node says who asks. Writes are always signed.
+    /// Whether the caller signed the request. If not, only the node attests to the caller. Writes
+    /// are always signed.
     pub fn is_signed(&self) -> bool {
         self.origin().has(LayerFlags::SIGNED)
     }
 
-    /// The request's id. With [`Call::caller`] it is the key under which an effect that must not happen twice is kept.
+    /// The message id. Together with [`Call::caller`], it is the idempotency key for effects that
+    /// must happen only once.
     pub fn message_id(&self) -> [u8; 16] {
         self.origin().fixed(FieldIndex::MESSAGE_ID).unwrap_or_default()
     }
@@ -51,17 +53,17 @@ impl Call {
         self.is_write
     }
 
-    /// What is asked for, without arguments; where a name was asked for, what it stands for.
+    /// The target, without arguments. If the caller used a name, this is the resolved target.
     pub const fn target(&self) -> &Fqmn {
         &self.target
     }
 
-    /// The arguments: JSON text of an array.
+    /// The arguments, as a JSON array.
     pub fn args(&self) -> Option<&str> {
         self.origin().text(FieldIndex::ARGS)
     }
 
-    /// The body. Absent and empty are different.
+    /// The body. An absent body is distinct from an empty one.
     pub fn body(&self) -> Option<&Bytes> {
         self.origin().data()
     }
@@ -72,62 +74,63 @@ impl Call {
         fields.find(|field| field.name.as_str() == name).map(|field| &field.value)
     }
 
-    /// The caller's layer: all fields, the time, the signature.
+    /// The caller's layer, with all fields, the time and the signature.
     pub fn origin(&self) -> &Layer {
         self.request.origin()
     }
 
-    /// All that the node sent, to keep as evidence or to look at what it added.
+    /// The complete request, including the node's layers. It can be stored as evidence.
     pub fn request(&self) -> &Verified<BusRequest> {
         &self.request
     }
 
-    /// Time left to answer; the handler is dropped when none is.
+    /// The time until the deadline, at which the handler's future is dropped.
     pub fn time_left(&self) -> Duration {
         Duration::from_micros(self.request.deadline().saturating_sub(clock::now()))
     }
 
-    /// Comes once nobody waits for the answer any more. The handler's own future is dropped then: this is for what it started
-    /// elsewhere.
+    /// Returns a future that completes when the request is cancelled or times out.
+    ///
+    /// The handler's own future is dropped at that point. Use this to stop work that it spawned.
     pub fn cancelled(&self) -> impl Future<Output = ()> + Send + use<> {
         self.cancelled.clone().cancelled_owned()
     }
 }
 
-/// An answer.
+/// A successful response.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// 200 to 399.
+    /// The status, from 200 to 399.
     pub status: Status,
-    /// Fields, each for the list that its class names.
+    /// The fields. Each is public or private according to its default class.
     pub fields: Vec<Field>,
     /// The body.
     pub body: Option<Bytes>,
 }
 
 impl Reply {
-    /// Status 200, without fields and body.
+    /// Creates a 200 response without fields or a body.
     pub const fn empty() -> Self {
         Self { status: Status::OK, fields: Vec::new(), body: None }
     }
 
-    /// Status 200 with a body of this type.
+    /// Creates a 200 response with a body and its content type.
     pub fn new(content_type: impl Into<Bytes>, body: impl Into<Bytes>) -> Self {
         let content_type = Field::bytes(FieldIndex::CONTENT_TYPE, content_type);
         Self { fields: vec![content_type], body: Some(body.into()), ..Self::empty() }
     }
 
-    /// Status 200 with plain text.
+    /// Creates a 200 response with a plain-text body.
     pub fn text(text: impl Into<String>) -> Self {
         Self::new("text/plain", text.into())
     }
 
-    /// Status 200 with JSON.
+    /// Creates a 200 response with a JSON body.
     pub fn json(value: &serde_json::Value) -> Self {
         Self::new("application/json", value.to_string())
     }
 
-    /// Another status, below 400.
+    /// Sets the status, which must be below 400.
     #[must_use]
     pub const fn with_status(mut self, status: Status) -> Self {
         self.status = status;
@@ -142,33 +145,35 @@ impl Reply {
     }
 }
 
-/// What a handler refuses, and why.
+/// An error response from a handler.
 ///
 /// ```
 /// use cmtp_client::service::Refusal;
 /// use cmtp_spec::Status;
 ///
-/// let refusal = Refusal::new(Status::FORBIDDEN, "this order is another customer's").without_effect();
+/// let refusal = Refusal::new(Status::FORBIDDEN, "this is not your order").without_effect();
 /// ```
 #[derive(Clone, Debug)]
 pub struct Refusal {
-    /// 400 to 599.
+    /// The status, from 400 to 599.
     pub status: Status,
-    /// What a program does next.
+    /// A machine-readable next step for the caller.
     pub remedy: Option<Remedy>,
-    /// A sentence for a person.
+    /// A human-readable message.
     pub detail: String,
     /// Seconds to wait before the same request may be sent again.
     pub retry_after: Option<u64>,
-    /// A write certainly did nothing; else the caller is told that its outcome is not known.
+    /// Whether a write is known to have had no effect. If not, the caller is told that the outcome
+    /// is unknown.
     pub no_effect: bool,
-    /// More fields.
+    /// Additional fields.
     pub fields: Vec<Field>,
 }
 
 impl Refusal {
-    /// A refusal with the status's own remedy. `detail` is a sentence for a person: it tells the caller what to do, and nothing
-    /// of the service's inside.
+    /// Creates an error with the status's default remedy.
+    ///
+    /// `detail` should tell the caller what to do, without revealing the service's internals.
     pub fn new(status: Status, detail: impl Into<String>) -> Self {
         Self {
             status,
@@ -180,28 +185,28 @@ impl Refusal {
         }
     }
 
-    /// Says that a write certainly did nothing, so that it may be sent again.
+    /// Marks a write as having had no effect, so that it is safe to retry.
     #[must_use]
     pub const fn without_effect(mut self) -> Self {
         self.no_effect = true;
         self
     }
 
-    /// Says how long to wait, in seconds.
+    /// Sets the delay before a retry, in seconds.
     #[must_use]
     pub const fn after(mut self, seconds: u64) -> Self {
         self.retry_after = Some(seconds);
         self
     }
 
-    /// The fields that its layer has, for a read or a write.
+    /// Converts the error to the fields of its layer.
     pub(crate) fn into_fields(self, is_write: bool) -> Vec<Field> {
         let mut fields = self.fields;
-        // What this says of the effect counts, and nothing else.
+        // Only `no_effect` determines these two fields.
         let effect = [FieldIndex::OUTCOME_UNKNOWN, FieldIndex::NO_EFFECT];
         fields.retain(|field| !effect.map(Name::from).contains(&field.name));
         fields.extend(refusal_fields(self.remedy, self.detail, self.retry_after));
-        // [NAT-14] `no-effect` where it certainly did nothing, else `outcome-unknown`.
+        // [NAT-14] `no-effect` if the write certainly had none, otherwise `outcome-unknown`.
         match (is_write, self.no_effect) {
             (false, _) => {}
             (true, true) => fields.push(Field::flag(FieldIndex::NO_EFFECT)),

@@ -1,29 +1,29 @@
-//! What an instance did, in numbers.
+//! Request counters of an instance.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::rejection::Rejection;
 
-/// What an instance did since it started.
+/// Request counts since the instance started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Requests answered with a status below 400.
+    /// Requests that got a status below 400.
     pub answered: u64,
-    /// Requests refused by the handler, or because too many were in progress.
+    /// Requests that got an error, from the handler or because too many were in flight.
     pub refused: u64,
-    /// Requests stopped because nobody waited any more.
+    /// Requests that were cancelled.
     pub cancelled: u64,
     /// Requests stopped because their deadline passed.
     pub late: u64,
-    /// Requests in progress now.
+    /// Requests currently in flight.
     pub in_progress: u64,
-    /// What was not acted on, by reason.
+    /// Requests rejected at admission, by reason.
     pub rejected: [(Rejection, u64); Rejection::ALL.len()],
 }
 
 impl Counts {
-    /// How many were not acted on for this reason.
+    /// Returns the number of requests rejected for `reason`.
     pub fn rejected_for(&self, reason: Rejection) -> u64 {
         let found = self.rejected.iter().find(|(rejection, _)| *rejection == reason);
         found.map_or(0, |(_, count)| *count)
@@ -41,8 +41,8 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn reject(&self, reason: Rejection) {
-        let place = Rejection::ALL.iter().position(|rejection| *rejection == reason);
-        if let Some(count) = place.and_then(|place| self.rejected.get(place)) {
+        let index = Rejection::ALL.iter().position(|rejection| *rejection == reason);
+        if let Some(count) = index.and_then(|index| self.rejected.get(index)) {
             add(count);
         }
     }

@@ -1,4 +1,4 @@
-//! A service at work: takes requests, runs handlers, answers.
+//! A running instance, which receives requests, runs handlers and sends responses.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -16,13 +16,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use super::admission::{Admission, Readable};
-use super::responder::Answering;
+use super::admission::{Admission, DecodedRequest};
 use super::call::{Call, Refusal, Reply};
 use super::counters::{Counters, Counts, add};
 use super::keyring::{Keyring, RouteKeys, node_subject};
 use super::rejection::Rejection;
-use super::replay::{Heads, Seen};
+use super::replay::{ReplayCache, Seen};
+use super::responder::Responder;
 use super::{Handler, Service, StartError};
 use crate::clock;
 
@@ -32,23 +32,23 @@ pub(crate) struct Instance {
     client: Client,
     admission: Admission,
     keyring: Keyring,
-    answering: Answering,
-    heads: Mutex<Heads>,
-    /// One for each request in progress.
+    responder: Responder,
+    replay_cache: Mutex<ReplayCache>,
+    /// One permit for each request in flight.
     slots: Arc<Semaphore>,
     slots_max: usize,
-    waiting: Waiting,
-    running: Mutex<HashMap<Digest, Started>>,
+    waiting: KeyWaitBudget,
+    running: Mutex<HashMap<Digest, InFlightRequest>>,
     counters: Counters,
-    /// No cancel is listened for any more.
+    /// Stops the listeners for cancel messages.
     draining: CancellationToken,
-    /// Every handler is dropped.
+    /// Drops all running handlers.
     stopped: CancellationToken,
 }
 
-/// A request in progress, as a cancel names it.
+/// The data needed to authenticate and apply a cancel for a request in flight.
 #[derive(Debug)]
-struct Started {
+struct InFlightRequest {
     sender: PublicKey,
     key_id: KeyId,
     scheme: BusAuth,
@@ -56,8 +56,8 @@ struct Started {
     cancel: CancellationToken,
 }
 
-/// A request that was verified, on its way to be answered.
-struct Taken {
+/// A verified request that awaits its response.
+struct AcceptedRequest {
     request: Arc<Verified<BusRequest>>,
     scheme: BusAuth,
     keys: Option<Arc<RouteKeys>>,
@@ -73,16 +73,16 @@ impl Instance {
         Ok(Self {
             keyring: Keyring::new(client.clone(), identity.clone(), instance, &service.nodes),
             client,
-            answering: Answering { identity, instance, signed: service.signed },
+            responder: Responder { identity, instance, signed: service.signed },
             admission: Admission {
                 nodes: service.nodes.clone(),
                 insecure: service.insecure,
                 body_max: service.body_max,
             },
-            heads: Mutex::new(Heads::new(HEADS_MAX)),
+            replay_cache: Mutex::new(ReplayCache::new(HEADS_MAX)),
             slots: Arc::new(Semaphore::new(service.in_flight)),
             slots_max: service.in_flight,
-            waiting: Waiting::default(),
+            waiting: KeyWaitBudget::default(),
             running: Mutex::default(),
             counters: Counters::default(),
             draining: stopped.child_token(),
@@ -95,22 +95,22 @@ impl Instance {
         self.counters.read(in_progress)
     }
 
-    /// From now on nothing new is taken; what is in progress goes on.
-    pub(crate) fn take_no_more(&self) {
+    /// Stops listening for cancels. Requests in flight continue.
+    pub(crate) fn start_draining(&self) {
         self.draining.cancel();
     }
 
-    /// Drops what is in progress.
+    /// Drops all requests in flight.
     pub(crate) fn stop(&self) {
         self.stopped.cancel();
     }
 
-    /// The same, once the guard is dropped.
+    /// Returns a guard that calls [`Self::stop`] when dropped.
     pub(crate) fn stop_on_drop(&self) -> DropGuard {
         self.stopped.clone().drop_guard()
     }
 
-    /// Takes requests until the endpoint is stopped.
+    /// Receives requests until the endpoint is stopped.
     pub(crate) async fn serve(
         self: Arc<Self>,
         mut endpoint: Endpoint,
@@ -119,115 +119,115 @@ impl Instance {
     ) {
         while let Some(incoming) = endpoint.next().await {
             let payload = incoming.message.payload.clone();
-            let readable = match self.admission.read(payload) {
-                Ok(readable) => readable,
+            let decoded = match self.admission.read(payload) {
+                Ok(decoded) => decoded,
                 Err(rejection) => {
                     self.reject(&incoming, rejection).await;
                     continue;
                 }
             };
-            let key_id = readable.request.untrusted().envelope().key_id;
-            let keys = self.keyring.find(readable.node, key_id);
-            if readable.scheme == BusAuth::NONE || keys.is_some() {
-                self.clone().take(readable, keys, incoming, &handler, &tasks).await;
+            let key_id = decoded.request.untrusted().envelope().key_id;
+            let keys = self.keyring.find(decoded.node, key_id);
+            if decoded.scheme == BusAuth::NONE || keys.is_some() {
+                self.clone().accept(decoded, keys, incoming, &handler, &tasks).await;
                 continue;
             }
             match self.waiting.enter(incoming.message.payload.len()) {
                 Some(permit) => {
-                    let waits = self.clone().wait(
-                        readable,
+                    let task = self.clone().wait(
+                        decoded,
                         incoming,
                         handler.clone(),
                         tasks.clone(),
                         permit,
                     );
-                    tasks.spawn(waits);
+                    tasks.spawn(task);
                 }
                 None => self.reject(&incoming, Rejection::NoRoom).await,
             }
         }
     }
 
-    /// Waits for the keys of a request, until its deadline at most.
+    /// Waits for a request's keys, at most until its deadline.
     async fn wait(
         self: Arc<Self>,
-        readable: Readable,
+        decoded: DecodedRequest,
         incoming: async_nats::service::Request,
         handler: Handler,
         tasks: TaskTracker,
-        _permit: WaitingPermit,
+        _permit: KeyWaitPermit,
     ) {
-        let untrusted = readable.request.untrusted();
-        // Nobody vouches for this deadline yet: no longer than a node waits in any case.
+        let untrusted = decoded.request.untrusted();
+        // The deadline is not authenticated yet, so cap it at the longest time that a node waits.
         let left = time_left(untrusted.deadline()).min(WAIT_MAX);
-        let obtained = self.keyring.obtain(readable.node, untrusted.envelope().key_id);
+        let obtained = self.keyring.obtain(decoded.node, untrusted.envelope().key_id);
         match tokio::time::timeout(left, obtained).await {
-            Ok(Some(keys)) => self.take(readable, Some(keys), incoming, &handler, &tasks).await,
+            Ok(Some(keys)) => self.accept(decoded, Some(keys), incoming, &handler, &tasks).await,
             Ok(None) => self.reject(&incoming, Rejection::NoKeys).await,
             Err(_late) => self.reject(&incoming, Rejection::Late).await,
         }
     }
 
-    /// Verifies a request whose keys are there, and has it answered.
-    async fn take(
+    /// Verifies a request whose keys are available, and starts its handler.
+    async fn accept(
         self: Arc<Self>,
-        readable: Readable,
+        decoded: DecodedRequest,
         keys: Option<Arc<RouteKeys>>,
         incoming: async_nats::service::Request,
         handler: &Handler,
         tasks: &TaskTracker,
     ) {
-        let (scheme, now) = (readable.scheme, clock::now());
-        let verified = readable.verify(keys.as_deref(), &incoming.message.subject, now);
+        let (scheme, now) = (decoded.scheme, clock::now());
+        let verified = decoded.verify(keys.as_deref(), &incoming.message.subject, now);
         let verified = verified.and_then(|request| match self.remember(&request, now) {
             Seen::New => Ok(request),
             Seen::Before => Err(Rejection::Seen),
             Seen::NoRoom => Err(Rejection::NoRoom),
         });
-        let taken = match verified {
-            Ok(request) => Taken { request: Arc::new(request), scheme, keys, incoming },
+        let accepted = match verified {
+            Ok(request) => AcceptedRequest { request: Arc::new(request), scheme, keys, incoming },
             Err(rejection) => return self.reject(&incoming, rejection).await,
         };
         match self.slots.clone().try_acquire_owned() {
             Ok(slot) => {
-                // Before the next message is looked at, so that its cancel finds it.
-                let cancel = self.begin(&taken);
-                tasks.spawn(self.run(taken, handler.clone(), cancel, slot));
+                // Register before reading the next message, so that a cancel finds the request.
+                let cancel = self.register(&accepted);
+                tasks.spawn(self.run(accepted, handler.clone(), cancel, slot));
             }
-            // By a layer, so that the node may believe that nothing was done.
+            // Respond with an authenticated layer, so that the node can trust `no-effect`.
             Err(_full) => {
                 let detail = "the service has too much to do; come again later";
                 let refusal = Refusal::new(Status::UNAVAILABLE, detail).without_effect();
-                self.answer(&taken, Err(refusal.after(RETRY_AFTER))).await;
+                self.send_response(&accepted, Err(refusal.after(RETRY_AFTER))).await;
             }
         }
     }
 
     fn remember(&self, request: &BusRequest, now: u64) -> Seen {
-        let mut heads = self.heads.lock().unwrap_or_else(PoisonError::into_inner);
-        heads.remember(request.head(), request.deadline(), now)
+        let mut replay_cache = self.replay_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        replay_cache.remember(request.head(), request.deadline(), now)
     }
 
     async fn run(
         self: Arc<Self>,
-        taken: Taken,
+        accepted: AcceptedRequest,
         handler: Handler,
         cancel: CancellationToken,
         _slot: OwnedSemaphorePermit,
     ) {
-        let head = taken.request.head();
-        let Taken { request, .. } = &taken;
+        let head = accepted.request.head();
+        let AcceptedRequest { request, .. } = &accepted;
         let handled = async {
             let call = Call::new(request.clone(), cancel.clone()).map_err(|error| {
                 Refusal::new(Status::BAD_REQUEST, format!("the target: {error}")).without_effect()
             })?;
             handler(call).await
         };
-        // A handler that panics fails its own request, and no other.
+        // A panic in a handler fails only its own request.
         let handled = AssertUnwindSafe(handled).catch_unwind();
         let result = tokio::select! {
             biased;
-            // [NAT-15] It stops the request with that head and does not answer it.
+            // [NAT-15] A cancelled request is stopped and gets no response.
             () = cancel.cancelled() => Err(&self.counters.cancelled),
             () = self.stopped.cancelled() => Err(&self.counters.cancelled),
             result = handled => Ok(result.unwrap_or_else(|_panic| {
@@ -237,31 +237,31 @@ impl Instance {
         };
         self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&head);
         match result {
-            Ok(result) => self.answer(&taken, result).await,
+            Ok(result) => self.send_response(&accepted, result).await,
             Err(counter) => {
                 add(counter);
-                // For what the handler started elsewhere.
+                // Stop any work that the handler spawned.
                 cancel.cancel();
             }
         }
     }
 
-    fn begin(&self, taken: &Taken) -> CancellationToken {
+    fn register(&self, accepted: &AcceptedRequest) -> CancellationToken {
         let cancel = CancellationToken::new();
-        let envelope = taken.request.envelope();
-        let started = Started {
+        let envelope = accepted.request.envelope();
+        let started = InFlightRequest {
             sender: envelope.sender,
             key_id: envelope.key_id,
-            scheme: taken.scheme,
-            keys: taken.keys.clone(),
+            scheme: accepted.scheme,
+            keys: accepted.keys.clone(),
             cancel: cancel.clone(),
         };
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        running.insert(taken.request.head(), started);
+        running.insert(accepted.request.head(), started);
         cancel
     }
 
-    /// Listens to what the nodes cancel.
+    /// Subscribes to each node's cancel subject.
     pub(crate) async fn listen_for_cancels(
         self: &Arc<Self>,
         tasks: &TaskTracker,
@@ -270,20 +270,21 @@ impl Instance {
             let subject = node_subject(*node, binding::BUS_CANCEL_SUFFIX);
             let subscribed = self.client.subscribe(subject).await;
             let cancels = subscribed.map_err(|error| StartError::Service(error.into()))?;
-            tasks.spawn(self.clone().take_cancels(cancels));
+            tasks.spawn(self.clone().receive_cancels(cancels));
         }
         Ok(())
     }
 
-    async fn take_cancels(self: Arc<Self>, mut cancels: Subscriber) {
+    async fn receive_cancels(self: Arc<Self>, mut cancels: Subscriber) {
         let draining = self.draining.clone();
         while let Some(Some(message)) = draining.run_until_cancelled(cancels.next()).await {
-            // Who sends what is no cancel of ours is told nothing.
+            // Unknown and invalid cancels are ignored.
             let _known = self.cancel(message);
         }
     }
 
-    /// Stops the request that a cancel names; `None` where it names none, or is not by its node.
+    /// Stops the request that a cancel names. Returns `None` if the request is unknown or the
+    /// cancel is not from its node.
     fn cancel(&self, message: Message) -> Option<()> {
         let envelope = Envelope::decode(message.payload, 0).ok()?;
         let untrusted = envelope.untrusted();
@@ -311,33 +312,33 @@ impl Instance {
         respond(incoming, Err(error)).await;
     }
 
-    /// Answers with a serve layer.
-    async fn answer(&self, taken: &Taken, result: Result<Reply, Refusal>) {
+    /// Responds with a serve layer.
+    async fn send_response(&self, accepted: &AcceptedRequest, result: Result<Reply, Refusal>) {
         let max = self.client.server_info().max_payload;
-        let keys = taken.keys.as_deref();
-        match self.answering.answer(&taken.request, taken.scheme, keys, result, max) {
+        let keys = accepted.keys.as_deref();
+        match self.responder.build(&accepted.request, accepted.scheme, keys, result, max) {
             Ok((status, bytes)) => {
                 let succeeded = status < Status::BAD_REQUEST;
                 add(if succeeded { &self.counters.answered } else { &self.counters.refused });
-                respond(&taken.incoming, Ok(bytes)).await;
+                respond(&accepted.incoming, Ok(bytes)).await;
             }
-            // Not even a refusal can be made; the deadline ends it at the node.
-            Err(error) => tracing::error!(%error, "a request is not answered"),
+            // Even the error response failed. The request times out at the node.
+            Err(error) => tracing::error!(%error, "can't build a response"),
         }
     }
 }
 
-/// Room for requests that wait for keys.
+/// The budget for requests that wait for keys.
 #[derive(Debug)]
-struct Waiting {
+struct KeyWaitBudget {
     requests: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-/// The room of one request and its bytes, given back when it is dropped.
-type WaitingPermit = (OwnedSemaphorePermit, OwnedSemaphorePermit);
+/// Permits for one request and its bytes, released on drop.
+type KeyWaitPermit = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-impl Default for Waiting {
+impl Default for KeyWaitBudget {
     fn default() -> Self {
         Self {
             requests: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -346,9 +347,10 @@ impl Default for Waiting {
     }
 }
 
-impl Waiting {
-    /// [NAT-22] It MUST refuse (503) requests that wait for keys beyond `service-waiting-max` and `service-waiting-bytes`.
-    fn enter(&self, bytes: usize) -> Option<WaitingPermit> {
+impl KeyWaitBudget {
+    /// [NAT-22] Waiting requests beyond `service-waiting-max` or `service-waiting-bytes` MUST be
+    /// rejected with 503.
+    fn enter(&self, bytes: usize) -> Option<KeyWaitPermit> {
         let request = self.requests.clone().try_acquire_owned().ok()?;
         let bytes = u32::try_from(bytes).ok()?;
         Some((request, self.bytes.clone().try_acquire_many_owned(bytes).ok()?))
@@ -359,9 +361,9 @@ async fn respond(
     incoming: &async_nats::service::Request,
     response: Result<Bytes, async_nats::service::error::Error>,
 ) {
-    // Who wants no reply gets none, and a bus that is down takes none.
+    // This fails if the request has no reply subject or NATS is down.
     if let Err(error) = incoming.respond(response).await {
-        tracing::debug!(%error, "an answer did not go out");
+        tracing::debug!(%error, "can't send a response");
     }
 }
 
@@ -382,7 +384,7 @@ const HEADS_MAX: usize = limits::SERVICE_HEADS_MAX as usize;
 const WAITING_MAX: usize = limits::SERVICE_WAITING_MAX as usize;
 const WAITING_BYTES: usize = limits::SERVICE_WAITING_BYTES as usize;
 const WAIT_MAX: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
-/// Seconds: about what a service needs to get rid of a full load.
+/// Retry delay in seconds: about the time that a service needs to clear a full load.
 const RETRY_AFTER: u64 = 1;
 
 #[cfg(test)]
@@ -391,9 +393,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_that_wait_for_keys_have_bounded_room() {
+    fn requests_waiting_for_keys_are_bounded() {
         // [NAT-22]
-        let waiting = Waiting::default();
+        let waiting = KeyWaitBudget::default();
         let all: Vec<_> = (0..WAITING_MAX).map(|_| waiting.enter(1).unwrap()).collect();
         assert!(waiting.enter(1).is_none());
         drop(all);

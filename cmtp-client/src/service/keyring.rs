@@ -1,4 +1,4 @@
-//! The keys of routes, and how they are asked for.
+//! Fetching and caching of route keys.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::identity::Identity;
 
-/// The keys of one route of a node, for one session of it.
+/// The keys of one route, for one session of its node.
 #[derive(Clone, Debug)]
 pub(crate) struct RouteKeys {
     pub(crate) list: Arc<Verified<KeyList>>,
@@ -25,31 +25,31 @@ pub(crate) struct RouteKeys {
     pub(crate) answer_key: MacKey,
 }
 
-/// All keys that an instance has.
+/// An instance's cache of route keys.
 #[derive(Debug)]
 pub(crate) struct Keyring {
     client: Client,
     identity: Arc<Identity>,
     instance: KeyId,
-    /// One ask to a node at a time: who holds the lock asks.
-    asking: HashMap<PublicKey, Mutex<Asking>>,
-    known: RwLock<Known>,
+    /// Per-node state. Its lock allows only one key request to a node at a time.
+    fetch_state: HashMap<PublicKey, Mutex<FetchState>>,
+    cache: RwLock<KeyCache>,
 }
 
 #[derive(Debug)]
-struct Asking {
-    /// When the next ask may go out.
+struct FetchState {
+    /// Earliest time for the next key request.
     next: Instant,
-    /// The highest number of a key list that was seen of the node.
+    /// The highest key list number seen from the node.
     seen: u64,
-    /// When the node last refused an id.
-    refused: HashMap<KeyId, Instant>,
+    /// Time of the last failed request for each key id.
+    failed: HashMap<KeyId, Instant>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KeyCache {
     keys: HashMap<(PublicKey, KeyId), Arc<RouteKeys>>,
-    /// In the order in which they came.
+    /// Insertion order, for eviction.
     order: VecDeque<(PublicKey, KeyId)>,
 }
 
@@ -60,54 +60,55 @@ impl Keyring {
         instance: KeyId,
         nodes: &[PublicKey],
     ) -> Self {
-        let asking =
-            || Mutex::new(Asking { next: Instant::now(), seen: 0, refused: HashMap::new() });
-        let asking = nodes.iter().map(|node| (*node, asking())).collect();
-        Self { client, identity, instance, asking, known: RwLock::default() }
+        let fetch_state =
+            || Mutex::new(FetchState { next: Instant::now(), seen: 0, failed: HashMap::new() });
+        let fetch_state = nodes.iter().map(|node| (*node, fetch_state())).collect();
+        Self { client, identity, instance, fetch_state, cache: RwLock::default() }
     }
 
-    /// The keys with this id, where the instance has them.
+    /// Returns the cached keys with this id.
     pub(crate) fn find(&self, node: PublicKey, id: KeyId) -> Option<Arc<RouteKeys>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        known.keys.get(&(node, id)).cloned()
+        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        cache.keys.get(&(node, id)).cloned()
     }
 
-    /// The keys with this id, asked for where the instance doesn't have them; `None` where the node gives none.
+    /// Returns the keys with this id, fetching them from the node if needed. Returns `None` if that
+    /// fails.
     ///
-    /// It may be dropped at any time.
+    /// Cancel safe.
     pub(crate) async fn obtain(&self, node: PublicKey, id: KeyId) -> Option<Arc<RouteKeys>> {
-        let began = Instant::now();
-        // [NAT-22] At most one ask to a node on its way.
-        let mut asking = self.asking.get(&node)?.lock().await;
+        let started = Instant::now();
+        // [NAT-22] At most one key request to a node is in flight.
+        let mut fetch_state = self.fetch_state.get(&node)?.lock().await;
         if let Some(keys) = self.find(node, id) {
             return Some(keys);
         }
-        // Who waited while another request learnt that there are none need not ask again.
-        if asking.refused.get(&id).is_some_and(|at| *at >= began) {
+        // A request for the same id failed while we waited for the lock.
+        if fetch_state.failed.get(&id).is_some_and(|at| *at >= started) {
             return None;
         }
-        // [NAT-22] It MUST NOT ask more often than `service-asks-max`.
-        tokio::time::sleep_until(asking.next).await;
-        asking.next = Instant::now() + BETWEEN_ASKS;
-        match self.ask(node, id, asking.seen).await {
+        // [NAT-22] The rate of key requests MUST NOT exceed `service-asks-max`.
+        tokio::time::sleep_until(fetch_state.next).await;
+        fetch_state.next = Instant::now() + FETCH_INTERVAL;
+        match self.fetch(node, id, fetch_state.seen).await {
             Ok(keys) => {
-                asking.seen = keys.list.number;
+                fetch_state.seen = keys.list.number;
                 let keys = Arc::new(keys);
-                self.keep(node, id, keys.clone());
+                self.store(node, id, keys.clone());
                 Some(keys)
             }
             Err(error) => {
-                tracing::warn!(node = %node, key_id = %id, %error, "no bus keys");
-                if asking.refused.len() >= KEYS_MAX {
-                    asking.refused.clear();
+                tracing::warn!(node = %node, key_id = %id, %error, "can't fetch route keys");
+                if fetch_state.failed.len() >= KEYS_MAX {
+                    fetch_state.failed.clear();
                 }
-                asking.refused.insert(id, Instant::now());
+                fetch_state.failed.insert(id, Instant::now());
                 None
             }
         }
     }
 
-    async fn ask(&self, node: PublicKey, id: KeyId, seen: u64) -> Result<RouteKeys, NoKeys> {
+    async fn fetch(&self, node: PublicKey, id: KeyId, seen: u64) -> Result<RouteKeys, FetchError> {
         let sealing_key = SealingKey::generate()?;
         let ask = Ask {
             node,
@@ -117,18 +118,21 @@ impl Keyring {
         };
         let ask = ask.sign(id, self.identity.key());
         let subject = node_subject(node, binding::BUS_KEYS_SUFFIX);
-        let request = Request::new().payload(ask.to_bytes()).timeout(Some(ASK_TIMEOUT));
+        let request = Request::new().payload(ask.to_bytes()).timeout(Some(FETCH_TIMEOUT));
         let reply = self.client.send_request(subject, request).await?;
         let headers = reply.headers.unwrap_or_default();
         if let Some(code) = headers.get(NATS_SERVICE_ERROR_CODE) {
             let text = headers.get(NATS_SERVICE_ERROR).map(ToString::to_string);
-            return Err(NoKeys::Refused { code: code.to_string(), text: text.unwrap_or_default() });
+            return Err(FetchError::Rejected {
+                code: code.to_string(),
+                text: text.unwrap_or_default(),
+            });
         }
         let envelope = Envelope::decode(reply.payload, 0).map_err(KeysError::Malformed)?;
         let keys = SealedKeys::verify(envelope, &ask, node, clock::now())?;
-        // [RCP-2] A receiver MUST refuse a list whose number is lower than one that it has seen.
+        // [RCP-2] A receiver MUST reject a list whose number is lower than one that it has seen.
         if keys.list.number < seen {
-            return Err(NoKeys::OlderList);
+            return Err(FetchError::OlderList);
         }
         let opened = sealing_key.open(&keys)?;
         Ok(RouteKeys {
@@ -138,15 +142,15 @@ impl Keyring {
         })
     }
 
-    fn keep(&self, node: PublicKey, id: KeyId, keys: Arc<RouteKeys>) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        known.keep(node, id, keys);
+    fn store(&self, node: PublicKey, id: KeyId, keys: Arc<RouteKeys>) {
+        let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
+        cache.store(node, id, keys);
     }
 }
 
-impl Known {
-    fn keep(&mut self, node: PublicKey, id: KeyId, keys: Arc<RouteKeys>) {
-        // [NKY-10] A service that gets a newer list MUST judge by it, under whatever key id requests come.
+impl KeyCache {
+    fn store(&mut self, node: PublicKey, id: KeyId, keys: Arc<RouteKeys>) {
+        // [NKY-10] A service that gets a newer list MUST use it for requests under every key id.
         for ((of, _), older) in &mut self.keys {
             if *of == node && older.list.number < keys.list.number {
                 let list = Arc::clone(&keys.list);
@@ -164,30 +168,32 @@ impl Known {
     }
 }
 
-/// A subject of the node itself.
+/// Returns one of the node's own NATS subjects.
 pub(crate) fn node_subject(node: PublicKey, suffix: &str) -> String {
     format!("{}{}{suffix}", binding::BUS_SUBJECT_PREFIX, node.multibase())
 }
 
-/// Why there are no keys, for the log.
+/// A failed key request. It is only logged.
 #[derive(Debug, thiserror::Error)]
-enum NoKeys {
-    #[error("the node refused: {code} {text}; does the route pin this service's DID?")]
-    Refused { code: String, text: String },
+enum FetchError {
     #[error(
-        "the node was not reached: {0}; is it on this bus, and does it serve routes with actors?"
+        "the node rejected the key request: {code} {text}; check that the route pins this service's DID"
+    )]
+    Rejected { code: String, text: String },
+    #[error(
+        "can't reach the node: {0}; check that it uses this NATS server and has routes with actors"
     )]
     Bus(#[from] async_nats::RequestError),
-    #[error("the answer does not hold: {0}")]
+    #[error("invalid key response: {0}")]
     Keys(#[from] KeysError),
-    #[error("the answer holds an older key list than one seen before")]
+    #[error("the response has an older key list than one seen before")]
     OlderList,
     #[error(transparent)]
     Seal(#[from] SealError),
 }
 
-const BETWEEN_ASKS: Duration = Duration::from_millis(1_000 / limits::SERVICE_ASKS_MAX);
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const FETCH_INTERVAL: Duration = Duration::from_millis(1_000 / limits::SERVICE_ASKS_MAX);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const KEYS_MAX: usize = limits::SERVICE_KEYS_MAX as usize;
 
 #[cfg(test)]
@@ -202,7 +208,7 @@ mod tests {
     const NOW: u64 = 1_000;
 
     #[test]
-    fn a_newer_list_counts_for_all_keys_of_its_node() {
+    fn a_newer_list_applies_to_all_keys_of_its_node() {
         // [NKY-10]
         let (root, other) = (signing_key(1), signing_key(2));
         let sender = signing_key(3).public();
@@ -214,15 +220,15 @@ mod tests {
             Arc::new(RouteKeys { list: Arc::new(list), request_key: key(), answer_key: key() })
         };
         let (first, second) = (KeyId([1; 16]), KeyId([2; 16]));
-        let mut known = Known::default();
-        known.keep(root.public(), first, keys(&root, 1, KeyList::NO_END));
-        known.keep(other.public(), first, keys(&other, 1, KeyList::NO_END));
-        let allows = |known: &Known, node: &cmtp_codec::SigningKey| {
-            let keys = &known.keys[&(node.public(), first)];
+        let mut cache = KeyCache::default();
+        cache.store(root.public(), first, keys(&root, 1, KeyList::NO_END));
+        cache.store(other.public(), first, keys(&other, 1, KeyList::NO_END));
+        let allows = |cache: &KeyCache, node: &cmtp_codec::SigningKey| {
+            let keys = &cache.keys[&(node.public(), first)];
             keys.list.allows(KeyUse::LAYER, &sender, NOW)
         };
-        assert!(allows(&known, &root) && allows(&known, &other));
-        known.keep(root.public(), second, keys(&root, 2, NOW));
-        assert!(!allows(&known, &root) && allows(&known, &other));
+        assert!(allows(&cache, &root) && allows(&cache, &other));
+        cache.store(root.public(), second, keys(&root, 2, NOW));
+        assert!(!allows(&cache, &root) && allows(&cache, &other));
     }
 }

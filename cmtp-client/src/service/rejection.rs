@@ -1,39 +1,39 @@
-//! What a service does not act on, and counts.
+//! Reasons for rejecting a request at admission.
 
 use std::fmt;
 
 use cmtp_spec::Status;
 
-/// Why a service did not act on what came. Nobody is told more than this.
+/// The reason that a service rejected a request at admission. The sender gets no further detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Rejection {
-    /// Not an envelope, or not the layers of a request.
+    /// The message is not an envelope with the layers of a request.
     Malformed,
-    /// For a node that the service does not serve.
+    /// The request is for a node that the service does not serve.
     OtherNode,
-    /// Scheme `none`, which nobody asked for.
+    /// The request uses scheme `none`, which is not enabled.
     NotAuthenticated,
-    /// Its time is more than five minutes from this clock.
+    /// The request's time differs from the local clock by more than five minutes.
     Clock,
-    /// The sender is no layer key of the node.
+    /// The sender is not one of the node's layer keys.
     OtherSender,
-    /// The tag, or a signature within, is wrong.
+    /// The envelope's tag or an inner signature is invalid.
     BadTag,
-    /// It came on another subject than it was sent to.
+    /// The request arrived on a different subject than it names.
     OtherSubject,
-    /// The deadline passed, here or on the way.
+    /// The deadline has passed.
     Late,
-    /// It came before.
+    /// The request is a replay.
     Seen,
-    /// There is no room to remember it, or to let it wait.
+    /// The replay cache is full, or too many requests are waiting for keys.
     NoRoom,
-    /// The node gives no keys for it.
+    /// The request's keys could not be fetched from the node.
     NoKeys,
 }
 
 impl Rejection {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 11] = [
         Self::Malformed,
         Self::OtherNode,
@@ -48,7 +48,7 @@ impl Rejection {
         Self::NoKeys,
     ];
 
-    /// A word for it, as metrics have it.
+    /// Returns the name used in metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",
@@ -65,7 +65,8 @@ impl Rejection {
         }
     }
 
-    /// The number of the NATS micro error that answers it (chapter 11, A request at the service).
+    /// Returns the code of the NATS micro error that is sent (chapter 11, "A request at the
+    /// service").
     pub const fn status(self) -> Status {
         match self {
             Self::Malformed => Status::BAD_REQUEST,

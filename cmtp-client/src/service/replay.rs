@@ -1,46 +1,46 @@
-//! Which requests an instance has seen: `[NAT-13]`.
+//! Replay protection: `[NAT-13]`.
 
 use std::collections::{BTreeMap, HashSet};
 
 use cmtp_codec::Digest;
 
-/// Heads that were seen, each until its deadline.
+/// A cache of request heads, each stored until its deadline.
 ///
-/// A head always has the same deadline, which it covers; so it is looked for among those of one second alone, and the heads of
-/// a second are forgotten at once.
+/// A head covers its deadline, so a replay has the same one. Heads are therefore bucketed by the
+/// deadline's second: a lookup checks one bucket, and a bucket expires as a whole.
 #[derive(Debug)]
-pub(crate) struct Heads {
+pub(crate) struct ReplayCache {
     seconds: BTreeMap<u64, HashSet<[u8; 16]>>,
     count: usize,
     max: usize,
 }
 
-/// What is known of a head.
+/// The result of a lookup in the replay cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// It is new, and remembered from now on.
+    /// The head is new, and is now stored.
     New,
-    /// It came before.
+    /// The head is a replay.
     Before,
-    /// It is new, and there is no room to remember it.
+    /// The head is new, but the cache is full.
     NoRoom,
 }
 
-impl Heads {
+impl ReplayCache {
     pub(crate) const fn new(max: usize) -> Self {
         Self { seconds: BTreeMap::new(), count: 0, max }
     }
 
-    /// Remembers `head` until `deadline`; both times are microseconds since 1970.
+    /// Stores `head` until `deadline`. Both times are in microseconds since 1970.
     pub(crate) fn remember(&mut self, head: Digest, deadline: u64, now: u64) -> Seen {
         self.forget(now);
-        // Half of a hash tells two heads apart: nobody can make two that share it.
+        // 128 bits of the hash are enough to distinguish heads.
         let Some(&half) = head.0.first_chunk() else { return Seen::NoRoom };
         let of_second = self.seconds.entry(deadline / SECOND).or_default();
         if of_second.contains(&half) {
             return Seen::Before;
         }
-        // [NAT-13] It MUST refuse (503) what it has no room to remember.
+        // [NAT-13] A request that can't be stored MUST be rejected with 503.
         if self.count >= self.max {
             return Seen::NoRoom;
         }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn a_head_is_remembered_until_its_deadline() {
         // [NAT-13]
-        let (mut heads, now) = (Heads::new(2), 1_790_000_000_000_000);
+        let (mut heads, now) = (ReplayCache::new(2), 1_790_000_000_000_000);
         let head = |byte| Digest([byte; 32]);
         let mut remember = |byte, after: u64, at: u64| {
             heads.remember(head(byte), now + after * SECOND, now + at * SECOND)
@@ -78,7 +78,8 @@ mod tests {
         assert_eq!(remember(2, 40, 30), Seen::New);
         assert_eq!(remember(3, 40, 30), Seen::NoRoom);
         assert_eq!(remember(2, 40, 30), Seen::Before);
-        // The first is over: what comes with it is late, and its room is free.
+        // The first head has expired, which frees its slot. A replay of it would be rejected as
+        // late.
         assert_eq!(remember(3, 40, 31), Seen::New);
         assert_eq!(remember(4, 40, 31), Seen::NoRoom);
     }

@@ -1,4 +1,4 @@
-//! Makes answers: a serve layer that continues the request, in an envelope.
+//! Encoding of responses: a serve layer that extends the request's chain, in an envelope.
 
 use std::sync::Arc;
 
@@ -12,51 +12,52 @@ use super::keyring::RouteKeys;
 use crate::clock;
 use crate::identity::Identity;
 
-/// What an instance answers as.
+/// Builds the responses of one instance.
 #[derive(Debug)]
-pub(crate) struct Answering {
+pub(crate) struct Responder {
     pub(crate) identity: Arc<Identity>,
     pub(crate) instance: KeyId,
-    /// Each layer is signed, whatever the route wants.
+    /// Whether to sign every layer, even if the route does not require it.
     pub(crate) signed: bool,
 }
 
-/// Why no answer can be made.
+/// An error building a response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unmakeable {
+pub(crate) enum ResponseError {
     #[error("it can't be a layer: {0}")]
     Layer(#[from] DecodeErrorKind),
     #[error(transparent)]
     Randomness(#[from] NoEntropy),
 }
 
-impl Answering {
-    /// An envelope of at most `max` bytes, and the status in it. What can't be one becomes a refusal that says so.
-    pub(crate) fn answer(
+impl Responder {
+    /// Returns the status and an envelope of at most `max` bytes. A result that is too large or
+    /// invalid is replaced by a 500 error.
+    pub(crate) fn build(
         &self,
         request: &Verified<BusRequest>,
         scheme: BusAuth,
         keys: Option<&RouteKeys>,
         result: Result<Reply, Refusal>,
         max: usize,
-    ) -> Result<(Status, Bytes), Unmakeable> {
-        let enclose = |(status, layer)| (status, self.enclose(request, scheme, keys, layer));
+    ) -> Result<(Status, Bytes), ResponseError> {
+        let wrap = |(status, layer)| (status, self.wrap(request, scheme, keys, layer));
         let failed = |detail: String| Err(Refusal::new(Status::INTERNAL_ERROR, detail));
-        let detail = match self.layer(request, scheme, result).map(enclose) {
+        let detail = match self.layer(request, scheme, result).map(wrap) {
             Ok((status, bytes)) if bytes.len() <= max => return Ok((status, bytes)),
             Ok(_) => "the service's answer is larger than the bus takes".to_owned(),
             Err(error) => format!("the service's answer: {error}"),
         };
-        self.layer(request, scheme, failed(detail)).map(enclose)
+        self.layer(request, scheme, failed(detail)).map(wrap)
     }
 
-    /// The frames of the layer, and its status.
+    /// Builds the serve layer. Returns its status and its frames.
     fn layer(
         &self,
         request: &Verified<BusRequest>,
         scheme: BusAuth,
         result: Result<Reply, Refusal>,
-    ) -> Result<(Status, Bytes), Unmakeable> {
+    ) -> Result<(Status, Bytes), ResponseError> {
         let result = match result {
             Ok(reply) if !SUCCESSES.contains(&reply.status.0) => {
                 let detail = "the service answered with a status that is no success";
@@ -77,7 +78,8 @@ impl Answering {
         if let Some(body) = body {
             layer = layer.with_body(entropy::salt()?, body);
         }
-        // [NAT-12] Its hash has the dispatch layer's as `prev`; if it is signed, that is over this hash.
+        // [NAT-12] The layer's `prev` is the dispatch layer's hash. A signature covers the
+        // resulting hash.
         let mut chain = request.chain();
         if self.signed || scheme == BusAuth::SIGNATURE {
             chain.append_signed(&mut layer, self.identity.key())?;
@@ -89,7 +91,7 @@ impl Answering {
         Ok((status, frames.freeze()))
     }
 
-    fn enclose(
+    fn wrap(
         &self,
         request: &Verified<BusRequest>,
         scheme: BusAuth,
@@ -108,7 +110,7 @@ impl Answering {
     }
 }
 
-fn with_field(layer: Layer, field: Field) -> Result<Layer, Unmakeable> {
+fn with_field(layer: Layer, field: Field) -> Result<Layer, ResponseError> {
     Ok(match field.name.default_class() {
         FieldClass::Public => layer.with_public(field),
         FieldClass::Private => layer.with_private(entropy::salt()?, field),

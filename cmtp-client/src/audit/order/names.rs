@@ -1,4 +1,4 @@
-//! Decides writes to the Registrar again: `cmtp-spec/spec/28-names.md`.
+//! Recomputation of writes to the Registrar: `cmtp-spec/spec/28-names.md`.
 
 use cmtp_codec::PublicKey;
 use cmtp_codec::audit::UncheckedReason;
@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::audit::order::table::Table;
-use crate::audit::order::{Compared, REFUSED, SECOND, Write, key};
+use crate::audit::order::{Comparison, REFUSED, SECOND, Write, key};
 
 /// The registration of each name. `None` is a free name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Names(Table<Option<Registration>>);
+pub(super) struct RegistrarModel(Table<Option<Registration>>);
 
 #[derive(Clone, Debug)]
 struct Registration {
@@ -28,43 +28,45 @@ enum Verb<'a> {
     Release,
 }
 
-impl Names {
+impl RegistrarModel {
     pub(super) fn forget_all(&mut self) {
         self.0.forget_all();
     }
 
-    pub(super) fn decide(&mut self, write: &Write<'_>) -> Result<Compared, UncheckedReason> {
+    pub(super) fn decide(&mut self, write: &Write<'_>) -> Result<Comparison, UncheckedReason> {
         let (request, caller, now) = (request(write), write.origin.actor, write.serve.time);
         if write.serve.refuses() {
             let (name, verb) = request.ok_or(UncheckedReason::NotUnderstood)?;
             let before = self.0.get(name).ok_or(UncheckedReason::AfterGap)?;
-            // [NAM-4] The node's configuration may hold the name, so a rejection that is not due here proves nothing.
+            // [NAM-4] The node's configuration may reserve the name, so an unexpected rejection
+            // proves nothing.
             return match verb.apply(name, before, caller, now) {
                 decided if decided == REFUSED => {
-                    Ok(Compared { recorded: decided.clone(), decided })
+                    Ok(Comparison { recorded: decided.clone(), decided })
                 }
                 _ => Err(UncheckedReason::NotUnderstood),
             };
         }
-        let (Some((name, verb)), Some((answered, after))) = (request, response(write)) else {
+        let (Some((name, verb)), Some((returned_name, after))) = (request, response(write)) else {
             // [AUD-14] A completed write that is not understood may have changed any name.
             self.forget_all();
             return Err(UncheckedReason::NotUnderstood);
         };
-        let (before, recorded) = (self.0.get(name), describe(&answered, after.as_ref()));
+        let (before, recorded) = (self.0.get(name), describe(&returned_name, after.as_ref()));
         let is_known = before.is_some();
-        // After a gap, assume the earlier registration that suits the response. The origin still fixes the rest.
+        // After a gap, assume the earlier registration that suits the response. The origin still
+        // fixes the rest.
         let before = before.unwrap_or_else(|| {
             let (target, until) =
                 after.clone().map_or((String::new(), now), |it| (it.target, it.until));
             Some(Registration { owner: caller, target, until })
         });
         let decided = verb.apply(name, before, caller, now);
-        self.0.set(&answered, after);
+        self.0.set(&returned_name, after);
         if !is_known && recorded == decided {
             return Err(UncheckedReason::AfterGap);
         }
-        Ok(Compared { recorded, decided })
+        Ok(Comparison { recorded, decided })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides writes to State again: `cmtp-spec/spec/27-state.md`.
+//! Recomputation of writes to State: `cmtp-spec/spec/27-state.md`.
 
 use cmtp_codec::audit::UncheckedReason;
 use cmtp_codec::{Layer, batch};
@@ -6,11 +6,11 @@ use cmtp_spec::FieldIndex;
 use serde_json::Value;
 
 use crate::audit::order::table::Table;
-use crate::audit::order::{Compared, REFUSED, SECOND, VERB, Write, key};
+use crate::audit::order::{Comparison, REFUSED, SECOND, VERB, Write, key};
 
 /// The version and lifetime of each key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Keys {
+pub(super) struct StateModel {
     table: Table<Key>,
     /// Whether the node has honoured a `ttl`. The first release ignored that field.
     knows_ttl: bool,
@@ -19,7 +19,7 @@ pub(super) struct Keys {
 #[derive(Clone, Copy, Debug, Default)]
 struct Key {
     version: u64,
-    /// The span in which it holds a value, in microseconds since 1970.
+    /// The interval in which the key has a value, in microseconds since 1970.
     since: u64,
     until: u64,
 }
@@ -32,20 +32,20 @@ struct Change {
     if_state_version: Option<u64>,
 }
 
-impl Keys {
+impl StateModel {
     pub(super) fn forget_all(&mut self) {
         self.table.forget_all();
     }
 
-    pub(super) fn decide(&mut self, write: &Write<'_>) -> Result<Compared, UncheckedReason> {
+    pub(super) fn decide(&mut self, write: &Write<'_>) -> Result<Comparison, UncheckedReason> {
         let is_batch = is_batch(write.origin, write.serve);
         let changes =
             if is_batch { batch_changes(write) } else { Some(vec![single_change(write)]) };
         let was_set_back = write.serve.literal("clock-set-back").is_some();
         if write.serve.refuses() {
             let changes = changes.ok_or(UncheckedReason::NotUnderstood)?;
-            let compared = self.refusal(&changes, write.serve.time)?;
-            // [AUD-14] The end of a `ttl` explains a rejection only if the write deletes that value.
+            let compared = self.check_rejection(&changes, write.serve.time)?;
+            // [AUD-14] An expired `ttl` explains a rejection only if the write deletes that value.
             let deletes_ttl_value = |change: &Change| {
                 change.delete && self.table.get(&change.key).is_some_and(|it| it.until != u64::MAX)
             };
@@ -61,7 +61,8 @@ impl Keys {
         };
         let (mut changes, made) = match (changes, made) {
             (Some(changes), Some(made)) if changes.len() == made.len() => (changes, made),
-            // [AUD-14] A completed write that is not understood is a gap in all keys that it may have changed.
+            // [AUD-14] A completed write that is not understood is a gap in all keys that it may
+            // have changed.
             _ => {
                 match is_batch {
                     true => self.table.forget_all(),
@@ -74,15 +75,16 @@ impl Keys {
         let other_ttl = changes.first_mut().filter(|_| !is_batch).and_then(|change| {
             let served = ttl(write.serve);
             self.knows_ttl |= served.is_some();
-            // Later writes are decided by the lifetime that the node used, so that one fault is reported once.
-            let asked = std::mem::replace(&mut change.ttl, served);
-            (asked != served)
-                .then(|| Compared { recorded: lifetime(served), decided: lifetime(asked) })
+            // Later writes are decided by the lifetime that the node used, so that one fault is
+            // reported once.
+            let requested = std::mem::replace(&mut change.ttl, served);
+            (requested != served)
+                .then(|| Comparison { recorded: lifetime(served), decided: lifetime(requested) })
         });
         let now = write.serve.time;
         let mut before = self.before(&changes);
         if was_set_back {
-            // [AUD-14] Only the end of a `ttl` is taken on the node's word.
+            // [AUD-14] The node is trusted only about the expiry of a `ttl`.
             for (change, key) in changes.iter().zip(before.iter_mut().flatten()) {
                 if key.until != u64::MAX && !change.delete {
                     key.until = 0;
@@ -97,23 +99,27 @@ impl Keys {
         }
         let recorded = versions(&made);
         match (decided, other_ttl) {
-            (Some(decided), _) if decided != recorded => Ok(Compared { recorded, decided }),
-            // [AUD-14] The lifetime MUST be the one that the origin asked for.
+            (Some(decided), _) if decided != recorded => Ok(Comparison { recorded, decided }),
+            // [AUD-14] The lifetime MUST be the one that the origin requested.
             (_, Some(other_ttl)) if self.knows_ttl => Ok(other_ttl),
             (_, Some(_)) => Err(UncheckedReason::NotUnderstood),
             (Some(_), None) if was_set_back => Err(UncheckedReason::ClockSetBack),
-            (Some(decided), None) => Ok(Compared { recorded, decided }),
+            (Some(decided), None) => Ok(Comparison { recorded, decided }),
             (None, None) => Err(UncheckedReason::AfterGap),
         }
     }
 
-    fn refusal(&self, changes: &[Change], now: u64) -> Result<Compared, UncheckedReason> {
+    fn check_rejection(&self, changes: &[Change], now: u64) -> Result<Comparison, UncheckedReason> {
         let before = self.before(changes).ok_or(UncheckedReason::AfterGap)?;
-        // Other services in the node's process use these statuses, too, and early nodes journalled rejections out of order.
+        // Other services in the node's process use these statuses, too, and early nodes journalled
+        // rejections out of order.
         if !before.iter().any(|key| (key.since..key.until).contains(&now)) {
             return Err(UncheckedReason::NotUnderstood);
         }
-        Ok(Compared { recorded: REFUSED.to_owned(), decided: next_versions(changes, &before, now) })
+        Ok(Comparison {
+            recorded: REFUSED.to_owned(),
+            decided: next_versions(changes, &before, now),
+        })
     }
 
     fn before(&self, changes: &[Change]) -> Option<Vec<Key>> {
@@ -124,9 +130,10 @@ impl Keys {
 impl Change {
     /// [STT-2] Returns the version that it creates, or `None` if it must be rejected.
     fn next(&self, key: Key, now: u64) -> Option<u64> {
-        let holds = now < key.until;
-        let is_met = self.if_state_version.is_none_or(|it| it == key.version || it == 0 && !holds);
-        (is_met && (holds || !self.delete)).then_some(key.version.saturating_add(1))
+        let has_value = now < key.until;
+        let is_met =
+            self.if_state_version.is_none_or(|it| it == key.version || it == 0 && !has_value);
+        (is_met && (has_value || !self.delete)).then_some(key.version.saturating_add(1))
     }
 }
 

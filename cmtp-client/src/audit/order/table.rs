@@ -9,7 +9,8 @@ use cmtp_codec::Digest;
 pub(super) struct Table<T> {
     /// `None` is a row whose value is unknown.
     rows: HashMap<Digest, Option<T>>,
-    /// Whether a write could not be read. If so, a name without a row is unknown rather than unused.
+    /// Whether a write could not be read. If so, a name without a row is unknown rather than
+    /// unused.
     has_gap: bool,
 }
 
