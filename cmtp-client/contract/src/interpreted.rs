@@ -99,7 +99,7 @@ impl Loaded for Interpreted {
     }
 }
 
-impl<S: AsContextMut<StoreData = StoreData>> Guest for GuestContext<S> {
+impl<S: AsContextMut<Data = StoreData>> Guest for GuestContext<S> {
     fn memory(&mut self) -> &mut [u8] {
         let instance = self.0.as_context().data().instance;
         let memory = instance.and_then(|it| it.get_memory(&self.0, "memory"));

@@ -163,7 +163,7 @@ impl Loaded for Native {
     }
 }
 
-impl<S: AsContextMut<StoreData = StoreData>> Guest for GuestContext<S> {
+impl<S: AsContextMut<Data = StoreData>> Guest for GuestContext<S> {
     fn memory(&mut self) -> &mut [u8] {
         let started = self.0.as_context().data().started;
         started.map(|(_, memory)| memory.data_mut(self.0.as_context_mut())).unwrap_or_default()
