@@ -7,20 +7,18 @@ macro_rules! eprintln {
     };
 }
 
-mod ask;
 mod caller;
+mod channels;
 mod commands;
 mod connect;
-mod duration;
 mod exit;
 mod header;
-#[cfg_attr(not(target_os = "linux"), path = "kernel_keyring_disabled.rs")]
-mod kernel_keyring;
+mod inclusion;
 mod output;
 mod passphrase;
 mod receipts;
-mod refusal;
-mod standing;
+mod rejection;
+mod remote;
 mod terminal;
 mod unlocked;
 
@@ -30,8 +28,8 @@ use clap::{ColorChoice, Parser, Subcommand};
 use cmtp_client::text;
 
 use crate::commands::{
-    audit, bench, call, contract, disclose, door, events, group, id, inspect, jetstream, login, ls,
-    manual, name, prove, publish, services, state, verify,
+    audit, bench, call, contract, disclose, door, group, id, inspect, jetstream, login, ls, manual,
+    name, prove, publish, services, state, subscribe, verify,
 };
 use crate::exit::Failure;
 
@@ -71,7 +69,7 @@ enum Command {
     #[command(subcommand)]
     Name(name::Name),
     Pub(publish::Pub),
-    Sub(events::Sub),
+    Sub(subscribe::Sub),
     #[command(subcommand)]
     Group(group::Group),
     #[command(subcommand)]

@@ -3,6 +3,9 @@
 //! What is kept is no passphrase and no root: the personas' keys, sealed so that they open beside the very file that they stand
 //! in. It lies in the kernel's memory, never on a disk.
 
+#[cfg_attr(not(target_os = "linux"), path = "unlocked/kernel_keyring_disabled.rs")]
+mod kernel_keyring;
+
 use std::fs;
 
 use anyhow::{Context, anyhow};
@@ -10,8 +13,8 @@ use cmtp_client::{Home, Keyring, KeyringError, Passphrase, PersonaKeys, text};
 
 use zeroize::Zeroizing;
 
+use crate::passphrase;
 use crate::terminal::say;
-use crate::{kernel_keyring, passphrase};
 
 /// What the kernel holds for a home.
 pub(crate) struct Kept {

@@ -21,9 +21,9 @@ use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
 use crate::commands::call::exchange::{Came, Scene};
 use crate::connect;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::standing::Wanted;
+use crate::inclusion::Wanted;
 use crate::terminal::{self, say};
-use crate::{header, standing};
+use crate::{header, inclusion};
 
 /// Call a target of a node, verify the answer, and print its body.
 ///
@@ -118,7 +118,7 @@ impl Call {
         let asked = self.asked(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let pending = self.load_pending(&target, &caller).map_err(Failure::usage)?;
-        let policy = self.policy.as_deref().map(standing::read_policy).transpose()?;
+        let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let request = self.request(target).map_err(Failure::usage)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -152,9 +152,9 @@ impl Call {
             let node = channel.node().await;
             let checked = match &outcome {
                 // Whoever broke the connection off did it, perhaps, because of what the node showed.
-                Ok(Err(_)) => standing::check_log(&channel, false).await,
+                Ok(Err(_)) => inclusion::check_log(&channel, false).await,
                 Ok(Ok(Came::Refused(refusal))) if refusal.is_to_a_stranger() => Ok(()),
-                Ok(Ok(_)) => standing::check_log(&channel, knows_log).await,
+                Ok(Ok(_)) => inclusion::check_log(&channel, knows_log).await,
                 Err(_) => Ok(()),
             };
             channel.close().await;

@@ -13,12 +13,12 @@ use cmtp_codec::{Field, Fqmn};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use crate::ask::{Stopped, act, ask_pages, written};
 use crate::caller::CallerArgs;
-use crate::commands::events::{channel, shown};
-use crate::duration::beginning;
+use crate::channels::beginning;
+use crate::commands::subscribe::{channel, shown};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::refusal::failed;
+use crate::rejection::failed;
+use crate::remote::{Stopped, act, ask_pages, written};
 use crate::terminal::{self, say};
 
 /// See how far the groups of a channel are, and what they could not do.

@@ -17,10 +17,10 @@ use cmtp_codec::{Digest, Fqmn};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::ask::Stopped;
 use crate::caller::CallerArgs;
 use crate::exit::{Failure, Outcome};
-use crate::refusal::failed;
+use crate::rejection::failed;
+use crate::remote::Stopped;
 use crate::terminal::{printable, say};
 
 /// Copy events to a stream of NATS JetStream, or from one.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::caller::CallerArgs;
 use crate::commands::login::at_node;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::refusal::Refusal;
+use crate::rejection::Refusal;
 use crate::terminal;
 
 /// List what you may call at a node.

@@ -6,9 +6,9 @@ use cmtp_client::{NodeUrl, Request};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::ask::ask_pages;
 use crate::caller::CallerArgs;
 use crate::exit::{Failure, Outcome};
+use crate::remote::ask_pages;
 use crate::terminal;
 
 /// Register names, and see who has one.

@@ -12,7 +12,7 @@ use cmtp_spec::limits;
 use crate::caller::CallerArgs;
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::{connect, standing, terminal};
+use crate::{connect, inclusion, terminal};
 
 /// Ask a node to prove that a saved exchange stands in its log, and keep the proof with it.
 ///
@@ -67,7 +67,7 @@ impl Prove {
         }
         write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
         let standing: &LogInclusion = &proved.standing;
-        terminal::write_line(&format!("authentic: {}", standing::describe(standing)))?;
+        terminal::write_line(&format!("authentic: {}", inclusion::describe(standing)))?;
         Ok(Exit::Success)
     }
 }
@@ -79,8 +79,8 @@ pub(crate) async fn with_proof(
     patience: Duration,
 ) -> Outcome<Message> {
     let keys = channel.connect().await.map_err(Failure::no_node)?.keys();
-    let proof = tokio::time::timeout(patience, standing::proof(channel, &message, &keys)).await;
-    let proof = proof.map_err(|_elapsed| Failure::invalid(anyhow!(standing::LATE)))??;
+    let proof = tokio::time::timeout(patience, inclusion::proof(channel, &message, &keys)).await;
+    let proof = proof.map_err(|_elapsed| Failure::invalid(anyhow!(inclusion::LATE)))??;
     message.seal.proof = Some(proof.into());
     message.seal.keys = Some((*keys).clone().into_inner());
     Ok(message)

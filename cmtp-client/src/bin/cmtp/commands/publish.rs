@@ -10,10 +10,10 @@ use cmtp_codec::Field;
 use cmtp_spec::{FieldIndex, limits};
 use futures::{Stream, StreamExt, stream};
 
-use crate::ask::{act, written};
 use crate::caller::CallerArgs;
-use crate::commands::events::channel;
+use crate::commands::subscribe::channel;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::remote::{act, written};
 use crate::terminal::{self, say};
 
 /// Publish an event on a channel of a node; prints its number.

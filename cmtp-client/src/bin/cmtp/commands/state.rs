@@ -15,11 +15,11 @@ use data_encoding::BASE64;
 use futures::stream;
 use serde_json::json;
 
-use crate::ask::{self, Stopped, ask, target};
 use crate::caller::CallerArgs;
 pub(crate) use crate::commands::state::batch::Batch;
 pub(crate) use crate::commands::state::watch::Watch;
 use crate::exit::{Failure, Outcome};
+use crate::remote::{self, Stopped, ask, target};
 use crate::terminal::{self, BodyOut};
 
 /// The key that is meant, and who calls.
@@ -146,7 +146,7 @@ impl KeyArgs {
     ) -> Outcome {
         let target = self.target(opcode)?;
         let key = target.target().split_once(':').map_or("", |(_, key)| key);
-        ask::act((&self.caller, &self.url), &target, async |channel| {
+        remote::act((&self.caller, &self.url), &target, async |channel| {
             act(State::new(channel.clone()), key).await
         })
     }

@@ -1,6 +1,6 @@
 //! `cmtp verify`.
 
-mod question;
+mod expected_request;
 
 use std::io;
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use cmtp_codec::{
 use cmtp_spec::{LayerFlags, binding, limits};
 use serde_json::json;
 
-use crate::commands::verify::question::{Asked, Question};
+use crate::commands::verify::expected_request::{Asked, Question};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::{standing, terminal};
+use crate::{inclusion, terminal};
 
 /// Judge a saved exchange offline: is it what the node sealed, and whose node is it?
 ///
@@ -87,7 +87,7 @@ impl Verify {
 
     fn judge(&self, file: &str, asked: Option<&Asked<'_>>, color: ColorChoice) -> Outcome {
         let bytes = terminal::read_file(file, limits::STORED_MAX)?;
-        let policy = self.policy.as_deref().map(standing::read_policy).transpose()?;
+        let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
         let latest = self.key_list.as_deref().map(read_key_list).transpose();
         let latest = latest.map_err(Failure::usage)?.map(Arc::new);
@@ -156,7 +156,7 @@ impl Verify {
                 LogInclusion::Promised if !has_log => {
                     "promised by a node that keeps no log".to_owned()
                 }
-                standing => standing::describe(standing),
+                standing => inclusion::describe(standing),
             };
             terminal::write_line(&format!("  {standing}"))?;
             let layers = replay.message.links.iter().enumerate();

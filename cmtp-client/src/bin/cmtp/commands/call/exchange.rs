@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::commands::call::{Call, entries, state};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::refusal::{Refusal, failed, failed_write};
-use crate::standing::{self, Wanted};
+use crate::inclusion::{self, Wanted};
+use crate::rejection::{Refusal, failed, failed_write};
 use crate::terminal::{self, BodyOut, say};
 
 /// What the steps of one call share.
@@ -170,7 +170,7 @@ impl Call {
             )));
         }
         let receipted =
-            standing::with_receipt(channel, answer, self.receipt, policy, patience).await?;
+            inclusion::with_receipt(channel, answer, self.receipt, policy, patience).await?;
         if self.verbose {
             let tree = terminal::fitted(&io::stderr(), cmtp_client::tree(&receipted, style));
             say!("{}", tree.trim_end());

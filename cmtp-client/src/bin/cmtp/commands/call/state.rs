@@ -3,7 +3,7 @@
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 
-use crate::refusal::Refusal;
+use crate::rejection::Refusal;
 use crate::terminal::say;
 
 /// What is asked of a target, which may be State's.

@@ -9,9 +9,9 @@ use cmtp_codec::Fqmn;
 use cmtp_contract::{check_message, method_of};
 use cmtp_spec::limits;
 
-use crate::ask::{act, target, written};
 use crate::caller::CallerArgs;
 use crate::exit::Outcome;
+use crate::remote::{act, target, written};
 use crate::terminal::{self, BodyOut};
 
 #[derive(Args)]

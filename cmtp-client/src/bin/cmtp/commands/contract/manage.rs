@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::ask::{act, ask, written};
 use crate::caller::CallerArgs;
 use crate::commands::contract::{build, call};
 use crate::exit::Outcome;
+use crate::remote::{act, ask, written};
 use crate::terminal::{self, printable};
 
 /// Give a node a contract's code, and make a contract of it that is yours.

@@ -32,7 +32,7 @@ use crate::caller::Caller;
 use crate::commands::door::listener::serve;
 use crate::commands::door::page::access::Access;
 use crate::commands::door::page::launcher::Launcher;
-use crate::refusal::Refusal;
+use crate::rejection::Refusal;
 use crate::terminal;
 
 /// What the page is told of, once its browser showed that it is the one that was let in.

@@ -16,10 +16,10 @@ use cmtp_client::{Beginning, Channel, Event, Events, EventsError, text};
 use cmtp_codec::Fqmn;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
-use crate::ask::{Stopped, act};
-use crate::commands::events::channel;
 use crate::commands::jetstream::{Ends, Halt, retry};
+use crate::commands::subscribe::channel;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::remote::{Stopped, act};
 use crate::terminal::{printable, say};
 
 /// Copy the events of a channel, or the changes of what a node keeps, to JetStream: each once, in their order.

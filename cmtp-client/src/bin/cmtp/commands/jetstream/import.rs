@@ -21,12 +21,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Builder;
 
-use crate::ask::{Stopped, act_until_stopped, written};
-use crate::commands::events::channel;
 use crate::commands::jetstream::import::consumer::{Durable, Pull};
 use crate::commands::jetstream::import::history::History;
 use crate::commands::jetstream::{Ends, Halt, retry};
+use crate::commands::subscribe::channel;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::remote::{Stopped, act_until_stopped, written};
 use crate::terminal::printable;
 
 /// Publish the messages of a JetStream subject as events of a channel: each once, in their order.

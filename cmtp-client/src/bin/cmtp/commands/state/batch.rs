@@ -12,10 +12,10 @@ use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::ask::{act, target};
 use crate::caller::CallerArgs;
 use crate::commands::state::{NewValue, conditional};
 use crate::exit::{Failure, Outcome};
+use crate::remote::{act, target};
 use crate::terminal::{self, say};
 
 /// Write several keys at once: all of them, or none; prints their new versions.

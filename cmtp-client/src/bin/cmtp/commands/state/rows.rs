@@ -7,7 +7,7 @@ use cmtp_client::{KeptRow, StateError};
 use futures::{Stream, TryStreamExt};
 use serde_json::json;
 
-use crate::ask::Stopped;
+use crate::remote::Stopped;
 use crate::terminal;
 
 /// Prints each page as it arrives, as a table or as part of one JSON array. Stops early if standard output is closed.

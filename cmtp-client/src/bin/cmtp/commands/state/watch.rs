@@ -5,11 +5,11 @@ use cmtp_client::{RemovalCause, State, Update, Watched};
 use data_encoding::BASE64;
 use serde_json::json;
 
-use crate::ask::Stopped;
-use crate::commands::events::described;
 use crate::commands::state::KeyArgs;
+use crate::commands::subscribe::described;
 use crate::exit::Outcome;
 use crate::output::until_closed;
+use crate::remote::Stopped;
 use crate::terminal;
 
 /// Print a key and those below it, then the line caught-up, then each change.

@@ -14,8 +14,8 @@ use futures::stream;
 use serde_json::{Value, json};
 
 use crate::commands::door::page::{Page, Refused, no_answer};
-use crate::commands::events::shown;
-use crate::refusal::Refusal;
+use crate::commands::subscribe::shown;
+use crate::rejection::Refusal;
 
 /// A stream on its way to the browser.
 struct Following {

@@ -16,15 +16,15 @@ use tokio::task::spawn_blocking;
 use crate::commands::door::page::{PATIENCE, Page, Refused, no_answer};
 use crate::commands::prove;
 use crate::commands::verify;
-use crate::refusal::Refusal;
-use crate::standing;
+use crate::inclusion;
+use crate::rejection::Refusal;
 
 impl Page {
     /// What is wrong with the node's log, where anything was since the door was opened.
     pub(super) async fn alarm(&self) -> Option<String> {
         let node = self.channel.node().await;
         self.gateway.broken_log().map(|broken| {
-            format!("{}, and start this door again", standing::contradiction(broken, node))
+            format!("{}, and start this door again", inclusion::contradiction(broken, node))
         })
     }
 

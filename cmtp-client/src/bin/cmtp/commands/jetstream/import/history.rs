@@ -12,10 +12,10 @@ use cmtp_codec::Fqmn;
 use cmtp_codec::log::{Growth, parse_log_origin};
 use cmtp_spec::{FieldIndex, Status, binding};
 
-use crate::ask::Stopped;
 use crate::commands::jetstream::import::VALID;
 use crate::commands::jetstream::import::consumer::number;
-use crate::refusal::{Refusal, failed};
+use crate::rejection::{Refusal, failed};
+use crate::remote::Stopped;
 
 /// What the import knows of the node's history. Concurrent writes share it.
 #[derive(Default)]

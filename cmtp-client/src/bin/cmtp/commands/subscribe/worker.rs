@@ -15,11 +15,11 @@ use futures::future::{LocalBoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
-use crate::ask::Stopped;
-use crate::commands::events::Sub;
 use crate::commands::group::{check_write, named};
+use crate::commands::subscribe::Sub;
 use crate::output;
-use crate::refusal::failed;
+use crate::rejection::failed;
+use crate::remote::Stopped;
 use crate::terminal::{printable, say};
 
 /// How a member processes events.

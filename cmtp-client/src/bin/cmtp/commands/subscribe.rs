@@ -1,6 +1,6 @@
 //! `cmtp sub`: events. `cmtp-spec/spec/29-events.md`.
 
-mod work;
+mod worker;
 
 use std::ops::RangeInclusive;
 
@@ -10,12 +10,12 @@ use cmtp_client::{Beginning, Event, Events, NodeUrl};
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
-use crate::ask::{Stopped, act, act_until_stopped, target};
 use crate::caller::CallerArgs;
-use crate::commands::events::work::{Work, Worker};
-use crate::duration::beginning;
+use crate::channels::beginning;
+use crate::commands::subscribe::worker::{Work, Worker};
 use crate::exit::{Failure, Outcome};
 use crate::output::until_closed;
+use crate::remote::{Stopped, act, act_until_stopped, target};
 use crate::terminal::{self, say};
 
 /// Follow a channel of a node, or the changes of what a node keeps.

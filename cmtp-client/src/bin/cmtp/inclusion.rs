@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::exit::{Failure, Outcome};
-use crate::refusal::failed;
+use crate::rejection::failed;
 
 /// Which receipt is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::caller::CallerArgs;
 use crate::commands::login::at_node;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::refusal::{Refusal, failed, failed_write};
+use crate::rejection::{Refusal, failed, failed_write};
 
 /// Sends a request to `target` at the node of `url`, and then whatever `next` makes of the answer, until that is nothing or one is
 /// refused.
