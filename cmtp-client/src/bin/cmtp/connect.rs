@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use cmtp_client::{
     Channel, ChannelError, Client, ConnectError, Connection, Home, KnownKeys, KnownNode,
     KnownNodes, KnownNodesError, NodeUrl, Trust, TrustedBy, Untrusted,
@@ -11,14 +11,35 @@ use cmtp_client::{
 use cmtp_codec::PublicKey;
 use cmtp_spec::binding;
 
+use crate::caller::Caller;
+use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
 use crate::terminal;
 
-/// A channel to the node of `url`, connected; `patience` is how long to try. Trust, in order: the DID in the URL, `--pin`,
-/// known nodes, authorities, first use.
+/// Starts a runtime, connects to the node, runs `work` and closes the connection.
+pub(crate) fn with_channel(
+    caller: &Caller,
+    url: &Endpoint,
+    pin: Option<PublicKey>,
+    work: impl AsyncFnOnce(&Channel) -> Outcome,
+) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("no runtime")?.block_on(async {
+        let client = caller.client(None)?;
+        let channel = connect(client, url, pin, caller.home.as_ref(), None).await?;
+        let outcome = work(&channel).await;
+        channel.close().await;
+        outcome
+    })
+}
+
+/// Connects to the node, retrying for `retry_for` if that is set.
+///
+/// Trust comes from the first of: the [pinned DID](Endpoint::pinned), known nodes, certificate
+/// authorities, first use.
 pub(crate) async fn connect(
     client: Client,
-    url: &NodeUrl,
+    url: &Endpoint,
     pin: Option<PublicKey>,
     home: Option<&Home>,
     patience: Option<Duration>,
@@ -28,13 +49,14 @@ pub(crate) async fn connect(
         None => None,
     };
     let before = known.as_ref().and_then(|known| known.lookup(&url.host, url.port));
-    let trust = Trust::of(url.did.or(pin), before);
+    let trust = Trust::of(url.pinned_did(pin), before);
     let channel = Channel::new(client, &url.host, url.port, trust);
     let connected = match patience {
         Some(patience) => channel.connect_within(patience).await,
         None => channel.connect().await.map_err(ChannelError::from),
     };
-    let connection = connected.map_err(|error| Failure::no_node(explain(error, url, before)))?;
+    let connection =
+        connected.map_err(|error| Failure::no_node(explain(error, url, pin, before)))?;
     let node = connection.node();
     let loopback = connection.remote_address().ip().is_loopback();
     if connection.trusted_by() == TrustedBy::FirstUse && !loopback {
@@ -46,7 +68,7 @@ pub(crate) async fn connect(
         let is_read_only =
             matches!(&error, KnownNodesError::Io { source, .. } if is_read_only(source));
         // Who names the node, or knew it before, needs no note; whoever trusts it at first sight does the next time.
-        match url.did.or(pin).or(before.map(|before| before.root)) {
+        match url.pinned_did(pin).or(before.map(|before| before.root)) {
             Some(_) if is_read_only => {}
             Some(_) if error.is_retryable() => eprintln!("cmtp: the node is not noted: {error}"),
             None if is_read_only => {
@@ -104,7 +126,12 @@ fn remember(
     Ok(())
 }
 
-fn explain(error: ChannelError, url: &NodeUrl, before: Option<KnownNode>) -> anyhow::Error {
+fn explain(
+    error: ChannelError,
+    url: &Endpoint,
+    pin: Option<PublicKey>,
+    before: Option<KnownNode>,
+) -> anyhow::Error {
     let place = url.authority();
     match &error {
         ChannelError::Connect {
@@ -120,7 +147,7 @@ fn explain(error: ChannelError, url: &NodeUrl, before: Option<KnownNode>) -> any
             source: ConnectError::Untrusted(Untrusted::OtherNode { expected, shown }),
             ..
         } => {
-            let source = if url.did.is_some() { "the URL" } else { "--pin" };
+            let source = url.pinned(pin).map_or("--pin", |(_did, source)| source);
             anyhow!(
                 "{place} was to be {expected}, as {source} says, and is {shown}: refused. Is it the address that you \
                  meant? If its operator says that this is its DID, call it with: --pin {shown}"

@@ -11,6 +11,7 @@ mod caller;
 mod channels;
 mod commands;
 mod connect;
+mod endpoint;
 mod exit;
 mod header;
 mod inclusion;

@@ -1,14 +1,39 @@
-//! Ends a long-running command when the reader of its standard output is gone, as after `| head -1`.
+//! Standard output: the `--json` flag, and detection of a closed pipe, as after `| head -1`.
 
 use std::future::pending;
 use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use clap::Args;
+use serde_json::Value;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-use crate::terminal::say;
+use crate::terminal::{self, say};
+
+/// The output format of a command that prints one result.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct Format {
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+impl Format {
+    /// Prints `json` with `--json`, and otherwise `text` and a newline.
+    pub(crate) fn print(self, text: &str, json: &Value) -> anyhow::Result<()> {
+        if self.json { self.print_if_json(json) } else { terminal::write_line(text) }
+    }
+
+    /// Prints `json` with `--json`, and otherwise nothing.
+    pub(crate) fn print_if_json(self, json: &Value) -> anyhow::Result<()> {
+        match self.json {
+            true => terminal::write_line(&format!("{:#}", terminal::Json(json))),
+            false => Ok(()),
+        }
+    }
+}
 
 /// Runs `work` until it ends, or until standard output is closed. Says so in that case, and returns `Ok`.
 ///

@@ -1,4 +1,4 @@
-//! Requests whose answers a command reads itself.
+//! Requests to the node that a command line names, and the errors that stop a command.
 
 use std::mem;
 
@@ -9,97 +9,114 @@ use cmtp_codec::{Field, Fqmn, FqmnError};
 use serde_json::Value;
 
 use crate::caller::CallerArgs;
-use crate::commands::login::at_node;
+use crate::connect::with_channel;
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::rejection::{Refusal, failed, failed_write};
 
-/// Sends a request to `target` at the node of `url`, and then whatever `next` makes of the answer, until that is nothing or one is
-/// refused.
-pub(crate) fn ask(
-    (args, url): (&CallerArgs, &NodeUrl),
-    target: &Fqmn,
-    first: Request,
-    mut next: impl FnMut(&Answer) -> anyhow::Result<Option<Request>>,
-) -> Outcome {
-    let caller = args.caller().map_err(Failure::usage)?;
-    at_node(&caller, url, args.pin, async |channel| {
-        let mut request = Some(first);
-        while let Some(asked) = request {
-            let answer = channel.call(asked).await.map_err(failed_write)?;
-            if let Some(refusal) = Refusal::of(&answer) {
-                refusal.show(&caller, target, channel.node().await);
-                return Ok(Exit::Refused);
+/// A node, and the options for calling it. Each method connects, does its work and disconnects.
+#[derive(Clone, Copy)]
+pub(crate) struct Remote<'a> {
+    args: &'a CallerArgs,
+    url: &'a Endpoint,
+}
+
+impl<'a> Remote<'a> {
+    pub(crate) const fn new(args: &'a CallerArgs, url: &'a Endpoint) -> Self {
+        Self { args, url }
+    }
+
+    /// Sends `first`, then each request that `next` derives from the previous response.
+    ///
+    /// Stops when `next` returns `None` or a request is rejected.
+    pub(crate) fn request(
+        self,
+        target: &Fqmn,
+        first: Request,
+        mut next: impl FnMut(&Answer) -> anyhow::Result<Option<Request>>,
+    ) -> Outcome {
+        let caller = self.args.caller().map_err(Failure::usage)?;
+        with_channel(&caller, self.url, self.args.pin, async |channel| {
+            let mut pending = Some(first);
+            while let Some(request) = pending {
+                let answer = channel.call(request).await.map_err(failed_write)?;
+                if let Some(refusal) = Refusal::of(&answer) {
+                    refusal.show(&caller, target, channel.node().await);
+                    return Ok(Exit::Refused);
+                }
+                pending = next(&answer)?;
             }
-            request = next(&answer)?;
-        }
-        Ok(Exit::Success)
-    })
+            Ok(Exit::Success)
+        })
+    }
+
+    /// Reads every page of a listing. Passes `show` the last page, with the array `member` of all
+    /// pages.
+    pub(crate) fn request_pages(
+        self,
+        target: &Fqmn,
+        first: Request,
+        member: &str,
+        mut show: impl FnMut(Value) -> anyhow::Result<()>,
+    ) -> Outcome {
+        let mut items = Vec::new();
+        self.request(target, first.clone(), |answer| {
+            let body = answer.body().unwrap_or_default();
+            let mut page: Value =
+                serde_json::from_slice(&body).context("the response is not JSON")?;
+            if let Some(Value::Array(more)) = page.get_mut(member) {
+                items.append(more);
+                mem::swap(&mut items, more);
+            }
+            let Some(next) = page["next"].as_str().map(str::to_owned) else {
+                return show(page).map(|()| None);
+            };
+            items = page[member].as_array_mut().map(mem::take).unwrap_or_default();
+            Ok(Some(first.clone().field(Field::new("after", next)?)))
+        })
+    }
+
+    /// Runs `work` until it returns or a stop signal arrives.
+    pub(crate) fn run(
+        self,
+        target: &Fqmn,
+        work: impl AsyncFnOnce(&Channel) -> Result<(), Stopped>,
+    ) -> Outcome {
+        self.run_with_shutdown(target, async |channel, shutdown| shutdown.or(work(channel)).await?)
+    }
+
+    /// Like [`Self::run`], for a command that handles stop signals itself to finish its work first.
+    pub(crate) fn run_with_shutdown(
+        self,
+        target: &Fqmn,
+        work: impl AsyncFnOnce(&Channel, &mut Shutdown) -> Result<(), Stopped>,
+    ) -> Outcome {
+        let caller = self.args.caller().map_err(Failure::usage)?;
+        with_channel(&caller, self.url, self.args.pin, async |channel| {
+            let result = work(channel, &mut catch_signals()?).await;
+            match result {
+                Ok(()) => Ok(Exit::Success),
+                Err(Stopped::Failed(failure)) => Err(failure),
+                Err(Stopped::Signal(signal)) => Ok(Exit::stopped_by(signal)),
+                Err(Stopped::Refused(refusal, other)) => {
+                    refusal.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
+                    Ok(Exit::Refused)
+                }
+            }
+        })
+    }
 }
 
-/// Reads every page of a listing, and passes `show` the last page with the array `member` of all pages.
-pub(crate) fn ask_pages(
-    at: (&CallerArgs, &NodeUrl),
-    target: &Fqmn,
-    first: Request,
-    member: &str,
-    mut show: impl FnMut(Value) -> anyhow::Result<()>,
-) -> Outcome {
-    let mut items = Vec::new();
-    ask(at, target, first.clone(), |answer| {
-        let body = answer.body().unwrap_or_default();
-        let mut page: Value = serde_json::from_slice(&body).context("the response is not JSON")?;
-        if let Some(Value::Array(more)) = page.get_mut(member) {
-            items.append(more);
-            mem::swap(&mut items, more);
-        }
-        let Some(next) = page["next"].as_str().map(str::to_owned) else {
-            return show(page).map(|()| None);
-        };
-        items = page[member].as_array_mut().map(mem::take).unwrap_or_default();
-        Ok(Some(first.clone().field(Field::new("after", next)?)))
-    })
-}
-
-/// The target with this opcode that a URL names, with or without it.
-pub(crate) fn target(url: &NodeUrl, opcode: &str) -> Result<Fqmn, FqmnError> {
+/// Returns the URL's path as a target with `opcode`. The path may omit the opcode.
+pub(crate) fn parse_target(url: &NodeUrl, opcode: &str) -> Result<Fqmn, FqmnError> {
     let (path, read) = (url.path.as_str(), opcode.trim_end_matches('W'));
     let spelled = [format!("{read}:"), format!("{read}W:")];
     let rest = spelled.iter().find_map(|it| path.strip_prefix(it.as_str())).unwrap_or(path);
     Fqmn::parse_target(&format!("{opcode}:{rest}"))
 }
 
-/// Runs `act` at the node of `url` until it ends or a stop signal comes, and then closes the connection.
-pub(crate) fn act(
-    at: (&CallerArgs, &NodeUrl),
-    target: &Fqmn,
-    act: impl AsyncFnOnce(&Channel) -> Result<(), Stopped>,
-) -> Outcome {
-    act_until_stopped(at, target, async |channel, shutdown| shutdown.or(act(channel)).await?)
-}
-
-/// Like [`act`], for a command that handles stop signals itself, to finish its work first.
-pub(crate) fn act_until_stopped(
-    (args, url): (&CallerArgs, &NodeUrl),
-    target: &Fqmn,
-    act: impl AsyncFnOnce(&Channel, &mut Shutdown) -> Result<(), Stopped>,
-) -> Outcome {
-    let caller = args.caller().map_err(Failure::usage)?;
-    at_node(&caller, url, args.pin, async |channel| {
-        let ended = act(channel, &mut catch_signals()?).await;
-        match ended {
-            Ok(()) => Ok(Exit::Success),
-            Err(Stopped::Failed(failure)) => Err(failure),
-            Err(Stopped::Signal(signal)) => Ok(Exit::stopped_by(signal)),
-            Err(Stopped::Refused(refusal, other)) => {
-                refusal.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
-                Ok(Exit::Refused)
-            }
-        }
-    })
-}
-
-/// The answer to a write that was done.
-pub(crate) fn written(
+/// Returns the response to a write, unless the write failed or was rejected.
+pub(crate) fn check_write(
     target: &Fqmn,
     answer: Result<Answer, ChannelError>,
 ) -> Result<Answer, Stopped> {

@@ -9,7 +9,7 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use cmtp_client::load::{Load, LoadError, Running};
 use cmtp_client::program::{Progress, Shutdown, StopSignal};
-use cmtp_client::{Channel, NodeUrl, text};
+use cmtp_client::{Channel, text};
 use cmtp_codec::Fqmn;
 use cmtp_spec::limits;
 use futures::future::join_all;
@@ -17,6 +17,7 @@ use futures::{StreamExt, stream};
 
 use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
 use crate::connect;
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::receipts::Receipts;
 use crate::terminal;
@@ -34,7 +35,7 @@ use crate::terminal;
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
     /// Where and what to call: cmtp://host:port/target
-    url: NodeUrl,
+    url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
     /// Call the write form of the target; slot k writes to TARGET:k, so that slots do not contend.

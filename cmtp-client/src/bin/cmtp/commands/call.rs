@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ColorChoice, Command};
-use cmtp_client::{Channel, Client, NodeUrl, Pending, Request, text};
+use cmtp_client::{Channel, Client, Pending, Request, text};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
 use crate::commands::call::exchange::{Came, Scene};
 use crate::connect;
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::inclusion::Wanted;
 use crate::terminal::{self, say};
@@ -64,7 +65,7 @@ use crate::{header, inclusion};
 #[command(verbatim_doc_comment, after_long_help = AFTER)]
 pub(crate) struct Call {
     /// Where and what to call: cmtp://host:port/target
-    url: NodeUrl,
+    url: Endpoint,
     /// Words that become the arguments.
     #[arg(value_name = "ARG", allow_negative_numbers = true)]
     words: Vec<String>,

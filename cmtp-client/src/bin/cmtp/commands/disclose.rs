@@ -8,9 +8,11 @@ use clap::Args;
 use cmtp_client::{Existing, text, write_whole};
 use cmtp_codec::{Body, Layer, Link, Name, PublicKey, Replay, Withheld};
 use cmtp_spec::limits;
+use serde_json::json;
 
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal;
 
 /// Make a copy of a saved exchange that shows some private fields and hides the others.
@@ -48,6 +50,8 @@ pub(crate) struct Disclose {
     /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
     #[arg(long, value_name = "DID", value_parser = text::did)]
     pin: Option<PublicKey>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Disclose {
@@ -67,11 +71,14 @@ impl Disclose {
         }
         write(&self.output, &copy)?;
         let shown = again.message.links.iter().filter_map(Link::layer).flat_map(fields).count();
-        let hidden = withheld.len();
-        terminal::write_line(&format!(
-            "{}: {shown} private fields show, {hidden} parts are hidden",
-            self.output.display()
-        ))?;
+        let (file, hidden) = (self.output.display().to_string(), withheld.len());
+        let text = format!(
+            "{file}: {} disclosed, {} withheld",
+            terminal::count(shown, "private field"),
+            terminal::count(hidden, "part")
+        );
+        self.format
+            .print(&text, &json!({ "file": file, "disclosed": shown, "withheld": hidden }))?;
         Ok(Exit::Success)
     }
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::NodeUrl;
 use cmtp_client::door::{Gateway, GatewayConfig, Scope};
 use cmtp_codec::Pattern;
 
 use crate::caller::CallerArgs;
 use crate::commands::door::listener::{Socket, serve};
 use crate::commands::door::page::Page;
-use crate::commands::login::at_node;
+use crate::connect::with_channel;
+use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::terminal::{self, say};
 
@@ -37,9 +37,8 @@ use crate::terminal::{self, say};
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Door {
-    /// The node: cmtp://host:port; a target behind it is not looked at.
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     /// Where programs reach the door: a unix socket, made in a folder that is yours alone [default: door/socket in CMTP_HOME].
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
@@ -59,6 +58,7 @@ pub(crate) struct Door {
 
 impl Door {
     pub(crate) fn run(self) -> Outcome {
+        let url = self.node.url()?;
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
         let mut config = GatewayConfig::default();
         config.scope = Scope { read: self.scope, write: self.write };
@@ -68,16 +68,16 @@ impl Door {
         let socket = self.socket.or_else(|| Some(home?.file("door/socket")));
         let socket = socket.context("--socket: there is no CMTP_HOME to put it in; name a path");
         let socket = socket.map_err(Failure::usage)?;
-        at_node(&caller, &self.url, self.caller.pin, async |channel| {
+        with_channel(&caller, &url, self.caller.pin, async |channel| {
             let (_socket, listener) = Socket::bind(&socket)?;
             let mut shutdown = catch_signals()?;
             let gateway = Gateway::new(channel.clone(), config);
             let place = terminal::printable(&socket.display().to_string());
-            terminal::write_line(&format!("door to {} listens on {place}", self.url.authority()))?;
+            terminal::write_line(&format!("door to {} listens on {place}", url.authority()))?;
             let _launcher = match self.open {
-                true => Some(
-                    Page::open(&gateway, channel, &caller, self.url.authority(), &socket).await?,
-                ),
+                true => {
+                    Some(Page::open(&gateway, channel, &caller, url.authority(), &socket).await?)
+                }
                 false => None,
             };
             let Err(signal) = shutdown.or(serve(listener, gateway.router())).await;

@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
-use cmtp_client::{
-    Answer, Beginning, Channel, ChannelError, Events, Group as Members, NodeUrl, Request,
-};
+use cmtp_client::{Beginning, Channel, Events, Request};
 use cmtp_codec::{Field, Fqmn};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::caller::CallerArgs;
-use crate::channels::beginning;
-use crate::commands::subscribe::{channel, shown};
+use crate::channels::{
+    channel_target, check_group_write, json_of, open_group, parse_start, printable_event,
+};
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::rejection::failed;
-use crate::remote::{Stopped, act, ask_pages, written};
+use crate::remote::{Remote, Stopped};
 use crate::terminal::{self, say};
 
 /// See how far the groups of a channel are, and what they could not do.
@@ -73,6 +74,8 @@ pub(crate) enum Group {
         /// Numbers of the events.
         #[arg(required = true)]
         events: Vec<u64>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Take dead letters for done: nobody needs them any more.
     ///
@@ -86,6 +89,8 @@ pub(crate) enum Group {
         /// Numbers of the events.
         #[arg(required = true)]
         events: Vec<u64>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Move a group to another event of its channel.
     ///
@@ -99,8 +104,10 @@ pub(crate) enum Group {
         #[command(flatten)]
         group: GroupArgs,
         /// The event that comes next: its number, or since when: 2h (ago), 2026-12-24T20:00Z
-        #[arg(value_name = "NUMBER|TIME", value_parser = beginning)]
+        #[arg(value_name = "NUMBER|TIME", value_parser = parse_start)]
         to: Beginning,
+        #[command(flatten)]
+        format: Format,
     },
     /// Remove a group, with its position and its dead letters.
     ///
@@ -113,13 +120,15 @@ pub(crate) enum Group {
     Remove {
         #[command(flatten)]
         group: GroupArgs,
+        #[command(flatten)]
+        format: Format,
     },
 }
 
 #[derive(Args)]
 pub(crate) struct ChannelArgs {
     /// The channel at its node: cmtp://host:port/CHANNEL
-    url: NodeUrl,
+    url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
 }
@@ -137,35 +146,41 @@ impl Group {
         match self {
             Self::List { channel, json } => channel.list(json),
             Self::Dead { group, json } => group.act(async |it| it.dead(json).await),
-            Self::Retry { group, events } => group.act(async |it| {
+            Self::Retry { group, events, format } => group.act(async |it| {
                 let others = it.not_dead(&events).await?;
-                check_write(&it.group, it.group.nack(&events, Duration::ZERO).await)?;
-                for event in others {
-                    say!("cmtp: event {event} was not a dead letter. If it was done, it stays done; `cmtp group seek` repeats events");
+                check_group_write(&it.group, it.group.nack(&events, Duration::ZERO).await)?;
+                for event in &others {
+                    say!("cmtp: event {event} was not a dead letter. If it was done, it stays done; {REPEAT}");
                 }
-                Ok(())
+                let result = json!({ "group": it.name, "events": events, "not_dead": others });
+                Ok(format.print_if_json(&result)?)
             }),
-            Self::Drop { group, events } => group.act(async |it| {
+            Self::Drop { group, events, format } => group.act(async |it| {
                 let others = it.not_dead(&events).await?;
-                check_write(&it.group, it.group.ack(&events).await)?;
-                for event in others {
-                    say!("cmtp: event {event} was not a dead letter, and counts as done now; `cmtp group seek` repeats events");
+                check_group_write(&it.group, it.group.ack(&events).await)?;
+                for event in &others {
+                    say!("cmtp: event {event} was not a dead letter, and counts as done now; {REPEAT}");
                 }
-                Ok(())
+                let result = json!({ "group": it.name, "events": events, "not_dead": others });
+                Ok(format.print_if_json(&result)?)
             }),
-            Self::Seek { group, to } => group.act(async |it| it.seek(to).await),
-            Self::Remove { group } => {
-                group.act(async |it| check_write(&it.group, it.group.remove().await))
-            }
+            Self::Seek { group, to, format } => group.act(async |it| {
+                let is_new = it.seek(to).await?;
+                Ok(format.print_if_json(&json!({ "group": it.name, "created": is_new }))?)
+            }),
+            Self::Remove { group, format } => group.act(async |it| {
+                check_group_write(&it.group, it.group.remove().await)?;
+                Ok(format.print_if_json(&json!({ "group": it.name, "removed": true }))?)
+            }),
         }
     }
 }
 
 impl ChannelArgs {
     fn list(self, json: bool) -> Outcome {
-        let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
+        let target = channel_target(&self.url, "0xE").map_err(Failure::usage)?;
         let first = list_request(&target)?;
-        ask_pages((&self.caller, &self.url), &target, first, "groups", |mut list| {
+        Remote::new(&self.caller, &self.url).request_pages(&target, first, "groups", |mut list| {
             if let Some(Value::Array(groups)) = list.get_mut("groups") {
                 groups.sort_by(|one, other| one["group"].as_str().cmp(&other["group"].as_str()));
             }
@@ -184,9 +199,10 @@ impl ChannelArgs {
 impl GroupArgs {
     fn act(self, action: impl AsyncFnOnce(&Named<'_>) -> Result<(), Stopped>) -> Outcome {
         let ChannelArgs { url, caller } = self.channel;
-        let (events, name) = (&channel(&url, "0xE").map_err(Failure::usage)?, &self.name);
-        act((&caller, &url), events, async |channel| {
-            action(&Named { channel, events, name, group: named(channel, events, name)? }).await
+        let (events, name) = (&channel_target(&url, "0xE").map_err(Failure::usage)?, &self.name);
+        Remote::new(&caller, &url).run(events, async |channel| {
+            action(&Named { channel, events, name, group: open_group(channel, events, name)? })
+                .await
         })
     }
 }
@@ -196,7 +212,7 @@ struct Named<'a> {
     channel: &'a Channel,
     events: &'a Fqmn,
     name: &'a str,
-    group: Members,
+    group: cmtp_client::Group,
 }
 
 impl Named<'_> {
@@ -208,7 +224,7 @@ impl Named<'_> {
             let reason = terminal::printable(letter["reason"].as_str().unwrap_or("no reason"));
             terminal::write_line(&match json {
                 true => terminal::Json(letter).to_string(),
-                false => format!("{} {} ({reason})", letter["sequence"], shown(letter)),
+                false => format!("{} {} ({reason})", letter["sequence"], printable_event(letter)),
             })?;
             is_empty = false;
         }
@@ -218,20 +234,22 @@ impl Named<'_> {
         Ok(())
     }
 
-    /// A seek is also the way to start a new group anywhere but at the first event, so scripts may create one.
-    async fn seek(&self, to: Beginning) -> Result<(), Stopped> {
+    /// Moves the group, and returns whether that created it.
+    ///
+    /// A seek is the only way to start a group after the first event, so scripts may create one.
+    async fn seek(&self, to: Beginning) -> Result<bool, Stopped> {
         let is_new = !self.is_listed().await?;
         if is_new && confirm(format!("{}. Create it?", self.unknown())).await == Some(false) {
             return Err(self.not_found());
         }
-        check_write(&self.group, self.group.seek(to).await)?;
+        check_group_write(&self.group, self.group.seek(to).await)?;
         if is_new {
             say!(
                 "cmtp: created the group {}; if the name is misspelled, undo this with `cmtp group remove`",
                 self.name
             );
         }
-        Ok(())
+        Ok(is_new)
     }
 
     /// Those `events` that are not dead letters. Fails for an unknown group, which a write would create.
@@ -280,35 +298,6 @@ impl Named<'_> {
     }
 }
 
-/// The group `name` of the channel `events`.
-pub(crate) fn named(channel: &Channel, events: &Fqmn, name: &str) -> anyhow::Result<Members> {
-    Members::new(channel.clone(), events, name)
-        .with_context(|| format!("{name:?} is no name of a group"))
-}
-
-/// Checks the response to a group's write, and warns of the expired events that it reports.
-pub(crate) fn check_write(
-    group: &Members,
-    answer: Result<Answer, ChannelError>,
-) -> Result<(), Stopped> {
-    let body = json_of(&written(group.target(), answer)?).unwrap_or_default();
-    // [GRP-10]
-    let [Some(count), Some(first), Some(last)] =
-        ["count", "first", "last"].map(|name| body["expired"][name].as_u64())
-    else {
-        return Ok(());
-    };
-    let events = match last.saturating_sub(first) {
-        0 => format!("event {first}"),
-        span if span < count => format!("events {first} to {last}"),
-        _ => format!("{count} of the events {first} to {last}"),
-    };
-    say!(
-        "cmtp: {events} expired before the group had finished; the node's retention.age is too short for it"
-    );
-    Ok(())
-}
-
 /// A line of `cmtp group list`.
 fn summary(group: &Value) -> String {
     let name = terminal::printable(group["group"].as_str().unwrap_or_default());
@@ -329,10 +318,6 @@ fn list_request(events: &Fqmn) -> anyhow::Result<Request> {
     Ok(Request::new(events.clone()).field(Field::new("verb", "groups")?))
 }
 
-fn json_of(answer: &Answer) -> Option<Value> {
-    serde_json::from_slice(&answer.body().filter(|_| answer.is_success())?).ok()
-}
-
 /// Asks on a thread that ends with the process, so that the connection stays alive and Ctrl-C works.
 async fn confirm(question: String) -> Option<bool> {
     let (sender, answer) = oneshot::channel();
@@ -341,3 +326,4 @@ async fn confirm(question: String) -> Option<bool> {
 }
 
 const LIST: &str = "`cmtp group list` shows its groups";
+const REPEAT: &str = "`cmtp group seek` repeats events";

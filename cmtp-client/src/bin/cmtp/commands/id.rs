@@ -12,10 +12,12 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use cmtp_client::session::Sessions;
-use cmtp_client::{Existing, Home, Keyring};
+use cmtp_client::{Existing, Home, Keyring, Persona};
+use serde_json::{Value, json};
 
 use crate::exit::{Exit, Failure, Outcome};
-use crate::{passphrase, terminal, unlocked};
+use crate::output::Format;
+use crate::{passphrase, unlocked};
 
 /// Make, show, back up and restore your identity and its personas.
 ///
@@ -82,6 +84,8 @@ pub(crate) struct Passphrase {
     /// Encrypt it no more.
     #[arg(long)]
     no_passphrase: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// How a file of identities is made.
@@ -93,6 +97,8 @@ struct Making {
     /// Replace the identity that is there; it is lost for good, and so is what was granted to it.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Id {
@@ -139,6 +145,7 @@ impl Passphrase {
             }
         }
         eprintln!("{}", protection(&keyring, home));
+        self.format.print_if_json(&keyring_json(&keyring, home))?;
         Ok(Exit::Success)
     }
 }
@@ -160,10 +167,8 @@ impl Making {
         made.keep(home, existing).map_err(Failure::usage)?;
         eprintln!("{}", protection(&made, home));
         unlocked::keep_typed(home, &made);
-        for persona in made.personas() {
-            terminal::write_line(&persona.did().to_string())?;
-        }
-        Ok(())
+        let dids: Vec<_> = made.personas().iter().map(|it| it.did().to_string()).collect();
+        Ok(self.format.print(&dids.join("\n"), &keyring_json(&made, home))?)
     }
 }
 
@@ -190,6 +195,18 @@ fn protection(keyring: &Keyring, home: &Home) -> String {
         true => format!("kept in {}, encrypted under the passphrase", path.display()),
         false => format!("kept in {}, not encrypted", path.display()),
     }
+}
+
+fn keyring_json(keyring: &Keyring, home: &Home) -> Value {
+    json!({
+        "file": home.file(FILE).display().to_string(),
+        "encrypted": keyring.is_protected(),
+        "personas": keyring.personas().iter().map(persona_json).collect::<Value>(),
+    })
+}
+
+fn persona_json(persona: &Persona) -> Value {
+    json!({ "name": persona.name().as_str(), "did": persona.did().to_string() })
 }
 
 const FILE: &str = "identity";

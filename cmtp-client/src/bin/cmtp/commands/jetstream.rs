@@ -11,13 +11,14 @@ use async_nats::jetstream::context::RequestErrorKind;
 use async_nats::jetstream::response::Response;
 use async_nats::jetstream::{self, Context, ErrorCode};
 use clap::{Args, Subcommand};
+use cmtp_client::Channel;
 use cmtp_client::bus::{self, BusUrl};
-use cmtp_client::{Channel, NodeUrl};
 use cmtp_codec::{Digest, Fqmn};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::caller::CallerArgs;
+use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
 use crate::rejection::failed;
 use crate::remote::Stopped;
@@ -47,7 +48,7 @@ impl Jetstream {
 #[derive(Args)]
 struct Ends {
     /// The channel at its node: cmtp://host:port/CHANNEL
-    url: NodeUrl,
+    url: Endpoint,
     /// The NATS server, such as nats://127.0.0.1:4222; TLS and credentials as for a node's bus.
     #[arg(long, value_name = "URL", env = "CMTP_BUS", hide_env_values = true)]
     bus: String,

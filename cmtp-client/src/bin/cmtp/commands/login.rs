@@ -5,15 +5,17 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::session::{Again, Login as Wanted, LoginError, Offer, ScopeTexts, Session};
-use cmtp_client::{Answer, Channel, Connection, KnownNodes, NodeUrl, text};
-use cmtp_codec::PublicKey;
+use cmtp_client::{Answer, Connection, KnownNodes, text};
 use cmtp_spec::{Status, limits};
 use jiff::Timestamp;
 use serde_json::json;
 
 use crate::caller::{Caller, CallerArgs};
+use crate::connect::with_channel;
+use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::{connect, terminal};
+use crate::output::Format;
+use crate::terminal;
 
 /// Open a session at a node.
 ///
@@ -30,9 +32,8 @@ use crate::{connect, terminal};
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Login {
-    /// The node: cmtp://host:port; a target behind it is not looked at.
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
     /// Targets that are read, at most, as a pattern (* one element, ** the rest); may be repeated. Without this and
@@ -66,14 +67,15 @@ pub(crate) struct Login {
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Logout {
-    /// The node: cmtp://host:port
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
     /// End all sessions of this identity at the node.
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// List the sessions of your identity.
@@ -87,8 +89,8 @@ pub(crate) struct Logout {
 #[command(verbatim_doc_comment, name = "sessions")]
 pub(crate) struct List {
     /// Ask this node, in place of what is kept here.
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: Option<NodeUrl>,
+    #[arg(value_parser = Endpoint::of_node)]
+    url: Option<Endpoint>,
     #[command(flatten)]
     caller: CallerArgs,
     /// Print them as JSON, an object a line.
@@ -98,12 +100,13 @@ pub(crate) struct List {
 
 impl Login {
     pub(crate) fn run(self) -> Outcome {
+        let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         if !caller.is_kept {
             return Err(Failure::usage(anyhow!("no identity yet; make one: cmtp id new")));
         }
         let wanted = self.wanted(&caller)?;
-        at_node(&caller, &self.url, self.caller.pin, async |channel| {
+        with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
             let offered = connection.begin_login(&wanted).await.map_err(|it| self.failed(it))?;
             if !self.yes {
@@ -180,15 +183,16 @@ impl Login {
 
 impl Logout {
     pub(crate) fn run(self) -> Outcome {
+        let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        let ended = at_node(&caller, &self.url, self.caller.pin, async |channel| {
+        let ended = with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
             let (persona, node) = (caller.identity.did(), connection.node());
             let found = caller.sessions.find(&node).map_err(Failure::usage)?;
             let Some(session) = found else {
                 return Err(Failure::usage(anyhow!(
                     "there is no session at {node}; to end those from elsewhere: cmtp login {0}, then cmtp logout {0} --all",
-                    self.url
+                    *url
                 )));
             };
             let (did, grant) = (persona.to_string(), session.grant.to_string());
@@ -200,22 +204,25 @@ impl Logout {
             if ended.is_success() {
                 let what = if self.all { "all sessions" } else { "the session" };
                 eprintln!("cmtp: {what} at {node} ended");
+                let result =
+                    json!({ "node": node.to_string(), "grant": session.grant, "all": self.all });
+                self.format.print_if_json(&result)?;
                 return Ok(Exit::Success);
             }
             Ok(refused(&ended))
         });
         if ended.as_ref().is_err_and(|failure| failure.exit() == Exit::NoNode) {
-            self.forget(&caller)?;
+            self.forget(&caller, &url)?;
         }
         ended
     }
 
     /// Forgets the session at the node that was last seen at the URL, which can't be asked which it is.
-    fn forget(&self, caller: &Caller) -> Outcome<()> {
+    fn forget(&self, caller: &Caller, url: &Endpoint) -> Outcome<()> {
         let known = caller.home.as_ref().map(KnownNodes::load).transpose();
         let known = known.map_err(Failure::no_node)?;
-        let pinned = known.and_then(|known| known.lookup(&self.url.host, self.url.port));
-        let node = self.url.did.or(self.caller.pin).or(pinned.map(|pinned| pinned.root));
+        let known = known.and_then(|known| known.lookup(&url.host, url.port));
+        let node = url.pinned_did(self.caller.pin).or(known.map(|known| known.root));
         let Some(node) = node else { return Ok(()) };
         let Some(session) = caller.sessions.find(&node).map_err(Failure::usage)? else {
             return Ok(());
@@ -233,7 +240,7 @@ impl List {
     pub(crate) fn run(self) -> Outcome {
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let Some(url) = &self.url else { return self.kept(&caller) };
-        at_node(&caller, url, self.caller.pin, async |channel| {
+        with_channel(&caller, url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
             self.known(&connection).await
         })
@@ -294,23 +301,6 @@ async fn replace(connection: &Connection, before: &Session, session: &Session) {
     if !is_over {
         eprintln!("cmtp: the session before this one, {}, may still be open", before.grant);
     }
-}
-
-/// Does something at the node of `url`.
-pub(crate) fn at_node(
-    caller: &Caller,
-    url: &NodeUrl,
-    pin: Option<PublicKey>,
-    act: impl AsyncFnOnce(&Channel) -> Outcome,
-) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("no runtime")?.block_on(async {
-        let client = caller.client(None)?;
-        let channel = connect::connect(client, url, pin, caller.home.as_ref(), None).await?;
-        let outcome = act(&channel).await;
-        channel.close().await;
-        outcome
-    })
 }
 
 /// What a person says to the offer; the connection is kept alive meanwhile.

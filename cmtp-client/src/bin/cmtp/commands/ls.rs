@@ -4,14 +4,14 @@ use std::io;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::NodeUrl;
 use cmtp_codec::Fqmn;
 use cmtp_spec::{Status, binding};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::caller::CallerArgs;
-use crate::commands::login::at_node;
+use crate::connect::with_channel;
+use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::rejection::Refusal;
 use crate::terminal;
@@ -28,9 +28,8 @@ use crate::terminal;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Ls {
-    /// The node: cmtp://host:port; a target behind it is not looked at.
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
     /// Print the list as JSON.
@@ -49,8 +48,9 @@ struct Listed {
 
 impl Ls {
     pub(crate) fn run(self) -> Outcome {
+        let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        at_node(&caller, &self.url, self.caller.pin, async |channel| {
+        with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
             let answer = connection.targets().await.map_err(Failure::no_node)?;
             if let Some(refusal) = Refusal::of(&answer) {

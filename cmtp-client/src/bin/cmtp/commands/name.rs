@@ -2,13 +2,14 @@
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
-use cmtp_client::{NodeUrl, Request};
+use cmtp_client::Request;
 use cmtp_codec::Fqmn;
 use serde_json::Value;
 
 use crate::caller::CallerArgs;
+use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::{Failure, Outcome};
-use crate::remote::ask_pages;
+use crate::remote::Remote;
 use crate::terminal;
 
 /// Register names, and see who has one.
@@ -81,7 +82,7 @@ pub(crate) enum Name {
 #[derive(Args)]
 pub(crate) struct NameArgs {
     /// The name at its node: cmtp://host:port/NAME
-    url: NodeUrl,
+    url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
     /// Print the answer as JSON.
@@ -91,9 +92,8 @@ pub(crate) struct NameArgs {
 
 #[derive(Args)]
 pub(crate) struct NodeArgs {
-    /// The node: cmtp://host:port
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
     /// Print the answer as JSON.
@@ -113,7 +113,9 @@ impl Name {
             Self::Transfer { name, did } => name.ask("0xRW:transfer:", &format!(":{did}")),
             Self::Renew(name) => name.ask("0xRW:renew:", ""),
             Self::Release(name) => name.ask("0xRW:release:", ""),
-            Self::List(NodeArgs { url, caller, json }) => show((&caller, &url), "0xR:list", json),
+            Self::List(NodeArgs { node, caller, json }) => {
+                show(Remote::new(&caller, &node.url()?), "0xR:list", json)
+            }
         }
     }
 }
@@ -125,15 +127,15 @@ impl NameArgs {
         let name = idna::domain_to_ascii(path).map_err(|_has_no_details| {
             Failure::usage(anyhow!("{path:?} is not a valid domain name; {INVALID_NAME}"))
         })?;
-        show((&self.caller, &self.url), &format!("{before}{name}{behind}"), self.json)
+        show(Remote::new(&self.caller, &self.url), &format!("{before}{name}{behind}"), self.json)
     }
 }
 
 /// Asks, and prints the names that the node answers with.
-fn show(of: (&CallerArgs, &NodeUrl), target: &str, json: bool) -> Outcome {
+fn show(remote: Remote<'_>, target: &str, json: bool) -> Outcome {
     let target = Fqmn::parse_target(target).with_context(|| target.to_owned());
     let target = target.map_err(Failure::usage)?;
-    ask_pages(of, &target, Request::new(target.clone()), "names", |said| {
+    remote.request_pages(&target, Request::new(target.clone()), "names", |said| {
         if json {
             terminal::write_line(&format!("{:#}", terminal::Json(&said)))?;
             return Ok(());

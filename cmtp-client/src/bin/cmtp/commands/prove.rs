@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use cmtp_client::{Channel, Existing, NodeUrl, write_whole};
-use cmtp_codec::{LogInclusion, Message, Verdict};
+use cmtp_client::{Channel, Existing, write_whole};
+use cmtp_codec::{Message, Verdict};
 use cmtp_spec::limits;
 
 use crate::caller::CallerArgs;
 use crate::commands::verify;
+use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::{connect, inclusion, terminal};
 
 /// Ask a node to prove that a saved exchange stands in its log, and keep the proof with it.
@@ -28,14 +30,15 @@ use crate::{connect, inclusion, terminal};
 pub(crate) struct Prove {
     /// A file that `cmtp call --save` wrote; it is replaced.
     file: PathBuf,
-    /// The node: cmtp://HOST:PORT
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
     /// How long to wait, such as 30s or 5m.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cmtp_client::text::duration)]
     timeout: Duration,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Prove {
@@ -45,9 +48,10 @@ impl Prove {
     }
 
     async fn prove(self) -> Outcome {
+        let url = self.node.url()?;
         let name = self.file.display().to_string();
         let bytes = terminal::read_file(&name, limits::STORED_MAX)?;
-        let pin = self.url.did.or(self.caller.pin);
+        let pin = url.pinned_did(self.caller.pin);
         let invalid =
             |fault: anyhow::Error| Failure::invalid(fault.context(format!("{name}: invalid")));
         let saved = verify::replay(&bytes, pin, None).map_err(invalid)?;
@@ -55,7 +59,7 @@ impl Prove {
         let home = caller.home.as_ref();
         let patience = self.timeout;
         let client = caller.client(None)?;
-        let channel = connect::connect(client, &self.url, pin, home, Some(patience)).await?;
+        let channel = connect::connect(client, &url, self.caller.pin, home, Some(patience)).await?;
         let asked = with_proof(&channel, saved.message.clone(), patience).await;
         channel.close().await;
         let message = asked?;
@@ -66,8 +70,8 @@ impl Prove {
             return Err(Failure::invalid(anyhow!("the node's proof does not make it authentic")));
         }
         write_whole(&self.file, &file, Existing::Replace).with_context(|| name)?;
-        let standing: &LogInclusion = &proved.standing;
-        terminal::write_line(&format!("authentic: {}", inclusion::describe(standing)))?;
+        let text = format!("authentic: {}", inclusion::describe(&proved.standing));
+        self.format.print(&text, &cmtp_client::json(&proved))?;
         Ok(Exit::Success)
     }
 }

@@ -4,16 +4,18 @@ use std::io::{self, Stdin};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use cmtp_client::Request;
 use cmtp_client::text::{LineFault, LineReader};
-use cmtp_client::{NodeUrl, Request};
 use cmtp_codec::Field;
 use cmtp_spec::{FieldIndex, limits};
 use futures::{Stream, StreamExt, stream};
+use serde_json::json;
 
 use crate::caller::CallerArgs;
-use crate::commands::subscribe::channel;
+use crate::channels::channel_target;
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::remote::{act, written};
+use crate::remote::{Remote, check_write};
 use crate::terminal::{self, say};
 
 /// Publish an event on a channel of a node; prints its number.
@@ -26,7 +28,7 @@ use crate::terminal::{self, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Pub {
     /// The channel at its node: cmtp://host:port/CHANNEL
-    url: NodeUrl,
+    url: Endpoint,
     /// The event: text, @file, or @- for standard input.
     #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
     event: Option<String>,
@@ -34,18 +36,21 @@ pub(crate) struct Pub {
     #[arg(long, conflicts_with = "event")]
     lines: bool,
     /// How many lines are under way at once, 1 to 256. More than one is faster, and the events may get another order than the lines.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
-    at_once: u16,
+    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
+    concurrency: u16,
     /// What events have in common that groups are to work off one after the other, such as a customer's number.
     #[arg(long)]
     key: Option<String>,
+    /// Print one JSON object per event.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     caller: CallerArgs,
 }
 
 impl Pub {
     pub(crate) fn run(self) -> Outcome {
-        let target = channel(&self.url, "0xEW").map_err(Failure::usage)?;
+        let target = channel_target(&self.url, "0xEW").map_err(Failure::usage)?;
         let key = self.key.map(|key| Field::new("key", key).context("--key")).transpose();
         let key = key.map_err(Failure::usage)?;
         let publish = |event: Vec<u8>| {
@@ -62,16 +67,19 @@ impl Pub {
                 None => return Ok(Exit::Success),
             },
         };
-        act((&self.caller, &self.url), &target, async |channel| {
+        Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let rest = stream::iter(self.lines.then(|| input.into_stream())).flatten();
             let events = stream::iter([Ok(first)]).chain(rest);
             let answers =
-                events.map(async |event| written(&target, channel.call(publish(event?)).await));
-            let mut answers = answers.buffered(self.at_once.into());
+                events.map(async |event| check_write(&target, channel.call(publish(event?)).await));
+            let mut answers = answers.buffered(self.concurrency.into());
             while let Some(answer) = answers.next().await {
                 let sequence =
                     answer?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
-                terminal::write_line(&sequence.to_string())?;
+                terminal::write_line(&match self.json {
+                    true => json!({ "sequence": sequence }).to_string(),
+                    false => sequence.to_string(),
+                })?;
             }
             Ok(())
         })

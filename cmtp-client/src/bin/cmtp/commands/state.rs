@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Change, NodeUrl, Request, State};
+use cmtp_client::{Change, Request, State};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, limits};
 use data_encoding::BASE64;
@@ -18,15 +18,17 @@ use serde_json::json;
 use crate::caller::CallerArgs;
 pub(crate) use crate::commands::state::batch::Batch;
 pub(crate) use crate::commands::state::watch::Watch;
+use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
-use crate::remote::{self, Stopped, ask, target};
+use crate::output::Format;
+use crate::remote::{Remote, Stopped, parse_target};
 use crate::terminal::{self, BodyOut};
 
 /// The key that is meant, and who calls.
 #[derive(Args)]
 struct KeyArgs {
     /// The key at its node: cmtp://host:port/ADDRESS:KEY, such as cmtp://127.0.0.1/0x001:color
-    url: NodeUrl,
+    url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
 }
@@ -64,6 +66,8 @@ pub(crate) struct Put {
     key: KeyArgs,
     #[command(flatten)]
     new: NewValue,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// A value, and when it is to be kept.
@@ -96,6 +100,8 @@ pub(crate) struct Del {
     /// Only if the key has this version.
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// List the keys that a node keeps below an address, or below a key.
@@ -132,7 +138,7 @@ pub(crate) struct History {
 impl KeyArgs {
     /// State's target, which may be spelled with or without its opcode.
     fn target(&self, opcode: &str) -> Outcome<Fqmn> {
-        let target = target(&self.url, opcode);
+        let target = parse_target(&self.url, opcode);
         target
             .with_context(|| format!("{} is no key: ADDRESS:KEY", self.url.path))
             .map_err(Failure::usage)
@@ -146,8 +152,16 @@ impl KeyArgs {
     ) -> Outcome {
         let target = self.target(opcode)?;
         let key = target.target().split_once(':').map_or("", |(_, key)| key);
-        remote::act((&self.caller, &self.url), &target, async |channel| {
-            act(State::new(channel.clone()), key).await
+        Remote::new(&self.caller, &self.url)
+            .run(&target, async |channel| act(State::new(channel.clone()), key).await)
+    }
+
+    /// Applies a change to the key, and prints its new version.
+    fn write(&self, change: Change, format: Format) -> Outcome {
+        self.act("0xSW", async |state, key| {
+            let version = state.write(key, change).await?;
+            let result = json!({ "target": format!("0xS:{key}"), "version": version });
+            Ok(format.print(&format!("version {version}"), &result)?)
         })
     }
 }
@@ -160,7 +174,7 @@ impl Get {
             let version = Field::new("version", version.to_string());
             request = request.field(version.map_err(anyhow::Error::from)?);
         }
-        ask((&self.key.caller, &self.key.url), &target, request, |answer| {
+        Remote::new(&self.key.caller, &self.key.url).request(&target, request, |answer| {
             let body = answer.body().unwrap_or_default();
             if self.json {
                 let value = match std::str::from_utf8(&body) {
@@ -202,15 +216,13 @@ impl NewValue {
 
 impl Put {
     pub(crate) fn run(self) -> Outcome {
-        let change = self.new.change()?;
-        self.key.act("0xSW", async |state, key| say_version(state.write(key, change).await?))
+        self.key.write(self.new.change()?, self.format)
     }
 }
 
 impl Del {
     pub(crate) fn run(self) -> Outcome {
-        let change = conditional(Change::remove(), self.if_version);
-        self.key.act("0xSW", async |state, key| say_version(state.write(key, change).await?))
+        self.key.write(conditional(Change::remove(), self.if_version), self.format)
     }
 }
 
@@ -233,8 +245,4 @@ impl History {
 
 fn conditional(change: Change, version: Option<u64>) -> Change {
     version.into_iter().fold(change, Change::if_version)
-}
-
-fn say_version(version: u64) -> Result<(), Stopped> {
-    Ok(terminal::write_line(&format!("version {version}"))?)
 }

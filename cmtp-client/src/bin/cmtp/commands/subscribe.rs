@@ -4,19 +4,17 @@ mod worker;
 
 use std::ops::RangeInclusive;
 
-use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Beginning, Event, Events, NodeUrl};
-use cmtp_codec::Fqmn;
-use serde_json::Value;
+use cmtp_client::{Beginning, Events};
 
 use crate::caller::CallerArgs;
-use crate::channels::beginning;
-use crate::commands::subscribe::worker::{Work, Worker};
+use crate::channels::{channel_target, open_group, parse_start, print_event};
+use crate::commands::subscribe::worker::{Worker, WorkerArgs, WorkerConfig};
+use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
 use crate::output::until_closed;
-use crate::remote::{Stopped, act, act_until_stopped, target};
-use crate::terminal::{self, say};
+use crate::remote::{Remote, Stopped};
+use crate::terminal::say;
 
 /// Follow a channel of a node, or the changes of what a node keeps.
 ///
@@ -44,35 +42,36 @@ use crate::terminal::{self, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Sub {
     /// The channel at its node: cmtp://host:port/CHANNEL
-    url: NodeUrl,
+    url: Endpoint,
     /// The number of the first event, or since when: 2h (ago), 2026-12-24T20:00Z; without it those that come from now on.
-    #[arg(long, value_name = "NUMBER|TIME", value_parser = beginning)]
+    #[arg(long, value_name = "NUMBER|TIME", value_parser = parse_start)]
     from: Option<Beginning>,
     /// End after so many events.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) count: Option<u64>,
+    count: Option<u64>,
     /// Print each event as JSON, with number, time and who published it.
     #[arg(long)]
-    pub(crate) json: bool,
+    json: bool,
     /// Share the events with the other members of this group: each goes to one of them, until one is done with it.
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
     group: Option<String>,
-    /// How the group's events are worked off.
     #[command(flatten)]
-    pub(crate) work: Work,
+    worker: WorkerArgs,
     #[command(flatten)]
     caller: CallerArgs,
 }
 
 impl Sub {
     pub(crate) fn run(self) -> Outcome {
-        let target = channel(&self.url, "0xE").map_err(Failure::usage)?;
-        if let Some(group) = &self.group {
-            return act_until_stopped((&self.caller, &self.url), &target, async |channel, stop| {
-                Worker::join(channel, &target, group, &self)?.work(stop).await
+        let target = channel_target(&self.url, "0xE").map_err(Failure::usage)?;
+        let remote = Remote::new(&self.caller, &self.url);
+        if let Some(name) = &self.group {
+            let config = WorkerConfig { args: &self.worker, count: self.count, json: self.json };
+            return remote.run_with_shutdown(&target, async |channel, shutdown| {
+                Worker::join(open_group(channel, &target, name)?, config).run(shutdown).await
             });
         }
-        act((&self.caller, &self.url), &target, async |channel| {
+        remote.run(&target, async |channel| {
             let from = self.from.unwrap_or(Beginning::Now);
             until_closed(self.follow(Events::new(channel.clone(), target.clone(), from))).await
         })
@@ -97,56 +96,11 @@ impl Sub {
                 Some((first, last)) => say!("cmtp: events {first} to {last} expired"),
                 None => {}
             }
-            if !self.print(&event)? {
+            if !print_event(&event, self.json)? {
                 return Ok(false);
             }
             left = left.map(|left| left - 1);
         }
         Ok(true)
     }
-
-    /// Prints an event. Returns whether standard output is still open.
-    pub(crate) fn print(&self, event: &Event) -> anyhow::Result<bool> {
-        let line = match self.json {
-            true => terminal::Json(event.json()).to_string(),
-            false => terminal::one_line(&described(event.json())),
-        };
-        terminal::write_on(format!("{line}\n").as_bytes())
-    }
-}
-
-/// An event for a person, with control characters escaped.
-pub(crate) fn shown(event: &Value) -> String {
-    terminal::printable(&described(event))
-}
-
-/// What was published, or what changed. The text is not escaped.
-pub(crate) fn described(event: &Value) -> String {
-    let text = |key: &str| event[key].as_str().map(str::to_owned);
-    if let Some(changes) = event["changes"].as_array() {
-        return changes.iter().map(described).collect::<Vec<_>>().join("; ");
-    }
-    if let Some(changed) = text("changed") {
-        return match (event["version"].as_u64(), event["size"].as_u64(), text("owner")) {
-            (Some(version), Some(size), _) => {
-                format!("{changed} is at version {version}, {size} bytes")
-            }
-            (Some(version), None, _) => format!("{changed} was removed, version {version}"),
-            (None, _, Some(owner)) => match text("target") {
-                Some(target) => format!("{changed} stands for {target}, owner {owner}"),
-                None => format!("{changed} was released by {owner}"),
-            },
-            _ => changed,
-        };
-    }
-    let erased = || event["erased"].as_bool().map(|_| "(erased)".to_owned());
-    text("data")
-        .or_else(|| text("base64").map(|it| format!("base64:{it}")))
-        .or_else(erased)
-        .unwrap_or_default()
-}
-
-/// The channel that a URL names, with or without the opcode of Events.
-pub(crate) fn channel(url: &NodeUrl, opcode: &str) -> anyhow::Result<Fqmn> {
-    target(url, opcode).with_context(|| format!("{:?} is no channel", url.path))
 }

@@ -3,11 +3,13 @@
 use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::audit::accept;
-use cmtp_client::{Home, KnownNodes, NodeUrl};
+use cmtp_client::{Home, KnownNodes};
 use cmtp_codec::PublicKey;
+use serde_json::json;
 
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// Accept that a node's log is not what it was, once its operator has explained why.
 ///
@@ -25,7 +27,9 @@ use crate::terminal;
 pub(crate) struct Accept {
     /// The node: its DID, or a URL at which it is known.
     #[arg(value_name = "DID|URL")]
-    node: String,
+    node: Option<String>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Accept {
@@ -38,21 +42,24 @@ impl Accept {
                 "nothing is known here of a log of {node}, so there is nothing to accept"
             )));
         }
+        let (mut text, mut logs) = (String::new(), Vec::new());
         for (known, path) in accepted {
-            let line = format!("{} with {} entries: {}", known.origin, known.size, path.display());
-            terminal::write_line(&line)?;
+            let file = path.display().to_string();
+            text += &format!("{} with {} entries: {file}\n", known.origin, known.size);
+            logs.push(json!({ "log": known.origin, "size": known.size, "evidence": file }));
         }
-        terminal::write_line("kept as evidence; the next call takes the log as the node shows it")?;
+        text += "saved as evidence; the next call accepts the node's current log";
+        self.format.print(&text, &json!({ "node": node.to_string(), "logs": logs }))?;
         Ok(Exit::Success)
     }
 
     fn node(&self, home: &Home) -> Result<PublicKey, Failure> {
-        if let Ok(did) = self.node.parse() {
-            return Ok(did);
-        }
-        let url = NodeUrl::of_node(&self.node).map_err(|error| {
-            Failure::usage(anyhow!("{}: neither a DID (did:key:…) nor a URL: {error}", self.node))
-        })?;
+        let url = match self.node.as_deref().map(|node| (node, node.parse())) {
+            Some((_, Ok(did))) => return Ok(did),
+            Some((node, Err(_not_a_did))) => Endpoint::of_node(node)
+                .map_err(|error| anyhow!("{node}: neither a DID (did:key:…) nor a URL: {error}"))?,
+            None => Endpoint::default_node()?,
+        };
         let known = KnownNodes::load(home).map_err(Failure::usage)?;
         let at_url = || known.lookup(&url.host, url.port).map(|node| node.root);
         url.did.or_else(at_url).ok_or_else(|| {

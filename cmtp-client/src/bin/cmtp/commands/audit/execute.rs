@@ -8,13 +8,14 @@ use cmtp_codec::journal::Record;
 use cmtp_codec::{Digest, Message};
 use cmtp_contract::{Changes, Recorded, RecordedError, rows};
 use cmtp_spec::{EntryType, binding};
+use serde_json::json;
 
 use crate::commands::audit::history::{Execution, History};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// [CON-17] Executes the message on the rows that the journal's earlier entries left.
-pub(super) fn execute(message: &Message, journal: Journal) -> Outcome {
+pub(super) fn execute(message: &Message, journal: Journal, format: Format) -> Outcome {
     if !journal.has_keys() {
         return Err(Failure::usage(anyhow!("the archive's records need their keys: --keys FILE")));
     }
@@ -40,12 +41,20 @@ pub(super) fn execute(message: &Message, journal: Journal) -> Outcome {
     }
     let (read, written) = (changes.read.len(), changes.written.len());
     let source = match history.has_gap() {
-        false => "as the entries before it left them",
-        true => "by the node's word, since entries before it have expired",
+        false => "verified against earlier entries",
+        true => "as the node reports them, because earlier entries have expired",
     };
-    terminal::write_line(&format!(
-        "executed again: the same answer and the same changes (entry {index})\n  rows written {written}\n  rows read    {read}, {source}\n  {TRUSTED}"
-    ))?;
+    let text = format!(
+        "executed again: the same response and the same changes (entry {index})\n  \
+         rows written {written}\n  rows read    {read}, {source}\n  {TRUSTED}"
+    );
+    let result = json!({
+        "entry": index,
+        "rows_written": written,
+        "rows_read": read,
+        "after_gap": history.has_gap(),
+    });
+    format.print(&text, &result)?;
     Ok(Exit::Success)
 }
 

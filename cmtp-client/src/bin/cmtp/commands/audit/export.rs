@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use cmtp_client::audit::export;
+use serde_json::json;
 
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// Copy a node's journal and log to a folder that can be audited without the node.
 ///
@@ -31,6 +32,8 @@ pub(crate) struct Export {
     /// A file to make, with the keys of all records: with it, and no erasure recalls it, messages can be read.
     #[arg(long, value_name = "FILE")]
     with_keys: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Export {
@@ -41,11 +44,9 @@ impl Export {
             0 => "no checkpoint".to_owned(),
             logged => format!("{logged} under its checkpoint"),
         };
-        terminal::write_line(&format!(
-            "{} entries, {log}: {}",
-            exported.entries,
-            self.archive.display()
-        ))?;
+        let (archive, entries) = (self.archive.display().to_string(), exported.entries);
+        let result = json!({ "archive": archive, "entries": entries, "logged": exported.logged });
+        self.format.print(&format!("{entries} entries, {log}: {archive}"), &result)?;
         Ok(Exit::Success)
     }
 }

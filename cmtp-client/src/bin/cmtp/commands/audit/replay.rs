@@ -13,6 +13,7 @@ use crate::commands::audit::execute::execute;
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal;
 
 /// Walk through a saved exchange step by step: each layer, what is hashed of it, who signed it, the seal, the receipts.
@@ -41,10 +42,10 @@ pub(crate) struct Replay {
     #[arg(long, value_name = "DID")]
     pin: Option<PublicKey>,
     /// Print everything, and wait for nobody.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "json")]
     all: bool,
     /// Write a page of HTML to this file instead; one that is there is replaced.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "json")]
     html: Option<PathBuf>,
     /// Run the contract again, and compare answer and changes.
     #[arg(long, requires = "archive", conflicts_with_all = ["all", "html"])]
@@ -55,6 +56,8 @@ pub(crate) struct Replay {
     /// The keys of the archive's records.
     #[arg(long, value_name = "FILE", requires = "archive")]
     keys: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Replay {
@@ -72,7 +75,7 @@ impl Replay {
                 return Err(Failure::new(Exit::NotAuthentic, error));
             }
             let journal = open_journal(archive, self.keys).map_err(Failure::usage)?;
-            return with_stack(|| execute(&replay.message, journal));
+            return with_stack(|| execute(&replay.message, journal, self.format));
         }
         if let Some(path) = &self.html {
             terminal::check_folder("--html", path)?;
@@ -81,6 +84,8 @@ impl Replay {
             let page = page(&replay, Some(&SavedFile { name, digest: Digest::of(&bytes) }));
             let written = write_whole(path, page.as_bytes(), Existing::Replace);
             written.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
+        } else if self.format.json {
+            self.format.print_if_json(&cmtp_client::json(&replay))?;
         } else {
             let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
             for step in walk(&replay, terminal::style(&io::stdout(), color)) {

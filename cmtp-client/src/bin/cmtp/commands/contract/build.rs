@@ -9,10 +9,11 @@ use clap::Args;
 use cmtp_client::{Existing, write_whole};
 use cmtp_codec::Digest;
 use cmtp_spec::limits;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::commands::contract::{MODULE, culprit};
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal;
 
 /// Compile a contract to contract.wasm, and check it by the rules of a node.
@@ -29,6 +30,8 @@ pub(crate) struct Build {
     /// The contract's folder
     #[arg(default_value = ".")]
     folder: PathBuf,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// What a module is compiled for.
@@ -43,7 +46,9 @@ impl Build {
     pub(super) fn run(self) -> Outcome {
         let (module, path) = (build(&self.folder)?, self.folder.join(MODULE));
         let (size, code) = (module.len(), Digest::of(&module));
-        terminal::write_line(&format!("{}: {size} bytes, code {code}", path.display()))?;
+        let file = path.display().to_string();
+        let result = json!({ "file": file, "size": size, "code": code.to_string() });
+        self.format.print(&format!("{file}: {size} bytes, code {code}"), &result)?;
         Ok(Exit::Success)
     }
 }

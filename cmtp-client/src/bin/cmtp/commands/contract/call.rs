@@ -4,20 +4,24 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use cmtp_client::{Answer, Existing, NodeUrl, Request, text, write_whole};
+use cmtp_client::{Answer, Existing, Request, text, write_whole};
 use cmtp_codec::Fqmn;
 use cmtp_contract::{check_message, method_of};
 use cmtp_spec::limits;
+use data_encoding::BASE64;
+use serde_json::json;
 
 use crate::caller::CallerArgs;
+use crate::endpoint::Endpoint;
 use crate::exit::Outcome;
-use crate::remote::{act, target, written};
+use crate::output::Format;
+use crate::remote::{Remote, check_write, parse_target};
 use crate::terminal::{self, BodyOut};
 
 #[derive(Args)]
 pub(crate) struct Call {
     /// The contract at its node: cmtp://host:port/NAME, or …/~1.2:NAME for none but such a version
-    url: NodeUrl,
+    url: Endpoint,
     /// A method; or a whole message, as JSON or @FILE
     message: String,
     /// Of a method: `greet Ada` is the message {"greet":["Ada"]}. A single JSON object stands in place of the list
@@ -28,21 +32,23 @@ pub(crate) struct Call {
     save: Option<PathBuf>,
     #[command(flatten)]
     caller: CallerArgs,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Call {
     pub(super) fn run(self, opcode: &str) -> Outcome {
         self.save.iter().try_for_each(|path| terminal::check_folder("--save", path))?;
         let (target, request) = self.request(opcode)?;
-        act((&self.caller, &self.url), &target, async |channel| {
+        Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let answer = channel.call(request).await;
             let saved = answer.as_ref().map_or(Ok(()), |answer| self.save(answer));
-            let answer = written(&target, answer).inspect_err(|_rejected| {
+            let answer = check_write(&target, answer).inspect_err(|_rejected| {
                 if let Err(error) = &saved {
                     terminal::write_error(format_args!("warning: {error:#}"));
                 }
             })?;
-            print(&answer)?;
+            print(&answer, self.format)?;
             Ok(saved.context("the call succeeded")?)
         })
     }
@@ -54,7 +60,7 @@ impl Call {
     }
 
     fn request(&self, opcode: &str) -> anyhow::Result<(Fqmn, Request)> {
-        let contract = target(&self.url, opcode).context("expected cmtp://host:port/NAME")?;
+        let contract = parse_target(&self.url, opcode).context("expected cmtp://host:port/NAME")?;
         let of = |method: &str| {
             Fqmn::parse_target(&format!(
                 "{}:{}",
@@ -80,11 +86,17 @@ impl Call {
     }
 }
 
-fn print(answer: &Answer) -> anyhow::Result<()> {
+fn print(answer: &Answer, format: Format) -> anyhow::Result<()> {
+    let (status, body) = (answer.status().0, answer.body().unwrap_or_default());
+    if format.json {
+        return format.print_if_json(&match str::from_utf8(&body) {
+            Ok(text) => json!({ "status": status, "data": text }),
+            Err(_not_text) => json!({ "status": status, "base64": BASE64.encode(&body) }),
+        });
+    }
     let mut out = BodyOut::new();
-    out.write(&answer.body().unwrap_or_default())?;
-    out.end()?;
-    Ok(())
+    out.write(&body)?;
+    out.end()
 }
 
 /// JSON as it was typed, or that of `@FILE`.

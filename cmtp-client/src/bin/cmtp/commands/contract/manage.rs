@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Answer, NodeUrl, Request};
+use cmtp_client::{Answer, Request};
 use cmtp_codec::{Digest, Fqmn, Pattern};
 use cmtp_contract::{Rule, Version};
 use serde::Serialize;
@@ -13,8 +13,10 @@ use serde_json::value::RawValue;
 
 use crate::caller::CallerArgs;
 use crate::commands::contract::{build, call};
+use crate::endpoint::{Endpoint, NodeArg};
 use crate::exit::Outcome;
-use crate::remote::{act, ask, written};
+use crate::output::Format;
+use crate::remote::{Remote, check_write};
 use crate::terminal::{self, printable};
 
 /// Give a node a contract's code, and make a contract of it that is yours.
@@ -74,11 +76,12 @@ pub(crate) struct Upgrade {
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct List {
-    /// The node: cmtp://host:port
-    #[arg(value_parser = NodeUrl::of_node)]
-    url: NodeUrl,
+    #[command(flatten)]
+    node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Args)]
@@ -99,12 +102,18 @@ struct Code {
 #[derive(Args)]
 pub(crate) struct Named {
     /// The contract at its node: cmtp://host:port/NAME
-    url: NodeUrl,
+    url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
     /// Print the answer as JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// A module to upload, and the encoded [`Settings`] of the contract that uses it.
+pub(super) struct Deployment {
+    module: Vec<u8>,
+    settings: Vec<u8>,
 }
 
 #[derive(Serialize)]
@@ -136,11 +145,19 @@ impl Upgrade {
 
 impl List {
     pub(super) fn run(self) -> Outcome {
-        let list = target("0xA:code:list")?;
-        ask((&self.caller, &self.url), &list, Request::new(list.clone()), |answer| {
+        let (url, list) = (self.node.url()?, target("0xA:code:list")?);
+        let mut all = Vec::new();
+        Remote::new(&self.caller, &url).request(&list, Request::new(list.clone()), |answer| {
             let names: Vec<String> = read(answer)?;
-            names.iter().try_for_each(|name| terminal::write_line(&printable(name)))?;
-            Ok(names.last().map(|last| list.extended(&[last])).transpose()?.map(Request::new))
+            let next = names.last().map(|last| list.extended(&[last]));
+            if !self.format.json {
+                names.iter().try_for_each(|name| terminal::write_line(&printable(name)))?;
+            } else if names.is_empty() {
+                self.format.print_if_json(&serde_json::json!(all))?;
+            } else {
+                all.extend_from_slice(&names);
+            }
+            Ok(next.transpose()?.map(Request::new))
         })
     }
 }
@@ -154,22 +171,26 @@ impl Code {
         let reads = self.reads.iter().map(Pattern::to_string).collect();
         let settings =
             Settings { code: Digest::of(&module).to_string(), version, message, reads, more };
-        self.named.ask(verb, Some((module, serde_json::to_vec(&settings).context("settings")?)))
+        let settings = serde_json::to_vec(&settings).context("can't encode the settings")?;
+        self.named.ask(verb, Some(Deployment { module, settings }))
     }
 }
 
 impl Named {
     /// Prints the contract that a verb answers with; where there are a module and settings, the module is deployed first.
-    pub(super) fn ask(&self, verb: &str, code: Option<(Vec<u8>, Vec<u8>)>) -> Outcome {
+    pub(super) fn ask(&self, verb: &str, deployment: Option<Deployment>) -> Outcome {
         let name = self.url.path.trim_start_matches("0xAW:").trim_start_matches("0xA:");
         let (deploy, target) = (target("0xAW:code:deploy")?, target(&format!("{verb}:{name}"))?);
-        act((&self.caller, &self.url), &target, async |channel| {
+        Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let mut request = Request::new(target.clone());
-            if let Some((module, settings)) = code {
-                written(&deploy, channel.call(Request::new(deploy.clone()).body(module)).await)?;
+            if let Some(Deployment { module, settings }) = deployment {
+                check_write(
+                    &deploy,
+                    channel.call(Request::new(deploy.clone()).body(module)).await,
+                )?;
                 request = request.body(settings);
             }
-            let contract: Value = read(&written(&target, channel.call(request).await)?)?;
+            let contract: Value = read(&check_write(&target, channel.call(request).await)?)?;
             let shown = if self.json {
                 format!("{:#}", terminal::Json(&contract))
             } else {

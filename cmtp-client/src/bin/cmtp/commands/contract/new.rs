@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
+use serde_json::json;
 
 use crate::commands::contract::CALLS;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// Make a folder with a contract that works, and its tests.
 ///
@@ -28,6 +29,8 @@ pub(crate) struct New {
     /// What to start from.
     #[arg(long, value_enum, default_value_t = Example::Greeter)]
     example: Example,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -87,11 +90,9 @@ impl New {
             made.and_then(|()| fs::write(&path, text))
                 .with_context(|| path.display().to_string())?;
         }
-        let source = self.folder.join(files[0].0);
-        terminal::write_line(&format!(
-            "made {}; try it: cmtp contract test {folder}",
-            source.display()
-        ))?;
+        let source = self.folder.join(files[0].0).display().to_string();
+        let text = format!("created {source}; to test it: cmtp contract test {folder}");
+        self.format.print(&text, &json!({ "directory": folder.to_string(), "source": source }))?;
         Ok(Exit::Success)
     }
 }

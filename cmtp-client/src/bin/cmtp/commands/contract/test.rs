@@ -9,9 +9,11 @@ use clap::Args;
 use cmtp_client::text;
 use cmtp_codec::{Digest, Fqmn, PublicKey, SigningKey};
 use cmtp_contract::{Allowance, Context, Offline, Request, Stop, interpreted};
+use serde_json::json;
 
 use crate::commands::contract::{CALLS, build};
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal::{self, printable};
 
 /// Build a contract, and run the calls in its calls.txt without a node, under a node's limits.
@@ -41,6 +43,8 @@ pub(crate) struct Test {
     /// The file of calls [default: calls.txt beside the contract]
     #[arg(long, value_name = "FILE")]
     calls: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// What stands for a node.
@@ -58,7 +62,7 @@ impl Test {
             false => self.contract.with_file_name(CALLS),
         });
         let lines = text::read(&path, CALLS_MAX).map_err(Failure::usage)?;
-        let (mut rehearsal, mut passed, mut failed) = (Rehearsal::new(module)?, 0, 0);
+        let (mut rehearsal, mut passed, mut failures) = (Rehearsal::new(module)?, 0, Vec::new());
         let lines = (1..).zip(lines.lines().map(str::trim));
         for (number, line) in lines.filter(|(_, it)| !it.is_empty() && !it.starts_with('#')) {
             let (place, line) = (format!("{}:{number}", path.display()), with_dids(line)?);
@@ -68,15 +72,21 @@ impl Test {
                 passed += 1;
                 continue;
             }
-            failed += 1;
-            let came = printable(&came.unwrap_or_else(|stop| format!("fails: {stop}")));
-            let expected = expected.unwrap_or("any answer");
-            terminal::write_line(&format!("{place}\n  expected  {expected}\n  came      {came}"))?;
+            let actual = came.unwrap_or_else(|stop| format!("fails: {stop}"));
+            failures.push(json!({ "line": number, "expected": expected, "actual": actual }));
+            if !self.format.json {
+                let (expected, actual) = (expected.unwrap_or("any response"), printable(&actual));
+                terminal::write_line(&format!(
+                    "{place}\n  expected  {expected}\n  actual    {actual}"
+                ))?;
+            }
         }
+        let failed = failures.len();
         if passed + failed == 0 {
             return Err(Failure::usage(anyhow!("{} has no call", path.display())));
         }
-        terminal::write_line(&format!("{passed} passed, {failed} failed"))?;
+        let result = json!({ "passed": passed, "failed": failed, "failures": failures });
+        self.format.print(&format!("{passed} passed, {failed} failed"), &result)?;
         Ok(if failed == 0 { Exit::Success } else { Exit::Refused })
     }
 }

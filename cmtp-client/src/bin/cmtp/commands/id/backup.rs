@@ -7,10 +7,11 @@ use bip39::Language;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use cmtp_client::{Home, Keyring, text};
+use serde_json::json;
 
 use crate::commands::id::{self, Making};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// Print the 24 words that bring back your root and all its personas.
 ///
@@ -25,8 +26,10 @@ use crate::terminal;
 #[command(verbatim_doc_comment)]
 pub(crate) struct Backup {
     /// Print them in one line, without numbers.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "json")]
     plain: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Make the file of identities anew from the 24 words that `cmtp id backup` printed.
@@ -57,13 +60,11 @@ impl Backup {
         eprintln!(
             "Whoever has these words is you: show them to nobody, and keep no photo of them."
         );
-        if self.plain {
-            terminal::write_line(&words)?;
-            return Ok(Exit::Success);
-        }
-        for (word, number) in words.split(' ').zip(1..) {
-            terminal::write_line(&format!("{number:2}. {word}"))?;
-        }
+        let list: Vec<_> = words.split(' ').collect();
+        let lines: Vec<_> =
+            list.iter().zip(1..).map(|(word, n)| format!("{n:2}. {word}")).collect();
+        let text = if self.plain { list.join(" ") } else { lines.join("\n") };
+        self.format.print(&text, &json!({ "words": list }))?;
         Ok(Exit::Success)
     }
 }

@@ -5,7 +5,7 @@ use cmtp_client::{Home, PersonaName};
 
 use crate::commands::id;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::output::Format;
 
 /// Add a persona, or choose the one that calls.
 ///
@@ -24,6 +24,8 @@ pub(crate) enum Persona {
     Add {
         /// What you call it; no node sees it. 1 to 64 characters of a-z, 0-9, '.', '_' and '-'.
         name: PersonaName,
+        #[command(flatten)]
+        format: Format,
     },
     /// Choose the persona that calls where none is named.
     ///
@@ -34,6 +36,8 @@ pub(crate) enum Persona {
     Default {
         /// Which persona.
         name: String,
+        #[command(flatten)]
+        format: Format,
     },
 }
 
@@ -41,14 +45,17 @@ impl Persona {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         let mut keyring = id::load(home)?;
         match self {
-            Self::Add { name } => {
-                let did = keyring.add(name).map_err(Failure::usage)?.did();
+            Self::Add { name, format } => {
+                let persona = keyring.add(name).map_err(Failure::usage)?;
+                let (did, result) = (persona.did(), id::persona_json(persona));
                 id::save(&mut keyring, home)?;
-                terminal::write_line(&did.to_string())?;
+                format.print(&did.to_string(), &result)?;
             }
-            Self::Default { name } => {
+            Self::Default { name, format } => {
                 keyring.set_default(&name).map_err(Failure::usage)?;
                 id::save(&mut keyring, home)?;
+                let persona = keyring.persona(None).map_err(Failure::usage)?;
+                format.print_if_json(&id::persona_json(persona))?;
             }
         }
         Ok(Exit::Success)

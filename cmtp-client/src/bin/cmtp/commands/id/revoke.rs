@@ -5,12 +5,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
-use cmtp_client::{Existing, Home, NodeUrl, write_whole};
+use cmtp_client::{Existing, Home, write_whole};
+use serde_json::json;
 
 use crate::caller::Caller;
 use crate::commands::id;
 use crate::commands::login;
+use crate::connect::with_channel;
+use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::terminal;
 
 /// State, signed by its recovery key, that a persona's key is in another's hands: a node that is
@@ -35,8 +39,10 @@ pub(crate) struct Revoke {
     #[arg(long, value_name = "FILE", required_unless_present = "at")]
     file: Option<PathBuf>,
     /// Show it to this node, for good; may be repeated.
-    #[arg(long, value_name = "URL", value_parser = NodeUrl::of_node)]
-    at: Vec<NodeUrl>,
+    #[arg(long, value_name = "URL", value_parser = Endpoint::of_node)]
+    at: Vec<Endpoint>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Revoke {
@@ -54,10 +60,10 @@ impl Revoke {
         }
         // Who shows it is nobody's business.
         let caller = Caller::nobody(home)?;
-        let mut worst = Exit::Success;
+        let (mut worst, mut nodes) = (Exit::Success, Vec::new());
         for url in &self.at {
             let place = || url.authority();
-            let shown = login::at_node(&caller, url, None, async |channel| {
+            let shown = with_channel(&caller, url, None, async |channel| {
                 let connection = channel.connect().await.map_err(Failure::no_node)?;
                 let taken = connection.revoke(&statement).await;
                 taken.map_err(|error| login::failed(error).about(place()))?;
@@ -70,8 +76,14 @@ impl Revoke {
                 failure.say();
                 failure.exit()
             });
+            nodes.push(json!({ "address": place(), "revoked": exit == Exit::Success }));
             worst = worst.max(exit);
         }
+        self.format.print_if_json(&json!({
+            "did": statement.persona.to_string(),
+            "file": self.file.map(|file| file.display().to_string()),
+            "nodes": nodes,
+        }))?;
         Ok(worst)
     }
 }

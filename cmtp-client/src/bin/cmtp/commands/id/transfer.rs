@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use cmtp_client::{Existing, Home, Keyring, PersonaName, write_whole};
+use serde_json::json;
 
 use crate::commands::id;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::{passphrase, terminal, unlocked};
 
 /// Write one persona's secret to a file, for another device of yours.
@@ -33,6 +35,8 @@ pub(crate) struct Export {
     /// Ask for no passphrase, and don't encrypt the file.
     #[arg(long)]
     no_passphrase: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Take in a persona from a file that `cmtp id export` wrote, and print its DID.
@@ -52,6 +56,8 @@ pub(crate) struct Import {
     /// What to call it here; without it, as it was called there.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<PersonaName>,
+    #[command(flatten)]
+    format: Format,
 }
 
 impl Export {
@@ -77,6 +83,8 @@ impl Export {
         }
         let protection = if passphrase.is_some() { "encrypted" } else { "not encrypted" };
         eprintln!("whoever has {path} is {}; it is {protection}", self.name);
+        let result = json!({ "name": self.name, "file": path.to_string(), "encrypted": passphrase.is_some() });
+        self.format.print_if_json(&result)?;
         Ok(Exit::Success)
     }
 }
@@ -85,13 +93,14 @@ impl Import {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         let kept = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
         let ask = passphrase::of_file;
-        let did = match kept {
+        match kept {
             Some(mut keyring) => {
                 let imported = keyring.import(&self.file, self.name, ask);
-                let did = imported.map_err(Failure::usage)?.did();
+                let persona = imported.map_err(Failure::usage)?;
+                let (did, result) = (persona.did(), id::persona_json(persona));
                 id::save(&mut keyring, home)?;
                 eprintln!("{}", id::protection(&keyring, home));
-                did
+                self.format.print(&did.to_string(), &result)?;
             }
             None => {
                 let made = Keyring::from_exported(&self.file, self.name, ask);
@@ -100,10 +109,10 @@ impl Import {
                 made.keep(home, Existing::Keep).map_err(Failure::usage)?;
                 eprintln!("{}", id::protection(&made, home));
                 unlocked::keep_typed(home, &made);
-                made.personas()[0].did()
+                let persona = &made.personas()[0];
+                self.format.print(&persona.did().to_string(), &id::persona_json(persona))?;
             }
-        };
-        terminal::write_line(&did.to_string())?;
+        }
         Ok(Exit::Success)
     }
 }

@@ -2,9 +2,11 @@
 
 use clap::Args;
 use cmtp_client::Home;
+use serde_json::json;
 
 use crate::commands::id;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::Format;
 use crate::unlocked;
 
 /// Open your identity, so that calls don't ask for its passphrase for a while.
@@ -28,6 +30,8 @@ pub(crate) struct Unlock {
     /// For how long without a use, such as 30s, 15m or 8h; 720h at most.
     #[arg(long = "for", value_name = "TIME", value_parser = unlocked::time)]
     time: Option<u32>,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Have the passphrase of your identity asked for again, at once.
@@ -37,7 +41,10 @@ pub(crate) struct Unlock {
 /// Exit codes: 0, also where it was not unlocked.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct Lock {}
+pub(crate) struct Lock {
+    #[command(flatten)]
+    format: Format,
+}
 
 impl Unlock {
     pub(crate) fn run(self, home: &Home) -> Outcome {
@@ -47,12 +54,16 @@ impl Unlock {
             Some(keys) => keys,
             None => id::load(home)?.persona_keys().map_err(Failure::usage)?,
         };
-        match unlocked::keep(home, &keys, time)? {
+        let is_encrypted = unlocked::keep(home, &keys, time)?;
+        match is_encrypted {
             true => eprintln!("{}", unlocked::locks_after(time)),
             false => eprintln!(
-                "it has no passphrase, and is never locked; to give it one: cmtp id passphrase"
+                "the identity has no passphrase and is never locked; to set one: cmtp id passphrase"
             ),
         }
+        let result =
+            json!({ "encrypted": is_encrypted, "idle_seconds": is_encrypted.then_some(time) });
+        self.format.print_if_json(&result)?;
         Ok(Exit::Success)
     }
 }
@@ -60,6 +71,7 @@ impl Unlock {
 impl Lock {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         unlocked::forget(home).map_err(Failure::usage)?;
+        self.format.print_if_json(&json!({ "unlocked": false }))?;
         Ok(Exit::Success)
     }
 }

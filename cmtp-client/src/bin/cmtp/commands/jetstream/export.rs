@@ -16,10 +16,10 @@ use cmtp_client::{Beginning, Channel, Event, Events, EventsError, text};
 use cmtp_codec::Fqmn;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
+use crate::channels::channel_target;
 use crate::commands::jetstream::{Ends, Halt, retry};
-use crate::commands::subscribe::channel;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::remote::{Stopped, act};
+use crate::remote::{Remote, Stopped};
 use crate::terminal::{printable, say};
 
 /// Copy the events of a channel, or the changes of what a node keeps, to JetStream: each once, in their order.
@@ -82,13 +82,13 @@ struct End {
 impl Export {
     pub(super) fn run(self) -> Outcome {
         let Ends { url, caller, subject, .. } = &self.ends;
-        let target = channel(url, "0xE").map_err(Failure::usage)?;
+        let target = channel_target(url, "0xE").map_err(Failure::usage)?;
         if subject.contains(['*', '>']) {
             return Err(
                 anyhow!("--subject {subject}: events go to one subject, without * and >").into()
             );
         }
-        act((caller, url), &target, async |channel| {
+        Remote::new(caller, url).run(&target, async |channel| {
             let source = format!("{}@", self.ends.fingerprint(channel, &target).await?);
             let context = self.ends.connect().await?;
             let name = self.ends.find_stream(&context).await?;

@@ -21,12 +21,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Builder;
 
+use crate::channels::channel_target;
 use crate::commands::jetstream::import::consumer::{Durable, Pull};
 use crate::commands::jetstream::import::history::History;
 use crate::commands::jetstream::{Ends, Halt, retry};
-use crate::commands::subscribe::channel;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::remote::{Stopped, act_until_stopped, written};
+use crate::remote::{Remote, Stopped, check_write};
 use crate::terminal::printable;
 
 /// Publish the messages of a JetStream subject as events of a channel: each once, in their order.
@@ -52,15 +52,15 @@ pub(crate) struct Import {
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// How many messages are under way at once, 1 to 256. More than one is faster, and the events may get another order.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
-    at_once: u16,
+    #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    concurrency: u16,
 }
 
 /// A running import.
 struct Importer<'a> {
     channel: &'a Channel,
     target: &'a Fqmn,
-    at_once: usize,
+    concurrency: usize,
     history: History,
     /// Cancelled by a stop signal.
     stop: &'a CancellationToken,
@@ -69,14 +69,14 @@ struct Importer<'a> {
 impl Import {
     pub(super) fn run(self) -> Outcome {
         let Ends { url, caller, .. } = &self.ends;
-        let target = channel(url, "0xEW").map_err(Failure::usage)?;
-        act_until_stopped((caller, url), &target, async |channel, shutdown| {
+        let target = channel_target(url, "0xEW").map_err(Failure::usage)?;
+        Remote::new(caller, url).run_with_shutdown(&target, async |channel, shutdown| {
             let mut durable = shutdown.or(self.open(channel, &target)).await??;
             let stop = CancellationToken::new();
             let importer = Importer {
                 channel,
                 target: &target,
-                at_once: self.at_once.into(),
+                concurrency: self.concurrency.into(),
                 history: History::default(),
                 stop: &stop,
             };
@@ -158,7 +158,7 @@ impl Importer<'_> {
                     let message = message.map_err(Halt::bus)?;
                     Ok::<_, Halt>(self.publish(message, pull.id_time))
                 })
-                .try_buffered(self.at_once)
+                .try_buffered(self.concurrency)
         );
         while let Some(sequence) = published.try_next().await? {
             durable.imported(sequence);
@@ -176,7 +176,7 @@ impl Importer<'_> {
             return Err(lost());
         }
         let before = self.history.last_event();
-        let answer = written(self.target, self.channel.call(request).await)?;
+        let answer = check_write(self.target, self.channel.call(request).await)?;
         self.history.published(before, &answer);
         if self.history.is_restored() {
             return Err(lost());

@@ -6,16 +6,19 @@ use anyhow::{Context, anyhow, bail};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser};
 use cmtp_client::text::LineReader;
-use cmtp_client::{Change, NodeUrl, State};
+use cmtp_client::{Change, State};
 use cmtp_spec::{Opcode, limits};
 use data_encoding::BASE64;
 use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::caller::CallerArgs;
 use crate::commands::state::{NewValue, conditional};
+use crate::endpoint::Endpoint;
 use crate::exit::{Failure, Outcome};
-use crate::remote::{act, target};
+use crate::output::Format;
+use crate::remote::{Remote, parse_target};
 use crate::terminal::{self, say};
 
 /// Write several keys at once: all of them, or none; prints their new versions.
@@ -47,12 +50,14 @@ use crate::terminal::{self, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Batch {
     /// What the keys stand below: cmtp://host:port/ADDRESS, such as cmtp://127.0.0.1/0x001
-    url: NodeUrl,
+    url: Endpoint,
     /// The lines, up to 1,000: a file in UTF-8 or UTF-16, or - for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     lines: String,
     #[command(flatten)]
     caller: CallerArgs,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// A line of the file.
@@ -87,7 +92,7 @@ struct JsonLine {
 
 impl Batch {
     pub(crate) fn run(self) -> Outcome {
-        let target = target(&self.url, "0xSW")
+        let target = parse_target(&self.url, "0xSW")
             .with_context(|| format!("{} is no address, such as 0x001", self.url.path))
             .map_err(Failure::usage)?;
         let lines = match &*self.lines {
@@ -97,14 +102,15 @@ impl Batch {
         let changes = changes(&lines).map_err(Failure::usage)?;
         let above = target.target().split_once(':').map_or("", |(_, above)| above);
         let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
-        act((&self.caller, &self.url), &target, async |channel| {
+        Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let versions = State::new(channel.clone()).write_all(above, changes).await?;
-            let line = |(key, version): (&String, u64)| {
+            let (mut lines, mut rows) = (Vec::new(), Vec::new());
+            for (key, version) in keys.iter().zip(versions) {
                 let target = format!("{}:{above}:{key}", Opcode::S);
-                format!("{}  version {version}\n", terminal::printable(&target))
-            };
-            let lines: String = keys.iter().zip(versions).map(line).collect();
-            Ok(terminal::write_out(lines.as_bytes())?)
+                lines.push(format!("{}  version {version}", terminal::printable(&target)));
+                rows.push(json!({ "target": target, "version": version }));
+            }
+            Ok(self.format.print(&lines.join("\n"), &rows.into())?)
         })
     }
 }

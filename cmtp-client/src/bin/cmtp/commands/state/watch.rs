@@ -5,8 +5,8 @@ use cmtp_client::{RemovalCause, State, Update, Watched};
 use data_encoding::BASE64;
 use serde_json::json;
 
+use crate::channels::event_text;
 use crate::commands::state::KeyArgs;
-use crate::commands::subscribe::described;
 use crate::exit::Outcome;
 use crate::output::until_closed;
 use crate::remote::Stopped;
@@ -92,7 +92,7 @@ impl Watch {
         if self.json {
             return terminal::Json(&line).to_string();
         }
-        let value = cause.map_or_else(|| described(&line), |cause| format!("({cause})"));
+        let value = cause.map_or_else(|| event_text(&line), |cause| format!("({cause})"));
         let gap = if value.is_empty() { "" } else { "  " };
         terminal::one_line(&format!("{kind} {target}  version {version}{gap}{value}"))
     }

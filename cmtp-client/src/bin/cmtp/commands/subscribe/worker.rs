@@ -9,14 +9,12 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use cmtp_client::program::Shutdown;
-use cmtp_client::{Channel, Delivery, Event, Group, Member};
-use cmtp_codec::Fqmn;
+use cmtp_client::{Delivery, Event, Group, Member};
 use futures::future::{LocalBoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
-use crate::commands::group::{check_write, named};
-use crate::commands::subscribe::Sub;
+use crate::channels::{check_group_write, print_event};
 use crate::output;
 use crate::rejection::failed;
 use crate::remote::Stopped;
@@ -24,21 +22,31 @@ use crate::terminal::{printable, say};
 
 /// How a member processes events.
 #[derive(Args)]
-pub(crate) struct Work {
+pub(crate) struct WorkerArgs {
     /// Run this shell command for each event, with the event on standard input and its number in CMTP_EVENT.
     #[arg(long, value_name = "COMMAND", requires = "group")]
     run: Option<String>,
     /// How many events to process at once, 1 to 1000.
-    #[arg(long, value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
-    at_once: u16,
+    #[arg(long, alias = "at-once", value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    concurrency: u16,
     /// Make an event a dead letter after this many tries. A try that kills the member counts too.
     #[arg(long, value_name = "NUMBER", requires = "run", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     tries: u64,
 }
 
+/// The options of `cmtp sub` that a [`Worker`] needs.
+#[derive(Clone, Copy)]
+pub(crate) struct WorkerConfig<'a> {
+    pub(crate) args: &'a WorkerArgs,
+    /// Number of events after which the worker exits.
+    pub(crate) count: Option<u64>,
+    pub(crate) json: bool,
+}
+
 /// A member of a group. An event moves from `queued` through `jobs` and `finished` to `report`.
 pub(crate) struct Worker<'a> {
-    sub: &'a Sub,
+    args: &'a WorkerArgs,
+    json: bool,
     group: Group,
     queued: VecDeque<Event>,
     /// Dropping a job kills its processes.
@@ -70,19 +78,15 @@ enum Verdict {
 }
 
 impl<'a> Worker<'a> {
-    pub(crate) fn join(
-        channel: &Channel,
-        target: &Fqmn,
-        name: &str,
-        sub: &'a Sub,
-    ) -> Result<Self, Stopped> {
-        let group = named(channel, target, name)?;
-        if sub.work.run.is_some() {
-            job::reserve_files(sub.work.at_once);
+    pub(crate) fn join(group: Group, config: WorkerConfig<'a>) -> Self {
+        let WorkerConfig { args, count, json } = config;
+        if args.run.is_some() {
+            job::reserve_files(args.concurrency);
         }
-        Ok(Self {
-            sub,
-            member: group.join(sub.work.at_once),
+        Self {
+            args,
+            json,
+            member: group.join(args.concurrency),
             group,
             queued: VecDeque::new(),
             jobs: FuturesUnordered::new(),
@@ -90,13 +94,13 @@ impl<'a> Worker<'a> {
             report: None,
             unreported: HashSet::new(),
             is_isolated: false,
-            left: sub.count,
+            left: count,
             stop: None,
-        })
+        }
     }
 
     /// Processes events until `--count` is reached or something stops the member. Begun events are finished and reported first.
-    pub(crate) async fn work(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
+    pub(crate) async fn run(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
         loop {
             self.start_queued();
             let takes_more = self.takes_more();
@@ -178,13 +182,13 @@ impl<'a> Worker<'a> {
         while self.takes_more()
             && let Some(event) = self.queued.pop_front()
         {
-            let verdict = match &self.sub.work.run {
+            let verdict = match &self.args.run {
                 None => match self.print(&event) {
                     Ok(()) => Some(Verdict::Done),
                     Err(error) => return self.stop = Some(error.into()),
                 },
                 Some(_) if event.is_erased() => Some(Verdict::Done),
-                Some(_) if self.sub.work.is_fatal(&event) => Some(Verdict::Dead(FATAL.to_owned())),
+                Some(_) if self.args.is_fatal(&event) => Some(Verdict::Dead(FATAL.to_owned())),
                 Some(_) if !self.has_room_for(&event) => return self.queued.push_front(event),
                 Some(command) => {
                     self.start_job(command, &event);
@@ -198,22 +202,22 @@ impl<'a> Worker<'a> {
     }
 
     fn print(&self, event: &Event) -> anyhow::Result<()> {
-        if self.sub.print(event)? { Ok(()) } else { Err(output_closed(event.sequence())) }
+        if print_event(event, self.json)? { Ok(()) } else { Err(output_closed(event.sequence())) }
     }
 
     fn has_room_for(&self, event: &Event) -> bool {
-        match self.sub.work.is_suspect(event) {
+        match self.args.is_suspect(event) {
             true => self.is_idle(),
             false if self.is_isolated => self.jobs.is_empty(),
-            false => self.jobs.len() < self.sub.work.at_once.into(),
+            false => self.jobs.len() < self.args.concurrency.into(),
         }
     }
 
     fn start_job(&mut self, command: &'a str, event: &Event) {
-        self.is_isolated = self.sub.work.is_suspect(event);
+        self.is_isolated = self.args.is_suspect(event);
         let announce = self.is_isolated.then(|| self.group.clone());
         let (sequence, tries) = (event.sequence(), event.tries());
-        let input = if self.sub.json { format!("{}\n", event.json()).into() } else { event.data() };
+        let input = if self.json { format!("{}\n", event.json()).into() } else { event.data() };
         let job = async move {
             if let Some(group) = announce {
                 // Older nodes reject the verb. The job then runs all the same.
@@ -235,7 +239,7 @@ impl<'a> Worker<'a> {
             }
             // A service manager may have sent its stop signal to the job too, so a member that stops buries nothing.
             Verdict::Failed { tries, reason }
-                if tries >= self.sub.work.tries && self.stop.is_none() =>
+                if tries >= self.args.tries && self.stop.is_none() =>
             {
                 Verdict::Dead(reason)
             }
@@ -245,7 +249,7 @@ impl<'a> Worker<'a> {
     }
 }
 
-impl Work {
+impl WorkerArgs {
     /// Whether this is the last try of an event that may have killed a member.
     ///
     /// A lost delivery proves little: the member may have died of another event, or never begun this one. So the last try runs
@@ -264,17 +268,17 @@ impl Work {
 async fn report(group: Group, finished: Vec<Finished>) -> Result<(), Stopped> {
     let done = finished.iter().filter(|it| matches!(it.verdict, Verdict::Done));
     for done in done.map(|it| it.sequence).collect::<Vec<_>>().chunks(EVENTS_MAX) {
-        check_write(&group, group.ack(done).await)?;
+        check_group_write(&group, group.ack(done).await)?;
     }
     for Finished { sequence, verdict } in finished {
         match verdict {
             Verdict::Done => {}
             Verdict::Failed { tries, .. } => {
-                check_write(&group, group.nack(&[sequence], pause(tries)).await)?;
+                check_group_write(&group, group.nack(&[sequence], pause(tries)).await)?;
             }
             Verdict::Dead(reason) => {
                 say!("event {sequence} is a dead letter: {reason}");
-                check_write(&group, group.bury(&[sequence], &reason).await)?;
+                check_group_write(&group, group.bury(&[sequence], &reason).await)?;
             }
         }
     }

@@ -13,8 +13,8 @@ use cmtp_codec::{Field, Fqmn};
 use futures::stream;
 use serde_json::{Value, json};
 
+use crate::channels::printable_event;
 use crate::commands::door::page::{Page, Refused, no_answer};
-use crate::commands::subscribe::shown;
 use crate::rejection::Refusal;
 
 /// A stream on its way to the browser.
@@ -69,7 +69,7 @@ impl Following {
 /// An event as the page shows it: a line, too.
 fn shortened(line: &[u8]) -> io::Result<Bytes> {
     let event: Value = serde_json::from_slice(line)?;
-    let (text, mut shown) = (shown(&event), String::new());
+    let (text, mut shown) = (printable_event(&event), String::new());
     shown.extend(text.chars().take(SHOWN));
     let rest = text.len() - shown.len();
     let (sequence, time, from) = (&event["sequence"], &event["time"], &event["from"]);

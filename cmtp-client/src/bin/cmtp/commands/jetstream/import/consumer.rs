@@ -72,7 +72,7 @@ impl<'a> Durable<'a> {
         let Some(progress) = &mut self.progress else { return };
         progress.gaps.received(sequence);
         // With more in flight, an earlier delivery may have been lost on the way.
-        if self.import.at_once == 1 {
+        if self.import.concurrency == 1 {
             progress.position = progress.position.max(sequence);
         }
     }
@@ -91,7 +91,7 @@ impl<'a> Durable<'a> {
         let (kept, pending) = (number(&config.metadata, ID_TIME), info.num_ack_pending);
         let id_time = renew(kept.unwrap_or_default(), pending);
         config.metadata.insert(ID_TIME.to_owned(), id_time.to_string());
-        config.max_ack_pending = self.import.at_once.into();
+        config.max_ack_pending = self.import.concurrency.into();
         // The position changes all the time, and each update is a write to the cluster's metadata.
         if kept != Some(id_time)
             || config.max_ack_pending != info.config.max_ack_pending
@@ -160,7 +160,7 @@ impl<'a> Durable<'a> {
             },
             ack_policy: AckPolicy::Explicit,
             ack_wait: ACK_WAIT,
-            max_ack_pending: self.import.at_once.into(),
+            max_ack_pending: self.import.concurrency.into(),
             metadata,
             ..Config::default()
         });

@@ -1,0 +1,138 @@
+//! URL arguments, and the default node in `CMTP_URL`.
+//!
+//! An argument that parses as a URL is always a URL. The variable is read only for an argument that
+//! is missing or is a bare target, so it never changes the meaning of a complete command line.
+
+use std::net::Ipv6Addr;
+use std::ops::Deref;
+use std::str::FromStr;
+
+use anyhow::{anyhow, bail};
+use clap::Args;
+use cmtp_client::{NodeUrl, UrlError, text};
+use cmtp_codec::PublicKey;
+use cmtp_spec::binding;
+
+/// A node's URL, from the command line or completed from `CMTP_URL`.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    url: NodeUrl,
+    is_default: bool,
+}
+
+impl Endpoint {
+    /// Parses the URL of a node. It needs no target.
+    pub(crate) fn of_node(text: &str) -> Result<Self, UrlError> {
+        NodeUrl::of_node(text).map(|url| Self { url, is_default: false })
+    }
+
+    /// Returns the node in `CMTP_URL`.
+    pub(crate) fn default_node() -> anyhow::Result<Self> {
+        Self::from_env()?.ok_or_else(|| {
+            anyhow!("no node given; pass its URL, such as cmtp://127.0.0.1:4433, or set {VARIABLE}")
+        })
+    }
+
+    /// Returns the DID that the node must have, and the name of its source.
+    ///
+    /// A DID in a URL argument overrides `--pin`, which overrides a DID in `CMTP_URL`.
+    pub(crate) fn pinned(&self, pin: Option<PublicKey>) -> Option<(PublicKey, &'static str)> {
+        let pin = pin.map(|did| (did, "--pin"));
+        match self.is_default {
+            true => pin.or(self.url.did.map(|did| (did, VARIABLE))),
+            false => self.url.did.map(|did| (did, "the URL")).or(pin),
+        }
+    }
+
+    /// Returns the DID that the node must have.
+    pub(crate) fn pinned_did(&self, pin: Option<PublicKey>) -> Option<PublicKey> {
+        self.pinned(pin).map(|(did, _source)| did)
+    }
+
+    fn from_env() -> anyhow::Result<Option<Self>> {
+        let Some(value) = text::variable(VARIABLE)? else { return Ok(None) };
+        // One string, because clap does not print an error's causes.
+        let invalid = |cause: &str| {
+            anyhow!("invalid {VARIABLE} {value:?}: {cause}; expected cmtp://[DID@]HOST[:PORT]")
+        };
+        let url = NodeUrl::of_node(&value).map_err(|error| match error {
+            UrlError::Scheme => invalid("not a node's URL"),
+            error => invalid(&error.to_string()),
+        })?;
+        if !url.path.is_empty() {
+            return Err(invalid("it must not have a target"));
+        }
+        Ok(Some(Self { url, is_default: true }))
+    }
+}
+
+/// Parses a URL with a target, or a bare target at the default node.
+impl FromStr for Endpoint {
+    type Err = anyhow::Error;
+
+    fn from_str(argument: &str) -> anyhow::Result<Self> {
+        let target = text::value(argument);
+        match argument.parse() {
+            Ok(url) => return Ok(Self { url, is_default: false }),
+            Err(error) if resembles_url(target) => return Err(error.into()),
+            Err(_not_a_url) => {}
+        }
+        let Some(node) = Self::from_env()? else {
+            bail!(
+                "no node given for this target; pass a full URL, such as \
+                 cmtp://127.0.0.1:4433/0xS:echo, or set {VARIABLE}=cmtp://HOST[:PORT]"
+            );
+        };
+        Ok(Self { url: format!("{}{target}", node.url).parse()?, is_default: true })
+    }
+}
+
+impl Deref for Endpoint {
+    type Target = NodeUrl;
+
+    fn deref(&self) -> &NodeUrl {
+        &self.url
+    }
+}
+
+/// The argument of a command that needs a node but no target.
+#[derive(Args)]
+pub(crate) struct NodeArg {
+    /// Node URL, such as cmtp://127.0.0.1:4433; a target in it is ignored [default: $CMTP_URL]
+    #[arg(value_parser = Endpoint::of_node)]
+    url: Option<Endpoint>,
+}
+
+impl NodeArg {
+    /// Returns the argument, or else the node in `CMTP_URL`.
+    pub(crate) fn url(&self) -> anyhow::Result<Endpoint> {
+        self.url.clone().map_or_else(Endpoint::default_node, Ok)
+    }
+}
+
+/// Whether an argument that failed to parse as a URL was probably meant as one.
+///
+/// Such an argument must not reach the default node: the user meant another node. When in doubt
+/// this returns `true`, since a leading opcode always marks a target.
+fn resembles_url(argument: &str) -> bool {
+    if argument.starts_with("0x") {
+        return false;
+    }
+    // Arguments and the query may contain any character.
+    let head = argument.split(":[").next().unwrap_or_default();
+    let head = head.split('?').next().unwrap_or_default().to_ascii_lowercase();
+    let mut elements = head.split(':');
+    let first = elements.next().unwrap_or_default();
+    let port = elements.next().and_then(|it| it.parse::<u32>().ok());
+
+    let has_scheme = ["cmtp", "cmtps", "http", "https"].contains(&first) && head.contains(':');
+    let has_did = first.contains('@') || first == "did" && head.contains('@');
+    let is_ipv4 = first.contains('.') && first.chars().all(|it| it == '.' || it.is_ascii_digit());
+    let is_ipv6 = first.starts_with('[') || head.parse::<Ipv6Addr>().is_ok();
+    let is_host = first.is_empty() || first == "localhost" || is_ipv4 || is_ipv6;
+    let has_port =
+        port.is_some_and(|it| first.contains('.') || it == u32::from(binding::DEFAULT_PORT));
+    head.contains('/') || has_scheme || has_did || is_host || has_port
+}
+
+const VARIABLE: &str = "CMTP_URL";
