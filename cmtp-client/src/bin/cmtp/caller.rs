@@ -24,7 +24,7 @@ pub(crate) struct PersonaArgs {
 
 impl PersonaArgs {
     /// The persona that is kept; `None` where nothing is kept and none was named.
-    pub(crate) fn kept(&self, home: &Home) -> anyhow::Result<Option<Identity>> {
+    pub(crate) fn load(&self, home: &Home) -> anyhow::Result<Option<Identity>> {
         // `CMTP_PERSONA= cmtp call …` is how a shell calls as the default.
         let name = self.persona.as_deref().filter(|name| !name.is_empty());
         match unlocked::persona_keys(home)? {
@@ -58,11 +58,11 @@ impl CallerArgs {
             Err(HomeError::Nowhere) => None,
             home => Some(home?),
         };
-        let kept = home.as_ref().map(|home| self.persona.kept(home)).transpose()?.flatten();
+        let stored = home.as_ref().map(|home| self.persona.load(home)).transpose()?.flatten();
         // `CMTP_TOKEN= cmtp call …` is how a shell calls without the token that it exported.
         let token = self.token.as_deref().filter(|token| !token.is_empty());
         let token = token.map(Token::given).transpose().context("the token")?;
-        match kept {
+        match stored {
             Some(identity) => {
                 let identity = Arc::new(identity);
                 let logs = |home| Arc::new(KnownLogs::in_home(home, Arc::clone(&identity)));
@@ -75,7 +75,7 @@ impl CallerArgs {
                     home,
                     identity,
                     token,
-                    is_kept: true,
+                    is_stored: true,
                 })
             }
             None => {
@@ -86,8 +86,8 @@ impl CallerArgs {
                 // Nobody could take up its session again.
                 let (logs, sessions) = Default::default();
                 let login = self.login.then(Login::default);
-                let (token, is_kept) = (None, false);
-                Ok(Caller { logs, sessions, login, home, identity, token, is_kept })
+                let (token, is_stored) = (None, false);
+                Ok(Caller { logs, sessions, login, home, identity, token, is_stored })
             }
         }
     }
@@ -103,12 +103,12 @@ pub(crate) struct Caller {
     login: Option<Login>,
     token: Option<String>,
     /// Whether the identity is there the next time, too.
-    pub(crate) is_kept: bool,
+    pub(crate) is_stored: bool,
 }
 
 impl Caller {
     /// Somebody made for this time, who knows what nodes `home` knows.
-    pub(crate) fn nobody(home: &Home) -> anyhow::Result<Self> {
+    pub(crate) fn anonymous(home: &Home) -> anyhow::Result<Self> {
         Ok(Self {
             home: Some(home.clone()),
             identity: Arc::new(Identity::ephemeral()?),
@@ -116,7 +116,7 @@ impl Caller {
             sessions: Arc::default(),
             login: None,
             token: None,
-            is_kept: false,
+            is_stored: false,
         })
     }
 
@@ -184,4 +184,4 @@ impl Caller {
 
 /// For who sends again: a node that was killed says nothing, and a third of the patience of a retry is a long wait. Four PINGs
 /// fit.
-pub(crate) const NOTICE_LOSS: Duration = Duration::from_secs(5);
+pub(crate) const RETRY_IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -72,9 +72,9 @@ pub(crate) fn open_group(channel: &Channel, events: &Fqmn, name: &str) -> anyhow
 /// Checks the response to a group's write, and warns of the expired events that it reports.
 pub(crate) fn check_group_write(
     group: &Group,
-    answer: Result<Answer, ChannelError>,
+    response: Result<Answer, ChannelError>,
 ) -> Result<(), Stopped> {
-    let body = json_of(&check_write(group.target(), answer)?).unwrap_or_default();
+    let body = json_of(&check_write(group.target(), response)?).unwrap_or_default();
     // [GRP-10]
     let [Some(count), Some(first), Some(last)] =
         ["count", "first", "last"].map(|name| body["expired"][name].as_u64())
@@ -93,6 +93,6 @@ pub(crate) fn check_group_write(
 }
 
 /// Parses the body of a successful response.
-pub(crate) fn json_of(answer: &Answer) -> Option<Value> {
-    serde_json::from_slice(&answer.body().filter(|_| answer.is_success())?).ok()
+pub(crate) fn json_of(response: &Answer) -> Option<Value> {
+    serde_json::from_slice(&response.body().filter(|_| response.is_success())?).ok()
 }

@@ -42,7 +42,7 @@ pub(crate) async fn connect(
     url: &Endpoint,
     pin: Option<PublicKey>,
     home: Option<&Home>,
-    patience: Option<Duration>,
+    retry_for: Option<Duration>,
 ) -> Outcome<Channel> {
     let mut known = match home {
         Some(home) => Some(KnownNodes::load(home).map_err(Failure::no_node)?),
@@ -51,8 +51,8 @@ pub(crate) async fn connect(
     let before = known.as_ref().and_then(|known| known.lookup(&url.host, url.port));
     let trust = Trust::of(url.pinned_did(pin), before);
     let channel = Channel::new(client, &url.host, url.port, trust);
-    let connected = match patience {
-        Some(patience) => channel.connect_within(patience).await,
+    let connected = match retry_for {
+        Some(retry_for) => channel.connect_within(retry_for).await,
         None => channel.connect().await.map_err(ChannelError::from),
     };
     let connection =
@@ -60,7 +60,7 @@ pub(crate) async fn connect(
     let node = connection.node();
     let loopback = connection.remote_address().ip().is_loopback();
     if connection.trusted_by() == TrustedBy::FirstUse && !loopback {
-        settle(url, &node)?;
+        confirm_first_use(url, &node)?;
     }
     if let Some(known) = &mut known
         && let Err(error) = remember(known, url, &connection)
@@ -72,8 +72,8 @@ pub(crate) async fn connect(
             Some(_) if is_read_only => {}
             Some(_) if error.is_retryable() => eprintln!("cmtp: the node is not noted: {error}"),
             None if is_read_only => {
-                let cure = format!("name the node, and it need not be noted: --pin {node}");
-                return Err(Failure::no_node(anyhow!("{error}; {cure}")));
+                let fix = format!("name the node, and it need not be noted: --pin {node}");
+                return Err(Failure::no_node(anyhow!("{error}; {fix}")));
             }
             _ => return Err(Failure::no_node(error)),
         }
@@ -92,16 +92,16 @@ fn is_read_only(error: &io::Error) -> bool {
 }
 
 /// Asks a person whether an unknown node is to be trusted.
-fn settle(url: &NodeUrl, root: &PublicKey) -> Outcome<()> {
-    let place = url.authority();
-    let question = format!(
-        "Nothing vouches for the node at {place}.\nIt says that it is {root}.\nTrust it from now on?"
+fn confirm_first_use(url: &NodeUrl, root: &PublicKey) -> Outcome<()> {
+    let address = url.authority();
+    let prompt = format!(
+        "Nothing vouches for the node at {address}.\nIt says that it is {root}.\nTrust it from now on?"
     );
-    match terminal::ask(&question) {
+    match terminal::confirm(&prompt) {
         Some(true) => Ok(()),
-        Some(false) => Err(Failure::no_node(anyhow!("the node at {place} is not trusted"))),
+        Some(false) => Err(Failure::no_node(anyhow!("the node at {address} is not trusted"))),
         None => Err(Failure::no_node(anyhow!(
-            "nothing vouches for the node at {place}; if its operator says that this is its DID, call it with: --pin {root}"
+            "nothing vouches for the node at {address}; if its operator says that this is its DID, call it with: --pin {root}"
         ))),
     }
 }
@@ -114,13 +114,13 @@ fn remember(
 ) -> Result<(), KnownNodesError> {
     let (before, is_new) = (known.lookup(&url.host, url.port), !known.holds(&connection.node()));
     known.remember(&url.host, url.port, connection)?;
-    let (place, now) = (url.authority(), known.lookup(&url.host, url.port));
+    let (address, now) = (url.authority(), known.lookup(&url.host, url.port));
     match (before, now) {
         (Some(before), Some(now)) if before.root != now.root => {
-            eprintln!("cmtp: {place} was {}; pinned it as {}", before.root, now.root);
+            eprintln!("cmtp: {address} was {}; pinned it as {}", before.root, now.root);
         }
         // One that is known at another address, such as before it was started again, is no news.
-        (None, Some(now)) if is_new => eprintln!("cmtp: pinned {place} as {}", now.root),
+        (None, Some(now)) if is_new => eprintln!("cmtp: pinned {address} as {}", now.root),
         _ => {}
     }
     Ok(())
@@ -132,14 +132,14 @@ fn explain(
     pin: Option<PublicKey>,
     before: Option<KnownNode>,
 ) -> anyhow::Error {
-    let place = url.authority();
+    let address = url.authority();
     match &error {
         ChannelError::Connect {
             source: ConnectError::Untrusted(Untrusted::OtherNode { expected, shown }),
             ..
         } if before.is_some_and(|before| before.root == *expected) => {
             anyhow!(
-                "{place} was {expected} and now says it is {shown}: refused. Somebody may stand between, or the node \
+                "{address} was {expected} and now says it is {shown}: refused. Somebody may stand between, or the node \
                  was set up anew. If its operator says that this is its DID, call it with: --pin {shown}"
             )
         }
@@ -149,7 +149,7 @@ fn explain(
         } => {
             let source = url.pinned(pin).map_or("--pin", |(_did, source)| source);
             anyhow!(
-                "{place} was to be {expected}, as {source} says, and is {shown}: refused. Is it the address that you \
+                "{address} was to be {expected}, as {source} says, and is {shown}: refused. Is it the address that you \
                  meant? If its operator says that this is its DID, call it with: --pin {shown}"
             )
         }
@@ -165,10 +165,10 @@ fn explain(
             ..
         } => {
             anyhow!(
-                "{place}: {error} `cmtpd serve` starts one and prints its address; a URL without a port means {}",
+                "{address}: {error} `cmtpd serve` starts one and prints its address; a URL without a port means {}",
                 binding::DEFAULT_PORT
             )
         }
-        _ => anyhow::Error::from(error).context(place),
+        _ => anyhow::Error::from(error).context(address),
     }
 }

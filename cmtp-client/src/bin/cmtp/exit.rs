@@ -13,7 +13,7 @@ use crate::terminal::say;
 pub(crate) enum Exit {
     Success = 0,
     /// An answer with a status of 400 or more.
-    Refused = 1,
+    Rejected = 1,
     Usage = 2,
     /// Transport or trust.
     NoNode = 3,
@@ -83,14 +83,14 @@ impl Failure {
     }
 
     /// Prints it to standard error.
-    pub(crate) fn say(&self) {
+    pub(crate) fn print(&self) {
         say!("cmtp: {self}");
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&said(&self.error))
+        f.write_str(&message(&self.error))
     }
 }
 
@@ -109,20 +109,20 @@ pub(crate) fn catch_signals() -> Outcome<Shutdown> {
 /// Says what went wrong, and ends.
 pub(crate) fn report(outcome: Outcome) -> ExitCode {
     let exit = outcome.unwrap_or_else(|failure| {
-        failure.say();
+        failure.print();
         failure.exit
     });
     ExitCode::from(exit as u8)
 }
 
 /// An error and its causes; a cause that was said already is not said again.
-fn said(error: &Error) -> String {
-    error.chain().fold(String::new(), |said, cause| {
+fn message(error: &Error) -> String {
+    error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();
-        match said.is_empty() {
+        match message.is_empty() {
             true => cause,
-            false if said.contains(&cause) => said,
-            false => format!("{said}: {cause}"),
+            false if message.contains(&cause) => message,
+            false => format!("{message}: {cause}"),
         }
     })
 }

@@ -102,15 +102,15 @@ mod tests {
         for text in ["accept", "a b: c", ": c", "if-state-version: x", "journal: fast"] {
             assert!(field(text).is_err(), "{text}");
         }
-        for (text, says) in [
+        for (text, expected) in [
             ("if_state_version: 99", "is spelled if-state-version"),
             ("IfStateVersion: 99", "is spelled if-state-version"),
             ("if-version: 99", "if-state-version"),
             ("if-state-version: 1,000", "if-state-version: \"1,000\": expected a whole number"),
             ("journal: fast", "journal: a journal mode is"),
         ] {
-            let said = field(text).unwrap_err().to_string();
-            assert!(said.contains(says), "{said}");
+            let message = field(text).unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

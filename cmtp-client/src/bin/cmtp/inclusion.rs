@@ -18,7 +18,7 @@ use crate::rejection::failed;
 
 /// Which receipt is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Wanted {
+pub(crate) enum ReceiptLevel {
     /// R0: the node's signed promise, which comes with the answer.
     Promise,
     /// R1: the proof that the answer's entry is in the node's log.
@@ -37,30 +37,33 @@ pub(crate) fn read_policy(path: &Path) -> anyhow::Result<Arc<Policy>> {
 /// The answer with the receipt that is wanted; `patience` is how long to wait for it.
 pub(crate) async fn with_receipt(
     channel: &Channel,
-    answer: &Answer,
-    wanted: Wanted,
+    response: &Answer,
+    wanted: ReceiptLevel,
     policy: Option<&Arc<Policy>>,
-    patience: Duration,
+    limit: Duration,
 ) -> Outcome<Verified<Replay>> {
-    let replay = answer.replay();
-    let until = Instant::now() + patience;
+    let replay = response.replay();
+    let until = Instant::now() + limit;
     // A refusal before a token was accepted has no entry that could be proved.
-    if wanted == Wanted::Promise || replay.standing == LogInclusion::Unlogged {
+    if wanted == ReceiptLevel::Promise || replay.standing == LogInclusion::Unlogged {
         return Ok(replay.clone());
     }
     let mut message = replay.message.clone();
     let root = channel.node().await;
     loop {
-        let asked = timeout_at(until, ask(channel, &message, None)).await;
-        let proof = asked.map_err(|_elapsed| Failure::invalid(anyhow!(LATE)))??;
+        let result = timeout_at(until, request_proof(channel, &message, None)).await;
+        let proof = result.map_err(|_elapsed| Failure::invalid(anyhow!(PROOF_TIMED_OUT)))??;
         message.seal.proof = Some(proof.into());
-        let judged = Unverified::new(message.clone()).verify_under(root.as_ref(), policy.cloned());
-        let judged = judged.map_err(Failure::invalid)?;
-        match &judged.standing {
-            LogInclusion::Witnessed { .. } => return Ok(judged),
-            LogInclusion::Logged { .. } if wanted == Wanted::Proof => return Ok(judged),
+        let verified =
+            Unverified::new(message.clone()).verify_under(root.as_ref(), policy.cloned());
+        let verified = verified.map_err(Failure::invalid)?;
+        match &verified.standing {
+            LogInclusion::Witnessed { .. } => return Ok(verified),
+            LogInclusion::Logged { .. } if wanted == ReceiptLevel::Proof => return Ok(verified),
             // Witnesses are asked with every checkpoint.
-            LogInclusion::Logged { .. } if Instant::now() + AGAIN < until => sleep(AGAIN).await,
+            LogInclusion::Logged { .. } if Instant::now() + POLL_INTERVAL < until => {
+                sleep(POLL_INTERVAL).await
+            }
             _ => {
                 return Err(Failure::invalid(anyhow!(
                     "the witnesses of the policy have not signed a checkpoint with this entry; the answer is not saved"
@@ -76,7 +79,7 @@ pub(crate) async fn proof(
     message: &Message,
     keys: &Verified<KeyList>,
 ) -> Outcome<String> {
-    let proof = ask(channel, message, None).await?;
+    let proof = request_proof(channel, message, None).await?;
     if !keys.is_marked(&message.seal.key) {
         return Ok(proof);
     }
@@ -87,28 +90,33 @@ pub(crate) async fn proof(
             "the node sealed it when others may have had the key already: nothing can prove it any more"
         )));
     };
-    ask(channel, message, Some((index, size))).await
+    request_proof(channel, message, Some((index, size))).await
 }
 
 /// Asks for the proof of a message, or of the entry `index` under the mark with so many leaves.
-async fn ask(channel: &Channel, message: &Message, marked: Option<(u64, u64)>) -> Outcome<String> {
+async fn request_proof(
+    channel: &Channel,
+    message: &Message,
+    marked: Option<(u64, u64)>,
+) -> Outcome<String> {
     let seal = HEXLOWER.encode(&message.seal.hash.0);
     let index = message.seal.receipt.as_ref().and_then(cmtp_codec::Receipt::index);
-    let place = match marked {
+    let position = match marked {
         Some((index, size)) => format!(",{index},{size}"),
         None => index.map(|index| format!(",{index}")).unwrap_or_default(),
     };
-    let target = Fqmn::parse(&format!("{PROOF}:[\"{seal}\"{place}]")).map_err(Failure::invalid)?;
-    let answer = channel.call(Request::new(target)).await.map_err(failed)?;
+    let target =
+        Fqmn::parse(&format!("{PROOF}:[\"{seal}\"{position}]")).map_err(Failure::invalid)?;
+    let response = channel.call(Request::new(target)).await.map_err(failed)?;
     let read = || {
-        if answer.status() != Status::OK {
+        if response.status() != Status::OK {
             bail!(
                 "the node gave no proof: {} {}",
-                answer.status().0,
-                answer.detail().unwrap_or_default()
+                response.status().0,
+                response.detail().unwrap_or_default()
             );
         }
-        let body = answer.body().context("the node's proof is empty")?;
+        let body = response.body().context("the node's proof is empty")?;
         String::from_utf8(body.to_vec()).context("the node's proof is no text")
     };
     read().map_err(Failure::invalid)
@@ -118,8 +126,8 @@ async fn ask(channel: &Channel, message: &Message, marked: Option<(u64, u64)>) -
 ///
 /// `known` is whether an earlier checkpoint is kept, which the node then has to prove itself from.
 pub(crate) async fn check_log(channel: &Channel, known: bool) -> Outcome<()> {
-    let patience = if known { SHOWN_WITHIN } else { FIRST_WITHIN };
-    match timeout(patience, channel.log_seen()).await.ok().flatten() {
+    let limit = if known { CONSISTENCY_TIMEOUT } else { FIRST_CHECKPOINT_TIMEOUT };
+    match timeout(limit, channel.log_seen()).await.ok().flatten() {
         Some(LogSeen::Broken(broken)) => {
             let detail = anyhow!(contradiction(&broken, channel.node().await));
             Err(Failure::invalid(
@@ -178,11 +186,12 @@ pub(crate) fn describe(standing: &LogInclusion) -> String {
 }
 
 const PROOF: &str = binding::LOG_PROOF;
-pub(crate) const LATE: &str = "the node gave no proof in time; ask again with a longer --timeout";
+pub(crate) const PROOF_TIMED_OUT: &str =
+    "the node gave no proof in time; ask again with a longer --timeout";
 /// A node shows its log right behind the answer that accepted the token.
-const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where nothing is known there is nothing to compare, and a call should be quick.
-const FIRST_WITHIN: Duration = Duration::from_millis(200);
+const FIRST_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The least time between two checkpoints, by default.
-const AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLICY_MAX: u64 = 1 << 20;

@@ -65,7 +65,7 @@ enum Command {
     Del(state::Del),
     Batch(state::Batch),
     List(state::List),
-    History(state::History),
+    History(state::KeyHistory),
     Watch(state::Watch),
     #[command(subcommand)]
     Name(name::Name),

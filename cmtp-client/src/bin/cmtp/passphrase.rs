@@ -24,18 +24,18 @@ pub(crate) fn for_new_file(no_passphrase: bool) -> anyhow::Result<Option<Passphr
     }
     match Passphrase::in_env()? {
         Some(passphrase) => Ok(Some(passphrase)),
-        None => chosen(),
+        None => prompt_twice(),
     }
 }
 
 /// The passphrase in place of one that was: CMTP_NEW_PASSPHRASE, else who sits at the terminal.
-pub(crate) fn instead(no_passphrase: bool) -> anyhow::Result<Option<Passphrase>> {
+pub(crate) fn replacement(no_passphrase: bool) -> anyhow::Result<Option<Passphrase>> {
     if no_passphrase {
         return Ok(None);
     }
     match text::variable("CMTP_NEW_PASSPHRASE")?.and_then(Passphrase::new) {
         Some(passphrase) => Ok(Some(passphrase)),
-        None if has_terminal() => chosen(),
+        None if has_terminal() => prompt_twice(),
         None => bail!(
             "there is no terminal to ask for the new passphrase; set CMTP_NEW_PASSPHRASE, or say --no-passphrase"
         ),
@@ -43,13 +43,13 @@ pub(crate) fn instead(no_passphrase: bool) -> anyhow::Result<Option<Passphrase>>
 }
 
 /// Asks twice, so that nobody is shut out by a slip of the finger.
-fn chosen() -> anyhow::Result<Option<Passphrase>> {
+fn prompt_twice() -> anyhow::Result<Option<Passphrase>> {
     if !has_terminal() {
         return Ok(None);
     }
-    let ask = |prompt: &str| rpassword::prompt_password(prompt).context("the passphrase");
-    let first = ask("Passphrase for the file (Enter: none): ")?;
-    if first != ask("The same again: ")? {
+    let read = |prompt: &str| rpassword::prompt_password(prompt).context("the passphrase");
+    let first = read("Passphrase for the file (Enter: none): ")?;
+    if first != read("The same again: ")? {
         bail!("that was not the same twice; nothing was written");
     }
     Ok(Passphrase::new(first))

@@ -32,8 +32,8 @@ impl Receipts {
     }
 
     /// Adds an answer: its line is with the operating system once this returns, so that it outlives this process.
-    pub(crate) fn add(&self, answer: &Answer, target: &str) -> io::Result<()> {
-        let line = format!("{}\n", line(answer, target));
+    pub(crate) fn add(&self, response: &Answer, target: &str) -> io::Result<()> {
+        let line = format!("{}\n", line(response, target));
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         file.write_all(line.as_bytes())
     }
@@ -45,8 +45,8 @@ impl Receipts {
     }
 }
 
-fn line(answer: &Answer, target: &str) -> Value {
-    let message = &answer.replay().message;
+fn line(response: &Answer, target: &str) -> Value {
+    let message = &response.replay().message;
     let receipt = message.seal.receipt.as_ref();
     let id = message.origin().and_then(|origin| origin.value(FieldIndex::MESSAGE_ID));
     let Digest(seal) = message.seal.hash;
@@ -54,8 +54,8 @@ fn line(answer: &Answer, target: &str) -> Value {
         "index": receipt.and_then(cmtp_codec::Receipt::index),
         "message_id": id.map(|id| HEXLOWER.encode(id)),
         "seal": HEXLOWER.encode(&seal),
-        "status": answer.status().0,
-        "recorded": answer.is_recorded(),
+        "status": response.status().0,
+        "recorded": response.is_recorded(),
         "target": target,
         // A refusal before a token was accepted has no receipt.
         "mode": receipt.map_or("unlogged".to_owned(), |receipt| receipt.statement.mode.to_string()),

@@ -11,7 +11,7 @@ use crate::exit::{Exit, Failure};
 use crate::terminal::{self, say};
 
 /// What is to be said of an answer, whether it was kept whole or not.
-pub(crate) struct Refusal {
+pub(crate) struct Rejection {
     status: Status,
     /// Whose word it is: a service may use the node's statuses and remedies for its own ends.
     step: Step,
@@ -20,34 +20,36 @@ pub(crate) struct Refusal {
     retry_after: Option<u64>,
     outcome_unknown: bool,
     /// Whether the node says that its policies deny what was asked for.
-    is_by_policies: bool,
+    is_denied_by_policy: bool,
     /// Whether one of them forbids it, which no grant changes.
     is_forbidden: bool,
     /// Whether something of a stream came before.
     is_cut: bool,
 }
 
-impl Refusal {
+impl Rejection {
     /// `None` where the answer is no refusal.
-    pub(crate) fn of(answer: &Answer) -> Option<Self> {
-        answer.refused_at().map(|step| Self {
-            is_by_policies: is_of_access(step) && policies(answer.fields()).is_some(),
-            is_forbidden: is_of_access(step) && policies(answer.fields()).is_some_and(names_some),
-            status: answer.status(),
+    pub(crate) fn of(response: &Answer) -> Option<Self> {
+        response.refused_at().map(|step| Self {
+            is_denied_by_policy: is_access_step(step) && policies(response.fields()).is_some(),
+            is_forbidden: is_access_step(step)
+                && policies(response.fields()).is_some_and(lists_policies),
+            status: response.status(),
             step,
-            detail: answer.detail().map(terminal::printable),
-            remedy: answer.remedy().map(str::to_owned),
-            retry_after: answer.retry_after(),
-            outcome_unknown: answer.is_outcome_unknown(),
-            is_cut: answer.is_cut(),
+            detail: response.detail().map(terminal::printable),
+            remedy: response.remedy().map(str::to_owned),
+            retry_after: response.retry_after(),
+            outcome_unknown: response.is_outcome_unknown(),
+            is_cut: response.is_cut(),
         })
     }
 
     /// `None` where the answer is no refusal.
     pub(crate) fn of_ending(ending: &Ending) -> Option<Self> {
         ending.refused_at().map(|step| Self {
-            is_by_policies: is_of_access(step) && policies(ending.fields()).is_some(),
-            is_forbidden: is_of_access(step) && policies(ending.fields()).is_some_and(names_some),
+            is_denied_by_policy: is_access_step(step) && policies(ending.fields()).is_some(),
+            is_forbidden: is_access_step(step)
+                && policies(ending.fields()).is_some_and(lists_policies),
             status: ending.status(),
             step,
             detail: ending.detail().map(terminal::printable),
@@ -64,14 +66,14 @@ impl Refusal {
     }
 
     /// Whether the node accepted no token: to whom it shows nothing of its log.
-    pub(crate) fn is_to_a_stranger(&self) -> bool {
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         self.step == Step::ADMIT
             && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED].contains(&self.status)
     }
 
     /// Whether the node accepted no token though one was shown.
-    fn is_of_token(&self) -> bool {
-        self.is_to_a_stranger() && self.status == Status::TOKEN_INVALID
+    fn is_bad_token(&self) -> bool {
+        self.is_unauthenticated() && self.status == Status::TOKEN_INVALID
     }
 
     /// Prints it to standard error, with what `caller` can do about it who called `target` of `node`.
@@ -84,39 +86,39 @@ impl Refusal {
         if self.is_cut {
             say!("the stream was cut there: what came before is not all of it");
         }
-        if self.is_of_token()
+        if self.is_bad_token()
             && let Some(fault) = caller.token_fault(node)
         {
             say!("{fault}");
         }
         // The node knows better.
-        let is_told = [Status::NOT_FOUND, Status::FORBIDDEN].contains(&self.status)
+        let has_suggestion = [Status::NOT_FOUND, Status::FORBIDDEN].contains(&self.status)
             && self.detail.as_deref().is_some_and(|it| it.contains("did you mean"));
-        if let Some(advice) = self.advice(caller, target).filter(|_| !is_told) {
-            let instead = if self.is_of_exported_token(caller) { UNSET } else { "" };
+        if let Some(advice) = self.advice(caller, target).filter(|_| !has_suggestion) {
+            let instead = if self.is_env_token_at_fault(caller) { UNSET } else { "" };
             say!("what to do: {advice}{instead}");
         }
-        if is_of_access(self.step)
-            && caller.is_kept
-            && self.remedy.as_deref().is_some_and(is_about_grant)
-            && !is_told
+        if is_access_step(self.step)
+            && caller.is_stored
+            && self.remedy.as_deref().is_some_and(is_fixed_by_grant)
+            && !has_suggestion
         {
             // Policies may permit what a person granted, and not the same in a session.
-            if !self.is_forbidden && (!self.is_by_policies || !caller.has_token()) {
-                let behind = self.behind_name();
-                let behind = behind.map(|it| format!(" --scope '{}'", quoted(&it)));
+            if !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
+                let resolved = self.resolved_target();
+                let resolved = resolved.map(|it| format!(" --scope '{}'", quoted(&it)));
                 let command = grant_command(caller, target);
-                say!("the operator runs: {command}{}", behind.unwrap_or_default());
+                say!("the operator runs: {command}{}", resolved.unwrap_or_default());
                 say!("you show the token that it prints: --token TOKEN, or CMTP_TOKEN");
             }
-            if self.is_by_policies {
+            if self.is_denied_by_policy {
                 say!("the operator asks why: {}", explain_command(caller, target));
             }
         }
-        let meant = name_meant(target).filter(|_| is_of_access(self.step));
-        match (self.status, meant.filter(|_| !is_told)) {
-            (Status::FORBIDDEN | Status::NOT_FOUND, Some(meant)) => say!("{meant}"),
-            (Status::FORBIDDEN, None) if is_of_access(self.step) && !self.is_by_policies => {
+        let hint = opcode_hint(target).filter(|_| is_access_step(self.step));
+        match (self.status, hint.filter(|_| !has_suggestion)) {
+            (Status::FORBIDDEN | Status::NOT_FOUND, Some(hint)) => say!("{hint}"),
+            (Status::FORBIDDEN, None) if is_access_step(self.step) && !self.is_denied_by_policy => {
                 let target = target.target();
                 say!("or is it misspelt? the node does not say whether there is a {target}");
             }
@@ -132,12 +134,12 @@ impl Refusal {
     }
 
     /// The same in a sentence, for who sees a page and no terminal.
-    pub(crate) fn sentence(&self, caller: &Caller, target: &Fqmn) -> String {
+    pub(crate) fn page_text(&self, caller: &Caller, target: &Fqmn) -> String {
         let name = target.target();
-        let is_granted = is_of_access(self.step)
-            && !self.is_to_a_stranger()
-            && self.remedy.as_deref().is_some_and(is_about_grant);
-        if is_granted && !self.is_forbidden && (!self.is_by_policies || !caller.has_token()) {
+        let is_granted = is_access_step(self.step)
+            && !self.is_unauthenticated()
+            && self.remedy.as_deref().is_some_and(is_fixed_by_grant);
+        if is_granted && !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
             let command = grant_command(caller, target);
             return format!(
                 "You may not read {name} until the node's operator grants it ({command}) and you show the token that this prints (--token TOKEN)."
@@ -153,32 +155,32 @@ impl Refusal {
     }
 
     /// What a name stands for that the caller may not call: both have to be granted.
-    fn behind_name(&self) -> Option<Fqmn> {
+    fn resolved_target(&self) -> Option<Fqmn> {
         let mut words = self.detail.as_deref().filter(|_| self.step == Step::RESOLVE)?.split(' ');
         words.find_map(|word| Fqmn::parse_target(word).ok())
     }
 
     /// Whether it is the token of the environment that the node does not accept.
-    fn is_of_exported_token(&self, caller: &Caller) -> bool {
+    fn is_env_token_at_fault(&self, caller: &Caller) -> bool {
         let is_set = env::var_os("CMTP_TOKEN").is_some_and(|token| !token.is_empty());
-        let is_narrow = self.is(Step::ADMIT, Status::FORBIDDEN) && !self.is_by_policies;
-        (self.is_of_token() || is_narrow) && caller.has_token() && is_set
+        let is_narrow = self.is(Step::ADMIT, Status::FORBIDDEN) && !self.is_denied_by_policy;
+        (self.is_bad_token() || is_narrow) && caller.has_token() && is_set
     }
 
     /// What a person does about it.
     fn advice(&self, caller: &Caller, target: &Fqmn) -> Option<String> {
         let remedy = self.remedy.as_deref()?;
         if remedy == remedies::LOOK_BEFORE_RETRY.0 && !target.is_write() {
-            return Some(AGAIN.to_owned());
+            return Some(RETRY.to_owned());
         }
         // [IDM-10] The usual advice ends with "call again", which makes a new write.
-        if self.outcome_unknown && target.is_write() && self.is_to_a_stranger() {
-            return Some(RENEW_AND_LOOK.to_owned());
+        if self.outcome_unknown && target.is_write() && self.is_unauthenticated() {
+            return Some(RENEW_AND_CHECK.to_owned());
         }
         if self.is_forbidden {
             return Some(FORBIDDEN.to_owned());
         }
-        if self.is_by_policies {
+        if self.is_denied_by_policy {
             let advice = if caller.has_token() { BY_POLICIES } else { BY_POLICIES_IN_A_SESSION };
             return Some(advice.to_owned());
         }
@@ -190,18 +192,18 @@ impl Refusal {
         if self.detail.as_deref().is_some_and(|it| it.contains(" also needs access to ")) {
             return Some("ask the node's operator for access to that target too".to_owned());
         }
-        let is_of_node = matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH);
-        if !is_of_node && OF_NODES.iter().any(|word| word.0 == remedy) {
-            return Some(OF_SERVICE.to_owned());
+        let is_from_node = matches!(self.step, Step::ADMIT | Step::RESOLVE | Step::DISPATCH);
+        if !is_from_node && NODE_REMEDIES.iter().any(|word| word.0 == remedy) {
+            return Some(SERVICE_REJECTED.to_owned());
         }
         if self.status == Status::NOT_FOUND && remedy == remedies::FIX_REQUEST.0 {
-            return Some(if is_of_node {
-                format!("{SPELLING}; {WHICH}")
+            return Some(if is_from_node {
+                format!("{SPELLING}; {LIST_TARGETS}")
             } else {
                 SPELLING.to_owned()
             });
         }
-        if remedy == remedies::CREATE_IDENTITY.0 && caller.is_kept && !caller.has_token() {
+        if remedy == remedies::CREATE_IDENTITY.0 && caller.is_stored && !caller.has_token() {
             let did = caller.identity.did();
             return Some(format!("you are {did}; {LOG_IN}"));
         }
@@ -236,7 +238,7 @@ fn exit_of(error: &ChannelError) -> Exit {
 }
 
 /// What a word alone may have been meant for, which stands for a name.
-fn name_meant(target: &Fqmn) -> Option<String> {
+fn opcode_hint(target: &Fqmn) -> Option<String> {
     let Some(Element::Segment(word)) = target.elements().nth(1) else { return None };
     let is_word = target.opcode() == Opcode::R && !word.contains('.');
     is_word.then(|| {
@@ -248,7 +250,7 @@ fn name_meant(target: &Fqmn) -> Option<String> {
 }
 
 /// Whether a token that covers the target would do.
-fn is_about_grant(remedy: &str) -> bool {
+fn is_fixed_by_grant(remedy: &str) -> bool {
     [remedies::CREATE_IDENTITY, remedies::RENEW_TOKEN, remedies::ASK_ACCESS]
         .iter()
         .any(|word| word.0 == remedy)
@@ -277,17 +279,17 @@ fn explain_command(caller: &Caller, target: &Fqmn) -> String {
 }
 
 /// Whether it is at this step that the node judges what a caller may do: a name's target, too.
-const fn is_of_access(step: Step) -> bool {
+const fn is_access_step(step: Step) -> bool {
     matches!(step, Step::ADMIT | Step::RESOLVE)
 }
 
 /// A layer of the node's that refuses has `policies` only where they refused.
-fn policies<'a>(mut refusing: impl Iterator<Item = &'a Field>) -> Option<&'a Field> {
-    refusing.find(|field| field.name.index() == Some(FieldIndex::POLICIES))
+fn policies<'a>(mut fields: impl Iterator<Item = &'a Field>) -> Option<&'a Field> {
+    fields.find(|field| field.name.index() == Some(FieldIndex::POLICIES))
 }
 
 /// Whether policies stand behind the pattern: those that forbid, in a refusal.
-fn names_some(policies: &Field) -> bool {
+fn lists_policies(policies: &Field) -> bool {
     policies.value.contains(&b' ')
 }
 
@@ -299,13 +301,13 @@ const BY_POLICIES_IN_A_SESSION: &str =
 const UNSET: &str = "; or unset CMTP_TOKEN: it goes before your session";
 const UNKNOWN: &str = "whether a write had its effect is not known";
 
-const RENEW_AND_LOOK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
-const AGAIN: &str = "call again";
+const RENEW_AND_CHECK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
+const RETRY: &str = "call again";
 const SPELLING: &str =
     "check how the target is spelled: capitals count, and a slash at its end does";
-const WHICH: &str = "cmtp ls URL lists what you may call";
+const LIST_TARGETS: &str = "cmtp ls URL lists what you may call";
 /// What is done about these concerns the node that was called, and nobody behind it.
-const OF_NODES: [Remedy; 6] = [
+const NODE_REMEDIES: [Remedy; 6] = [
     remedies::CREATE_IDENTITY,
     remedies::RENEW_TOKEN,
     remedies::RESEND_TOKEN,
@@ -313,7 +315,7 @@ const OF_NODES: [Remedy; 6] = [
     remedies::USE_AUDIENCE,
     remedies::NEW_ID,
 ];
-const OF_SERVICE: &str = "the node let you in, and the service refuses: another session or token does not help; ask who runs the service";
+const SERVICE_REJECTED: &str = "the node let you in, and the service refuses: another session or token does not help; ask who runs the service";
 const LOG_IN: &str = "open a session (cmtp login URL), or show a token of the node's operator (--token or CMTP_TOKEN)";
 
 const ADVICE: [(Remedy, &str); 12] = [
@@ -326,7 +328,7 @@ const ADVICE: [(Remedy, &str); 12] = [
         remedies::RENEW_TOKEN,
         "get a new token: open a session (cmtp login URL), or ask the node's operator; then call again",
     ),
-    (remedies::RESEND_TOKEN, AGAIN),
+    (remedies::RESEND_TOKEN, RETRY),
     (remedies::ASK_ACCESS, "ask the node's operator for a wider grant"),
     (remedies::USE_WRITE_FORM, "call the write form of the opcode, such as 0xSW for 0xS"),
     (remedies::USE_AUDIENCE, "call the node that the request was made for"),

@@ -12,7 +12,7 @@ use crate::caller::CallerArgs;
 use crate::connect::with_channel;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::rejection::{Refusal, failed, failed_write};
+use crate::rejection::{Rejection, failed, failed_write};
 
 /// A node, and the options for calling it. Each method connects, does its work and disconnects.
 #[derive(Clone, Copy)]
@@ -39,12 +39,12 @@ impl<'a> Remote<'a> {
         with_channel(&caller, self.url, self.args.pin, async |channel| {
             let mut pending = Some(first);
             while let Some(request) = pending {
-                let answer = channel.call(request).await.map_err(failed_write)?;
-                if let Some(refusal) = Refusal::of(&answer) {
-                    refusal.show(&caller, target, channel.node().await);
-                    return Ok(Exit::Refused);
+                let response = channel.call(request).await.map_err(failed_write)?;
+                if let Some(rejection) = Rejection::of(&response) {
+                    rejection.show(&caller, target, channel.node().await);
+                    return Ok(Exit::Rejected);
                 }
-                pending = next(&answer)?;
+                pending = next(&response)?;
             }
             Ok(Exit::Success)
         })
@@ -60,8 +60,8 @@ impl<'a> Remote<'a> {
         mut show: impl FnMut(Value) -> anyhow::Result<()>,
     ) -> Outcome {
         let mut items = Vec::new();
-        self.request(target, first.clone(), |answer| {
-            let body = answer.body().unwrap_or_default();
+        self.request(target, first.clone(), |response| {
+            let body = response.body().unwrap_or_default();
             let mut page: Value =
                 serde_json::from_slice(&body).context("the response is not JSON")?;
             if let Some(Value::Array(more)) = page.get_mut(member) {
@@ -98,9 +98,9 @@ impl<'a> Remote<'a> {
                 Ok(()) => Ok(Exit::Success),
                 Err(Stopped::Failed(failure)) => Err(failure),
                 Err(Stopped::Signal(signal)) => Ok(Exit::stopped_by(signal)),
-                Err(Stopped::Refused(refusal, other)) => {
-                    refusal.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
-                    Ok(Exit::Refused)
+                Err(Stopped::Rejected(rejection, other)) => {
+                    rejection.show(&caller, other.as_ref().unwrap_or(target), channel.node().await);
+                    Ok(Exit::Rejected)
                 }
             }
         })
@@ -118,28 +118,28 @@ pub(crate) fn parse_target(url: &NodeUrl, opcode: &str) -> Result<Fqmn, FqmnErro
 /// Returns the response to a write, unless the write failed or was rejected.
 pub(crate) fn check_write(
     target: &Fqmn,
-    answer: Result<Answer, ChannelError>,
+    response: Result<Answer, ChannelError>,
 ) -> Result<Answer, Stopped> {
-    let answer = answer.map_err(|error| Stopped::Failed(failed_write(error)))?;
-    match Refusal::of(&answer) {
-        Some(refusal) => Err(Stopped::Refused(Box::new(refusal), Some(target.clone()))),
-        None => Ok(answer),
+    let response = response.map_err(|error| Stopped::Failed(failed_write(error)))?;
+    match Rejection::of(&response) {
+        Some(rejection) => Err(Stopped::Rejected(Box::new(rejection), Some(target.clone()))),
+        None => Ok(response),
     }
 }
 
 /// Why nothing more is done.
 pub(crate) enum Stopped {
     /// With what was refused, where that is not the target of all.
-    Refused(Box<Refusal>, Option<Fqmn>),
+    Rejected(Box<Rejection>, Option<Fqmn>),
     Failed(Failure),
     Signal(StopSignal),
 }
 
 impl Stopped {
     /// An error that may be a refusal.
-    fn new(refusal: Option<Refusal>, error: impl Into<anyhow::Error>) -> Self {
-        match refusal {
-            Some(refusal) => Self::Refused(Box::new(refusal), None),
+    fn new(rejection: Option<Rejection>, error: impl Into<anyhow::Error>) -> Self {
+        match rejection {
+            Some(rejection) => Self::Rejected(Box::new(rejection), None),
             None => Self::Failed(error.into().into()),
         }
     }
@@ -153,11 +153,11 @@ impl From<EventsError> for Stopped {
             EventsError::Diverged(ending) => {
                 let detail = crate::terminal::printable(ending.detail().unwrap_or_default());
                 Self::Failed(Failure::new(
-                    Exit::Refused,
+                    Exit::Rejected,
                     anyhow::anyhow!("412: {detail}\n{DIVERGED}"),
                 ))
             }
-            EventsError::Refused(ref ending) => Self::new(Refusal::of_ending(ending), error),
+            EventsError::Refused(ref ending) => Self::new(Rejection::of_ending(ending), error),
             error => Self::new(None, error),
         }
     }
@@ -167,7 +167,7 @@ impl From<StateError> for Stopped {
     fn from(error: StateError) -> Self {
         match error {
             StateError::Channel(error) => Self::Failed(failed_write(error)),
-            StateError::Refused(ref answer) => Self::new(Refusal::of(answer), error),
+            StateError::Refused(ref response) => Self::new(Rejection::of(response), error),
             error => Self::new(None, error),
         }
     }

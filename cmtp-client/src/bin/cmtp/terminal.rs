@@ -71,7 +71,7 @@ pub(crate) use say;
 
 /// What [`say!`] does: where nobody reads standard error, or its disk is full, there is nobody to tell.
 pub(crate) fn write_error(line: fmt::Arguments<'_>) {
-    let _nobody_reads = writeln!(io::stderr().lock(), "{line}");
+    let _ignored = writeln!(io::stderr().lock(), "{line}");
 }
 
 /// A body on its way to standard output, perhaps in parts.
@@ -166,9 +166,9 @@ pub(crate) fn read_file(path: &str, max: u64) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Fails where a file can't be made for want of a directory: before anything is sent whose answer it is to hold.
-pub(crate) fn check_folder(option: &str, path: &Path) -> anyhow::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    match folder.filter(|folder| !folder.is_dir()) {
+pub(crate) fn check_parent_dir(option: &str, path: &Path) -> anyhow::Result<()> {
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    match directory.filter(|directory| !directory.is_dir()) {
         Some(missing) => anyhow::bail!(
             "{option} {}: there is no directory {}; make it first",
             path.display(),
@@ -179,11 +179,11 @@ pub(crate) fn check_folder(option: &str, path: &Path) -> anyhow::Result<()> {
 }
 
 /// What a person answers to a yes-or-no question; `None` where nobody can be asked.
-pub(crate) fn ask(question: &str) -> Option<bool> {
+pub(crate) fn confirm(prompt: &str) -> Option<bool> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return None;
     }
-    eprint!("{question} [y/N] ");
+    eprint!("{prompt} [y/N] ");
     let mut line = String::new();
     io::stdin().read_line(&mut line).ok()?;
     Some(matches!(line.trim(), "y" | "Y" | "yes"))

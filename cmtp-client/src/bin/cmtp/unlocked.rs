@@ -17,7 +17,7 @@ use crate::passphrase;
 use crate::terminal::say;
 
 /// What the kernel holds for a home.
-pub(crate) struct Kept {
+pub(crate) struct CachedSecret {
     pub(crate) secret: Zeroizing<Vec<u8>>,
     /// How long it stays after each use.
     pub(crate) seconds: u32,
@@ -25,49 +25,49 @@ pub(crate) struct Kept {
 
 /// The personas that `home` keeps, for calls; their passphrase is asked for only where it was not for a while.
 pub(crate) fn persona_keys(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
-    if let Some(keys) = kept(home)? {
+    if let Some(keys) = cached(home)? {
         return Ok(Some(keys));
     }
     let Some(keyring) = load(home)? else { return Ok(None) };
-    keep_typed(home, &keyring);
+    cache_if_prompted(home, &keyring);
     Ok(Some(keyring.persona_keys()?))
 }
 
 /// What is kept of this home; `None` where a passphrase is needed.
-pub(crate) fn kept(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
+pub(crate) fn cached(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
     // Who says a passphrase in the environment means that one.
     if Passphrase::in_env()?.is_some() {
         return Ok(None);
     }
-    let Some(kept) = kernel_keyring::find(&name(home)) else { return Ok(None) };
-    Ok(PersonaKeys::open(home, &kept.secret)?)
+    let Some(cached) = kernel_keyring::find(&name(home)) else { return Ok(None) };
+    Ok(PersonaKeys::open(home, &cached.secret)?)
 }
 
 /// Keeps what a file holds that was just opened or written, where somebody typed its passphrase for that.
-pub(crate) fn keep_typed(home: &Home, keyring: &Keyring) {
+pub(crate) fn cache_if_prompted(home: &Home, keyring: &Keyring) {
     if !keyring.is_protected() || !passphrase::is_typed() {
         return;
     }
-    let keep = || {
-        let chosen = time_from_env()?;
-        let time = chosen.unwrap_or_else(|| time_until_now(home));
-        if time == 0 {
+    let cache = || {
+        let chosen = timeout_from_env()?;
+        let timeout = chosen.unwrap_or_else(|| current_timeout(home));
+        if timeout == 0 {
             return Ok(());
         }
-        match self::keep(home, &keyring.persona_keys()?, time) {
+        match self::cache(home, &keyring.persona_keys()?, timeout) {
             // Nobody asked for it, and the passphrase is asked for as ever.
             Err(_) if chosen.is_none() => Ok(()),
-            kept => kept.map(|_| say!("cmtp: {}", locks_after(time))),
+            cached => cached.map(|_| say!("cmtp: {}", unlocked_message(timeout))),
         }
     };
     // What the passphrase was typed for is done all the same.
-    keep().unwrap_or_else(|error: anyhow::Error| say!("cmtp: {error:#}"));
+    cache().unwrap_or_else(|error: anyhow::Error| say!("cmtp: {error:#}"));
 }
 
 /// Keeps them until they were not used for so many seconds. Whether there is a passphrase that is not asked for now.
-pub(crate) fn keep(home: &Home, keys: &PersonaKeys, seconds: u32) -> anyhow::Result<bool> {
+pub(crate) fn cache(home: &Home, keys: &PersonaKeys, seconds: u32) -> anyhow::Result<bool> {
     let Some(sealed) = keys.seal()? else { return Ok(false) };
-    kernel_keyring::keep(&name(home), &sealed, seconds)?;
+    kernel_keyring::store(&name(home), &sealed, seconds)?;
     Ok(true)
 }
 
@@ -77,38 +77,40 @@ pub(crate) fn forget(home: &Home) -> anyhow::Result<()> {
 }
 
 /// For how many seconds `CMTP_UNLOCKED_FOR` says; `None` where it says nothing.
-pub(crate) fn time_from_env() -> anyhow::Result<Option<u32>> {
-    match text::variable(TIME)?.as_deref() {
+pub(crate) fn timeout_from_env() -> anyhow::Result<Option<u32>> {
+    match text::variable(TIMEOUT_VARIABLE)?.as_deref() {
         None => Ok(None),
         Some("0") => Ok(Some(0)),
-        Some(text) => time(text).map(Some).map_err(|error| anyhow!("{TIME}={text}: {error}")),
+        Some(text) => parse_timeout(text)
+            .map(Some)
+            .map_err(|error| anyhow!("{TIMEOUT_VARIABLE}={text}: {error}")),
     }
 }
 
 /// Reads a time for which an identity may stay unlocked.
-pub(crate) fn time(text: &str) -> Result<u32, String> {
-    let seconds = text::seconds(text, TIME_MAX).map_err(|error| error.to_string())?;
+pub(crate) fn parse_timeout(text: &str) -> Result<u32, String> {
+    let seconds = text::seconds(text, TIMEOUT_MAX).map_err(|error| error.to_string())?;
     u32::try_from(seconds).map_err(|error| error.to_string())
 }
 
 /// The time for which it was unlocked before, by a file that may have changed since; else the usual one.
-pub(crate) fn time_until_now(home: &Home) -> u32 {
-    kernel_keyring::find(&name(home)).map_or(USUAL_TIME, |kept| kept.seconds)
+pub(crate) fn current_timeout(home: &Home) -> u32 {
+    kernel_keyring::find(&name(home)).map_or(DEFAULT_TIMEOUT, |cached| cached.seconds)
 }
 
 /// What a person is told of a time.
-pub(crate) fn locks_after(seconds: u32) -> String {
-    let time = match seconds {
+pub(crate) fn unlocked_message(seconds: u32) -> String {
+    let timeout = match seconds {
         _ if seconds.is_multiple_of(3600) => format!("{} h", seconds / 3600),
         _ if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
         _ => format!("{seconds} s"),
     };
-    format!("unlocked; it locks after {time} without use, or at once: cmtp id lock")
+    format!("unlocked; it locks after {timeout} without use, or at once: cmtp id lock")
 }
 
 /// Why a passphrase is asked for each time.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotKept {
+pub(crate) enum CacheError {
     #[error(
         "it can't stay unlocked here: that takes the keyring of a Linux kernel, which many containers forbid. The passphrase \
          is asked for each time; where nobody can be asked, set CMTP_PASSPHRASE"
@@ -136,13 +138,13 @@ fn load(home: &Home) -> anyhow::Result<Option<Keyring>> {
 
 /// What the keys of this home are called in the keyring, where `keyctl show` lists them.
 fn name(home: &Home) -> String {
-    let folder = home.file("");
-    let folder = fs::canonicalize(&folder).unwrap_or(folder);
-    format!("cmtp:{}", folder.display())
+    let directory = home.file("");
+    let directory = fs::canonicalize(&directory).unwrap_or(directory);
+    format!("cmtp:{}", directory.display())
 }
 
-const TIME: &str = "CMTP_UNLOCKED_FOR";
+const TIMEOUT_VARIABLE: &str = "CMTP_UNLOCKED_FOR";
 /// 15 minutes, in seconds: as long as a token lives.
-const USUAL_TIME: u32 = 15 * 60;
+const DEFAULT_TIMEOUT: u32 = 15 * 60;
 /// 30 days, in seconds, as long as a session.
-const TIME_MAX: u64 = 30 * 24 * 3600;
+const TIMEOUT_MAX: u64 = 30 * 24 * 3600;

@@ -15,7 +15,7 @@ use cmtp_spec::limits;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 
-use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
+use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
 use crate::connect;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
@@ -104,7 +104,7 @@ impl Bench {
             Ok(match (interrupted, report.is_clean()) {
                 (Some(signal), _) => Exit::stopped_by(signal),
                 (None, true) => Exit::Success,
-                (None, false) => Exit::Refused,
+                (None, false) => Exit::Rejected,
             })
         })
     }
@@ -113,7 +113,7 @@ impl Bench {
         // The first settles who the node is.
         let mut channels = vec![self.connect_one(caller).await?];
         let others = stream::iter(1..self.connections).map(|_| self.connect_one(caller));
-        let mut others = Box::pin(others.buffer_unordered(AT_ONCE));
+        let mut others = Box::pin(others.buffer_unordered(CONCURRENT_HANDSHAKES));
         let failure = loop {
             match others.next().await {
                 None => return Ok(channels),
@@ -130,7 +130,7 @@ impl Bench {
 
     /// One with a socket of its own.
     async fn connect_one(&self, caller: &Caller) -> Outcome<Channel> {
-        let client = caller.client(Some(NOTICE_LOSS))?;
+        let client = caller.client(Some(RETRY_IDLE_TIMEOUT))?;
         let (pin, home) = (self.caller.pin, caller.home.as_ref());
         connect::connect(client, &self.url, pin, home, None).await
     }
@@ -147,7 +147,7 @@ impl Bench {
         }
         Ok(match receipts {
             Some(receipts) => {
-                load.keep(move |answer, target| receipts.add(answer, target.target()))
+                load.keep(move |response, target| receipts.add(response, target.target()))
             }
             None => load,
         })
@@ -177,19 +177,19 @@ async fn watch(
     shutdown: &mut Shutdown,
 ) -> Result<Option<StopSignal>, LoadError> {
     let mut ticks = tokio::time::interval(PROGRESS);
-    let (progress, begun) = (Progress::new(Some(seconds)), Instant::now());
+    let (progress, started) = (Progress::new(Some(seconds)), Instant::now());
     loop {
         tokio::select! {
             ended = running.ended() => return ended.map(|()| None),
             // What was done by then is still worth printing.
             signal = shutdown.recv() => return Ok(Some(signal)),
             _ = ticks.tick(), if progress.is_visible() => {
-                progress.update(begun.elapsed().as_secs(), || running.report().progress());
+                progress.update(started.elapsed().as_secs(), || running.report().progress());
             }
         }
     }
 }
 
 /// Connections that are made at a time: fewer than a node asks to validate their address.
-const AT_ONCE: usize = 16;
+const CONCURRENT_HANDSHAKES: usize = 16;
 const PROGRESS: Duration = Duration::from_millis(500);

@@ -17,12 +17,12 @@ use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::limits;
 use tokio::time::{Instant, timeout};
 
-use crate::caller::{Caller, CallerArgs, NOTICE_LOSS};
-use crate::commands::call::exchange::{Came, Scene};
+use crate::caller::{Caller, CallerArgs, RETRY_IDLE_TIMEOUT};
+use crate::commands::call::exchange::{CallContext, CallResult};
 use crate::connect;
 use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
-use crate::inclusion::Wanted;
+use crate::inclusion::ReceiptLevel;
 use crate::terminal::{self, say};
 use crate::{header, inclusion};
 
@@ -87,8 +87,8 @@ pub(crate) struct Call {
     #[arg(long, value_name = "FILE.cmtp")]
     save: Option<PathBuf>,
     /// The receipt to wait for, and to keep with --save; without it the call ends with 4.
-    #[arg(long, value_enum, default_value_t = Wanted::Promise)]
-    receipt: Wanted,
+    #[arg(long, value_enum, default_value_t = ReceiptLevel::Promise)]
+    receipt: ReceiptLevel,
     /// Whose word is asked for with --receipt witnessed: a C2SP tlog-policy file.
     #[arg(long, value_name = "FILE", required_if_eq("receipt", "witnessed"))]
     policy: Option<PathBuf>,
@@ -113,10 +113,10 @@ impl Call {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         let target = self.target().map_err(Failure::usage)?;
         for (option, path) in [("--save", &self.save), ("--pending", &self.pending)] {
-            path.as_deref().map_or(Ok(()), |path| terminal::check_folder(option, path))?;
+            path.as_deref().map_or(Ok(()), |path| terminal::check_parent_dir(option, path))?;
         }
         let called = target.clone();
-        let asked = self.asked(&called).map_err(Failure::usage)?;
+        let state_request = self.state_request(&called).map_err(Failure::usage)?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let pending = self.load_pending(&target, &caller).map_err(Failure::usage)?;
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
@@ -126,8 +126,8 @@ impl Call {
             .build()
             .context("no runtime")?;
         runtime.block_on(async {
-            let client = caller.client(self.retry.map(|_| NOTICE_LOSS))?;
-            let begun = Instant::now();
+            let client = caller.client(self.retry.map(|_| RETRY_IDLE_TIMEOUT))?;
+            let started = Instant::now();
             let connecting = self.connect(client, &caller);
             let mut shutdown = catch_signals()?;
             let channel = match shutdown.or(connecting).await {
@@ -136,48 +136,54 @@ impl Call {
             };
             let channel = channel.inspect_err(|_| {
                 if pending.is_some() {
-                    self.say_kept();
+                    self.report_pending();
                 }
             })?;
             let style = terminal::style(&io::stderr(), color);
             let knows_log = caller.knows_log(channel.node().await);
             let span = Duration::from_secs(self.timeout);
             // Where a person was asked about the node, that time does not count.
-            let left = span.checked_sub(begun.elapsed()).unwrap_or(span);
-            let (request, policy) = (self.good_for(request, left), policy.as_ref());
+            let left = span.checked_sub(started.elapsed()).unwrap_or(span);
+            let (request, policy) = (self.with_validity(request, left), policy.as_ref());
             let until = Instant::now() + left;
-            let scene = Scene { channel: &channel, asked: &asked, style, policy, until };
-            let exchange = self.exchange(&scene, request, pending);
+            let context = CallContext {
+                channel: &channel,
+                state_request: &state_request,
+                style,
+                policy,
+                until,
+            };
+            let exchange = self.exchange(&context, request, pending);
             // What is dropped is cancelled, and closing waits until the node was told.
             let outcome = shutdown.or(exchange).await;
             let node = channel.node().await;
             let checked = match &outcome {
                 // Whoever broke the connection off did it, perhaps, because of what the node showed.
                 Ok(Err(_)) => inclusion::check_log(&channel, false).await,
-                Ok(Ok(Came::Refused(refusal))) if refusal.is_to_a_stranger() => Ok(()),
+                Ok(Ok(CallResult::Rejected(rejection))) if rejection.is_unauthenticated() => Ok(()),
                 Ok(Ok(_)) => inclusion::check_log(&channel, knows_log).await,
                 Err(_) => Ok(()),
             };
             channel.close().await;
             checked?;
             match outcome {
-                Ok(Ok(Came::Whole)) => Ok(Exit::Success),
-                Ok(Ok(Came::Cut(why))) => {
+                Ok(Ok(CallResult::Complete)) => Ok(Exit::Success),
+                Ok(Ok(CallResult::Cut(why))) => {
                     say!("cmtp: the stream was cut before its end: {why}");
                     if caller.has_token() {
-                        say!("{LASTING}");
+                        say!("{TOKEN_LIFETIME_HINT}");
                     }
                     Ok(Exit::Cut)
                 }
-                Ok(Ok(Came::Refused(refusal))) => {
-                    match asked.kept_by(&refusal) {
-                        Some(kept) => say!("{kept}"),
-                        None => refusal.show(&caller, &called, node),
+                Ok(Ok(CallResult::Rejected(rejection))) => {
+                    match state_request.guard_message(&rejection) {
+                        Some(saved) => say!("{saved}"),
+                        None => rejection.show(&caller, &called, node),
                     }
-                    if let Some(lacks) = asked.lacks(&refusal) {
-                        say!("{lacks}");
+                    if let Some(missing_body_hint) = state_request.missing_body_hint(&rejection) {
+                        say!("{missing_body_hint}");
                     }
-                    Ok(Exit::Refused)
+                    Ok(Exit::Rejected)
                 }
                 Ok(Err(failure)) => Err(failure),
                 Err(signal) => Ok(Exit::stopped_by(signal)),
@@ -203,21 +209,21 @@ impl Call {
     /// Connects, for as long as the options say.
     async fn connect(&self, client: Client, caller: &Caller) -> Outcome<Channel> {
         let (pin, home) = (self.caller.pin, caller.home.as_ref());
-        let patience = self.retry.map(Duration::from_secs);
-        let connecting = connect::connect(client, &self.url, pin, home, patience);
-        if patience.is_some() {
+        let retry_for = self.retry.map(Duration::from_secs);
+        let connecting = connect::connect(client, &self.url, pin, home, retry_for);
+        if retry_for.is_some() {
             return connecting.await;
         }
         let connected = timeout(Duration::from_secs(self.timeout), connecting).await;
         connected.unwrap_or_else(|_elapsed| {
-            let (place, seconds) = (self.url.authority(), self.timeout);
+            let (address, seconds) = (self.url.authority(), self.timeout);
             Err(Failure::no_node(anyhow!(
-                "{place}: nobody answered within {seconds} s; check that the node runs and that its UDP port is open"
+                "{address}: nobody answered within {seconds} s; check that the node runs and that its UDP port is open"
             )))
         })
     }
 
-    fn asked<'a>(&self, target: &'a Fqmn) -> anyhow::Result<state::Asked<'a>> {
+    fn state_request<'a>(&self, target: &'a Fqmn) -> anyhow::Result<state::StateRequest<'a>> {
         if self.delete && !target.is_write() {
             bail!(
                 "--delete is for writes, and {} is a read; call its write form, such as 0xSW for 0xS",
@@ -227,19 +233,19 @@ impl Call {
         let is_conditional = self.fields.iter().any(state::is_version);
         let deletes = self.delete || is_conditional || self.method.as_deref() == Some("DELETE");
         let has_body = self.data.is_some();
-        Ok(state::Asked { target, has_body, deletes })
+        Ok(state::StateRequest { target, has_body, deletes })
     }
 
     /// The request, good for a little less than the time that is `left`: what its service did not do by then the node still says.
-    fn good_for(&self, request: Request, left: Duration) -> Request {
+    fn with_validity(&self, request: Request, left: Duration) -> Request {
         match self.retry {
             Some(seconds) => request.valid_for(Duration::from_secs(seconds)),
-            None => request.valid_for(left - (left / 10).min(ANSWER_WAY)),
+            None => request.valid_for(left - (left / 10).min(RESPONSE_MARGIN)),
         }
     }
 
     fn request(&self, target: Fqmn) -> anyhow::Result<Request> {
-        let guard = self.asked(&target)?.guard();
+        let guard = self.state_request(&target)?.guard();
         let mut request = Request::new(target);
         if let Some(guard) = guard {
             request = request.field(guard);
@@ -266,23 +272,23 @@ impl Call {
     /// The request that was kept, which has to be for what the command line names.
     fn load_pending(&self, target: &Fqmn, caller: &Caller) -> anyhow::Result<Option<Pending>> {
         let Some(path) = &self.pending else { return Ok(None) };
-        if !caller.is_kept {
+        if !caller.is_stored {
             bail!("a request that is kept needs an identity that is kept; make one: cmtp id new");
         }
         let named = || path.display().to_string();
         let pending = Pending::load(path, &caller.identity).with_context(named)?;
         let Some(pending) = pending else { return Ok(None) };
-        let kept = pending.request();
-        if kept.is_over() {
+        let saved = pending.request();
+        if saved.is_over() {
             bail!(
                 "the request that {} holds is too old to be sent, and whether it had its effect is not known: look, \
                  then remove the file",
                 named()
             );
         }
-        if (kept.target(), kept.args()) != (target.target(), target.args()) {
-            let args = kept.args().map(|args| format!(":{args}")).unwrap_or_default();
-            bail!("{} holds a request to another target: {}{args}", named(), kept.target());
+        if (saved.target(), saved.args()) != (target.target(), target.args()) {
+            let args = saved.args().map(|args| format!(":{args}")).unwrap_or_default();
+            bail!("{} holds a request to another target: {}{args}", named(), saved.target());
         }
         say!("cmtp: sending the request that {} holds", named());
         Ok(Some(pending))
@@ -292,13 +298,13 @@ impl Call {
 /// Whether it is an option that stands where the text of `--data` was forgotten.
 fn is_option(text: &str) -> bool {
     // With `--data=TEXT` there is no doubt.
-    let stands_alone = || env::args_os().any(|it| it == "--data" || it == "-d");
+    let is_separate = || env::args_os().any(|it| it == "--data" || it == "-d");
     let command = Call::augment_args(Command::new("call"));
     let is_it = |option: &clap::Arg| {
         option.get_long().is_some_and(|long| text.strip_prefix("--") == Some(long))
             || option.get_short().is_some_and(|short| text == format!("-{short}"))
     };
-    text.starts_with('-') && stands_alone() && command.get_arguments().any(is_it)
+    text.starts_with('-') && is_separate() && command.get_arguments().any(is_it)
 }
 
 /// Nodes take nothing that is good for longer.
@@ -322,10 +328,10 @@ Exit codes:
   6  a stream that ended before its service had said all; why stands on stderr
   130  stopped by Ctrl-C";
 
-const LASTING: &str =
+const TOKEN_LIFETIME_HINT: &str =
     "a token lasts 15 minutes at most; a session (cmtp login URL) is renewed while a stream runs";
 /// For the node's own word that the time is over, on its way.
-const ANSWER_WAY: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 /// A node says by itself what it takes; this is what is read into memory.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;
@@ -335,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_people_do() {
+    fn durations_accept_units() {
         for (text, expected) in [("10", 10), ("10s", 10), ("5m", 300), ("1h", 3600)] {
             assert_eq!(seconds(text), Ok(expected), "{text}");
         }

@@ -50,7 +50,7 @@ pub(crate) enum Contract {
     ///
     /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
     #[command(verbatim_doc_comment)]
-    Info(manage::Named),
+    Info(manage::ContractArgs),
     List(manage::List),
     Upgrade(manage::Upgrade),
     /// Have a contract of yours execute nothing. It still answers queries.
@@ -59,14 +59,14 @@ pub(crate) enum Contract {
     ///
     /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
     #[command(verbatim_doc_comment)]
-    Pause(manage::Named),
+    Pause(manage::ContractArgs),
     /// End the pause of a contract.
     ///
     ///   cmtp contract resume cmtp://127.0.0.1/greeter
     ///
     /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
     #[command(verbatim_doc_comment)]
-    Resume(manage::Named),
+    Resume(manage::ContractArgs),
 }
 
 impl Contract {
@@ -78,11 +78,11 @@ impl Contract {
             Self::Deploy(deploy) => deploy.run(),
             Self::Call(call) => call.run("0xAW"),
             Self::Query(call) => call.run("0xA"),
-            Self::Info(named) => named.ask("0xA:code:info", None),
+            Self::Info(named) => named.request("0xA:code:info", None),
             Self::List(list) => list.run(),
             Self::Upgrade(upgrade) => upgrade.run(),
-            Self::Pause(named) => named.ask("0xAW:code:pause", None),
-            Self::Resume(named) => named.ask("0xAW:code:resume", None),
+            Self::Pause(named) => named.request("0xAW:code:pause", None),
+            Self::Resume(named) => named.request("0xAW:code:resume", None),
         }
     }
 }
@@ -92,7 +92,7 @@ pub(crate) fn with_stack(work: impl FnOnce() -> Outcome + Send) -> Outcome {
     thread::scope(|scope| {
         let thread = thread::Builder::new().stack_size(cmtp_contract::STACK);
         let thread = thread.spawn_scoped(scope, work).context("no thread")?;
-        thread.join().map_err(|_said_so| anyhow!("the interpreter failed"))?
+        thread.join().map_err(|_panic| anyhow!("the interpreter failed"))?
     })
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct Disclose {
 
 impl Disclose {
     pub(crate) fn run(self) -> Outcome {
-        terminal::check_folder("--output", &self.output)?;
+        terminal::check_parent_dir("--output", &self.output)?;
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
         // What does not hold is not passed on.
@@ -96,31 +96,31 @@ impl Disclose {
                 count.saturating_sub(1)
             );
         }
-        let is_meant = |number: usize| self.layer.is_none_or(|wanted| wanted == number);
+        let is_selected = |number: usize| self.layer.is_none_or(|wanted| wanted == number);
         let wanted: BTreeSet<String> = self.field.iter().map(|it| it.to_lowercase()).collect();
-        let there: BTreeSet<&str> = layers()
-            .filter(|(number, _)| is_meant(*number))
+        let present: BTreeSet<&str> = layers()
+            .filter(|(number, _)| is_selected(*number))
             .flat_map(|(_, layer)| fields(layer))
             .map(Name::as_str)
             .collect();
         for name in &wanted {
-            let listed: Vec<&str> = there.iter().copied().collect();
+            let listed: Vec<&str> = present.iter().copied().collect();
             let listed = if listed.is_empty() { "none".to_owned() } else { listed.join(", ") };
             ensure!(
-                there.contains(name.as_str()),
+                present.contains(name.as_str()),
                 "--field {name}: no private field has that name; there are: {listed}"
             );
         }
         let mut withheld = Vec::new();
         for (number, layer) in layers() {
-            for (place, private) in layer.private.iter().enumerate() {
+            for (position, private) in layer.private.iter().enumerate() {
                 let Some(field) = private.field() else { continue };
-                if !(is_meant(number) && wanted.contains(field.name.as_str())) {
-                    withheld.push(Withheld::Field { layer: number, field: place });
+                if !(is_selected(number) && wanted.contains(field.name.as_str())) {
+                    withheld.push(Withheld::Field { layer: number, field: position });
                 }
             }
             let has_body = matches!(layer.body, Body::Present { .. });
-            if has_body && !(self.body && is_meant(number)) {
+            if has_body && !(self.body && is_selected(number)) {
                 withheld.push(Withheld::Body(number));
             }
         }

@@ -50,7 +50,7 @@ pub(crate) struct Door {
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
     scope: Vec<Pattern>,
     /// A pattern of what programs may write, such as '0xS:0x001:**'; may be repeated. Without this, nothing.
-    #[arg(long, value_name = "PATTERN", value_parser = written)]
+    #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
     write: Vec<Pattern>,
     #[command(flatten)]
     caller: CallerArgs,
@@ -72,8 +72,8 @@ impl Door {
             let (_socket, listener) = Socket::bind(&socket)?;
             let mut shutdown = catch_signals()?;
             let gateway = Gateway::new(channel.clone(), config);
-            let place = terminal::printable(&socket.display().to_string());
-            terminal::write_line(&format!("door to {} listens on {place}", url.authority()))?;
+            let path = terminal::printable(&socket.display().to_string());
+            terminal::write_line(&format!("door to {} listens on {path}", url.authority()))?;
             let _launcher = match self.open {
                 true => {
                     Some(Page::open(&gateway, channel, &caller, url.authority(), &socket).await?)
@@ -88,7 +88,7 @@ impl Door {
 }
 
 /// Reads a pattern of writes, which may be spelled in the write form, as targets are.
-fn written(text: &str) -> Result<Pattern, cmtp_codec::PatternError> {
+fn write_pattern(text: &str) -> Result<Pattern, cmtp_codec::PatternError> {
     match text.split_once(':') {
         Some((opcode, rest)) if opcode.starts_with("0x") => {
             Pattern::parse(&format!("{}:{rest}", opcode.trim_end_matches('W')))

@@ -197,25 +197,30 @@ impl ChannelArgs {
 }
 
 impl GroupArgs {
-    fn act(self, action: impl AsyncFnOnce(&Named<'_>) -> Result<(), Stopped>) -> Outcome {
+    fn act(self, action: impl AsyncFnOnce(&SelectedGroup<'_>) -> Result<(), Stopped>) -> Outcome {
         let ChannelArgs { url, caller } = self.channel;
         let (events, name) = (&channel_target(&url, "0xE").map_err(Failure::usage)?, &self.name);
         Remote::new(&caller, &url).run(events, async |channel| {
-            action(&Named { channel, events, name, group: open_group(channel, events, name)? })
-                .await
+            action(&SelectedGroup {
+                channel,
+                events,
+                name,
+                group: open_group(channel, events, name)?,
+            })
+            .await
         })
     }
 }
 
 /// The group that the command line names.
-struct Named<'a> {
+struct SelectedGroup<'a> {
     channel: &'a Channel,
     events: &'a Fqmn,
     name: &'a str,
     group: cmtp_client::Group,
 }
 
-impl Named<'_> {
+impl SelectedGroup<'_> {
     /// Prints the dead letters.
     async fn dead(&self, json: bool) -> Result<(), Stopped> {
         let (mut letters, mut is_empty) = (self.dead_letters(), true);
@@ -273,10 +278,10 @@ impl Named<'_> {
         let first = list_request(self.events)?;
         let mut request = first.clone();
         loop {
-            let answer =
+            let response =
                 self.channel.call(request).await.map_err(|it| Stopped::Failed(failed(it)))?;
             // The caller may have the right to the group, but not to the list. The command's own request decides.
-            let Some(page) = json_of(&answer) else { return Ok(true) };
+            let Some(page) = json_of(&response) else { return Ok(true) };
             if page["groups"].as_array().into_iter().flatten().any(|it| it["group"] == self.name) {
                 return Ok(true);
             }
@@ -294,7 +299,7 @@ impl Named<'_> {
     }
 
     fn not_found(&self) -> Stopped {
-        Stopped::Failed(Failure::new(Exit::Refused, anyhow!("{}; {LIST}", self.unknown())))
+        Stopped::Failed(Failure::new(Exit::Rejected, anyhow!("{}; {LIST}", self.unknown())))
     }
 }
 
@@ -319,10 +324,10 @@ fn list_request(events: &Fqmn) -> anyhow::Result<Request> {
 }
 
 /// Asks on a thread that ends with the process, so that the connection stays alive and Ctrl-C works.
-async fn confirm(question: String) -> Option<bool> {
-    let (sender, answer) = oneshot::channel();
-    thread::spawn(move || sender.send(terminal::ask(&question)));
-    answer.await.ok()?
+async fn confirm(prompt: String) -> Option<bool> {
+    let (sender, response) = oneshot::channel();
+    thread::spawn(move || sender.send(terminal::confirm(&prompt)));
+    response.await.ok()?
 }
 
 const LIST: &str = "`cmtp group list` shows its groups";

@@ -66,7 +66,7 @@ pub(crate) enum Id {
 #[command(verbatim_doc_comment)]
 pub(crate) struct New {
     #[command(flatten)]
-    making: Making,
+    options: CreateOptions,
 }
 
 /// Change the passphrase of the file of identities.
@@ -90,7 +90,7 @@ pub(crate) struct Passphrase {
 
 /// How a file of identities is made.
 #[derive(Args)]
-struct Making {
+struct CreateOptions {
     /// Ask for no passphrase, and don't encrypt the file.
     #[arg(long)]
     no_passphrase: bool,
@@ -123,9 +123,9 @@ impl Id {
 
 impl New {
     fn run(self, home: &Home) -> Outcome {
-        self.making.check(home)?;
+        self.options.check(home)?;
         let made = Keyring::generate().map_err(Failure::usage)?;
-        self.making.keep(made, home)?;
+        self.options.store(made, home)?;
         eprintln!("its backup is 24 words; write them down: cmtp id backup");
         Ok(Exit::Success)
     }
@@ -134,7 +134,7 @@ impl New {
 impl Passphrase {
     fn run(self, home: &Home) -> Outcome {
         let mut keyring = load(home)?;
-        keyring.protect(passphrase::instead(self.no_passphrase)?);
+        keyring.protect(passphrase::replacement(self.no_passphrase)?);
         save(&mut keyring, home)?;
         for persona in keyring.personas() {
             let persona = keyring.identity(Some(persona.name().as_str()));
@@ -150,7 +150,7 @@ impl Passphrase {
     }
 }
 
-impl Making {
+impl CreateOptions {
     /// Fails before anything is asked where it would fail behind.
     fn check(&self, home: &Home) -> Outcome<()> {
         let path = home.file(FILE);
@@ -161,12 +161,12 @@ impl Making {
     }
 
     /// Keeps what was made, says where, and prints the DIDs.
-    fn keep(&self, mut made: Keyring, home: &Home) -> Outcome<()> {
+    fn store(&self, mut made: Keyring, home: &Home) -> Outcome<()> {
         made.protect(passphrase::for_new_file(self.no_passphrase)?);
         let existing = if self.force { Existing::Replace } else { Existing::Keep };
         made.keep(home, existing).map_err(Failure::usage)?;
         eprintln!("{}", protection(&made, home));
-        unlocked::keep_typed(home, &made);
+        unlocked::cache_if_prompted(home, &made);
         let dids: Vec<_> = made.personas().iter().map(|it| it.did().to_string()).collect();
         Ok(self.format.print(&dids.join("\n"), &keyring_json(&made, home))?)
     }
@@ -174,18 +174,18 @@ impl Making {
 
 /// The identities that are kept, with their root: the passphrase is asked for each time.
 fn load(home: &Home) -> Outcome<Keyring> {
-    let kept = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
-    kept.ok_or_else(none_yet)
+    let stored = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
+    stored.ok_or_else(no_identity)
 }
 
 /// Keeps what was changed. Who typed the passphrase for it is not asked for it by the next call.
 fn save(keyring: &mut Keyring, home: &Home) -> Outcome<()> {
     keyring.save(home).map_err(Failure::usage)?;
-    unlocked::keep_typed(home, keyring);
+    unlocked::cache_if_prompted(home, keyring);
     Ok(())
 }
 
-fn none_yet() -> Failure {
+fn no_identity() -> Failure {
     Failure::usage(anyhow!("no identity yet; make one: cmtp id new"))
 }
 

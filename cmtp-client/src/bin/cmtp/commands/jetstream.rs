@@ -46,7 +46,7 @@ impl Jetstream {
 
 /// The two ends.
 #[derive(Args)]
-struct Ends {
+struct BridgeArgs {
     /// The channel at its node: cmtp://host:port/CHANNEL
     url: Endpoint,
     /// The NATS server, such as nats://127.0.0.1:4222; TLS and credentials as for a node's bus.
@@ -65,13 +65,13 @@ struct Ends {
 /// Why copying does not go on.
 enum Halt {
     /// For now.
-    Bus(String),
+    Nats(String),
     Stopped(Stopped),
 }
 
 impl Halt {
-    fn bus(error: impl Display) -> Self {
-        Self::Bus(printable(&error.to_string()))
+    fn nats(error: impl Display) -> Self {
+        Self::Nats(printable(&error.to_string()))
     }
 }
 
@@ -81,7 +81,7 @@ impl<T: Into<Stopped>> From<T> for Halt {
     }
 }
 
-impl Ends {
+impl BridgeArgs {
     /// Connects to JetStream.
     async fn connect(&self) -> Result<Context, Stopped> {
         let url: BusUrl = self.bus.parse().context("--bus")?;
@@ -140,9 +140,9 @@ impl Ends {
             Ok(Response::Err { error })
                 if error.error_code() == ErrorCode::CLUSTER_NOT_AVAILABLE =>
             {
-                Err(Halt::bus(error))
+                Err(Halt::nats(error))
             }
-            Err(error) if error.kind() == RequestErrorKind::TimedOut => Err(Halt::bus(error)),
+            Err(error) if error.kind() == RequestErrorKind::TimedOut => Err(Halt::nats(error)),
             Ok(Response::Err { error }) => Err(unavailable(&error).into()),
             Err(error) => Err(unavailable(&error).into()),
         })
@@ -163,18 +163,18 @@ async fn retry<T>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, Halt>,
 ) -> Result<T, Stopped> {
-    let mut said = None;
+    let mut last_error = None;
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
             Err(Halt::Stopped(stopped)) => return Err(stopped),
-            Err(Halt::Bus(why)) if said.as_ref() == Some(&why) => {}
-            Err(Halt::Bus(why)) => {
-                say!("cmtp: {}: {}; trying again", printable(what), said.insert(why));
+            Err(Halt::Nats(why)) if last_error.as_ref() == Some(&why) => {}
+            Err(Halt::Nats(why)) => {
+                say!("cmtp: {}: {}; trying again", printable(what), last_error.insert(why));
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);

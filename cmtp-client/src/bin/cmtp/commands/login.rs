@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use cmtp_client::session::{Again, Login as Wanted, LoginError, Offer, ScopeTexts, Session};
+use cmtp_client::session::{Again, Login as LoginRequest, LoginError, Offer, ScopeTexts, Session};
 use cmtp_client::{Answer, Connection, KnownNodes, text};
 use cmtp_spec::{Status, limits};
 use jiff::Timestamp;
@@ -102,19 +102,19 @@ impl Login {
     pub(crate) fn run(self) -> Outcome {
         let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        if !caller.is_kept {
+        if !caller.is_stored {
             return Err(Failure::usage(anyhow!("no identity yet; make one: cmtp id new")));
         }
-        let wanted = self.wanted(&caller)?;
+        let request = self.request(&caller)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
-            let offered = connection.begin_login(&wanted).await.map_err(|it| self.failed(it))?;
+            let offered = connection.begin_login(&request).await.map_err(|it| self.failed(it))?;
             if !self.yes {
-                match ask(offered.offer()).await {
+                match confirm_offer(offered.offer()).await {
                     Some(true) => {}
                     Some(false) => {
                         eprintln!("cmtp: no session was opened");
-                        return Ok(Exit::Refused);
+                        return Ok(Exit::Rejected);
                     }
                     None => {
                         return Err(Failure::usage(anyhow!(
@@ -125,7 +125,7 @@ impl Login {
             }
             let offer = offered.offer().clone();
             let session = offered.consent().await.map_err(|it| self.failed(it))?;
-            let again = self.always.then(|| Again { scope: wanted.scope.clone() });
+            let again = self.always.then(|| Again { scope: request.scope.clone() });
             let session = Session { again, ..session };
             let node = connection.node();
             let before = caller.sessions.find(&node).ok().flatten();
@@ -133,27 +133,27 @@ impl Login {
             if let Some(before) = before.filter(|before| before.grant != session.grant) {
                 replace(&connection, &before, &session).await;
             }
-            self.say(&offer, &session)?;
+            self.print(&offer, &session)?;
             Ok(Exit::Success)
         })
     }
 
     /// [ISS-15] A node does not say what it holds against an issuer's token: who can find out is named.
     fn failed(&self, error: LoginError) -> Failure {
-        let is_of_token =
+        let is_bad_token =
             matches!(error, LoginError::Refused { status: Status::TOKEN_INVALID, .. });
-        if self.outside.is_empty() || !is_of_token {
+        if self.outside.is_empty() || !is_bad_token {
             return failed(error);
         }
         Failure::new(
-            Exit::Refused,
+            Exit::Rejected,
             anyhow!(
                 "{error}; if that is about the outside token, who runs the node sees why: cmtpd issuer check ISSUER --token FILE"
             ),
         )
     }
 
-    fn wanted(&self, caller: &Caller) -> Outcome<Wanted> {
+    fn request(&self, caller: &Caller) -> Outcome<LoginRequest> {
         let scope = (!self.read.is_empty() || !self.write.is_empty())
             .then(|| ScopeTexts { read: self.read.clone(), write: self.write.clone() });
         if let Some(scope) = &scope {
@@ -164,10 +164,10 @@ impl Login {
             Ok(text::token(&text))
         };
         let outside = self.outside.iter().map(read).collect::<Result<_, _>>()?;
-        Ok(Wanted { scope, recovery: caller.identity.recovery(), outside })
+        Ok(LoginRequest { scope, recovery: caller.identity.recovery(), outside })
     }
 
-    fn say(&self, offer: &Offer, session: &Session) -> Outcome<()> {
+    fn print(&self, offer: &Offer, session: &Session) -> Outcome<()> {
         if self.json {
             let value = json!({
                 "node": offer.node.to_string(), "persona": offer.persona.to_string(),
@@ -209,7 +209,7 @@ impl Logout {
                 self.format.print_if_json(&result)?;
                 return Ok(Exit::Success);
             }
-            Ok(refused(&ended))
+            Ok(rejected(&ended))
         });
         if ended.as_ref().is_err_and(|failure| failure.exit() == Exit::NoNode) {
             self.forget(&caller, &url)?;
@@ -239,14 +239,14 @@ impl Logout {
 impl List {
     pub(crate) fn run(self) -> Outcome {
         let caller = self.caller.caller().map_err(Failure::usage)?;
-        let Some(url) = &self.url else { return self.kept(&caller) };
+        let Some(url) = &self.url else { return self.print_local(&caller) };
         with_channel(&caller, url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
-            self.known(&connection).await
+            self.print_remote(&connection).await
         })
     }
 
-    fn kept(&self, caller: &Caller) -> Outcome {
+    fn print_local(&self, caller: &Caller) -> Outcome {
         let kept = caller.sessions.all().map_err(Failure::usage)?;
         for (node, session) in kept {
             let line = if self.json {
@@ -264,12 +264,12 @@ impl List {
         Ok(Exit::Success)
     }
 
-    async fn known(&self, connection: &Connection) -> Outcome {
-        let answer = connection.sessions().await.map_err(Failure::no_node)?;
-        if !answer.is_success() {
-            return Ok(refused(&answer));
+    async fn print_remote(&self, connection: &Connection) -> Outcome {
+        let response = connection.sessions().await.map_err(Failure::no_node)?;
+        if !response.is_success() {
+            return Ok(rejected(&response));
         }
-        let body = answer.body().unwrap_or_default();
+        let body = response.body().unwrap_or_default();
         let list: serde_json::Value =
             serde_json::from_slice(&body).context("what the node lists can't be read")?;
         for grant in list["grants"].as_array().into_iter().flatten() {
@@ -286,10 +286,10 @@ impl List {
     }
 }
 
-fn refused(answer: &Answer) -> Exit {
-    let (status, detail) = (answer.status(), answer.detail().unwrap_or_default());
+fn rejected(response: &Answer) -> Exit {
+    let (status, detail) = (response.status(), response.detail().unwrap_or_default());
     eprintln!("{} {status}: {}", status.0, terminal::printable(detail));
-    Exit::Refused
+    Exit::Rejected
 }
 
 /// Ends the session that another one takes the place of: nothing here would show it again.
@@ -304,9 +304,9 @@ async fn replace(connection: &Connection, before: &Session, session: &Session) {
 }
 
 /// What a person says to the offer; the connection is kept alive meanwhile.
-async fn ask(offer: &Offer) -> Option<bool> {
-    let question = shown(offer);
-    tokio::task::spawn_blocking(move || terminal::ask(&question)).await.ok()?
+async fn confirm_offer(offer: &Offer) -> Option<bool> {
+    let prompt = shown(offer);
+    tokio::task::spawn_blocking(move || terminal::confirm(&prompt)).await.ok()?
 }
 
 fn shown(offer: &Offer) -> String {
@@ -333,7 +333,7 @@ fn shown(offer: &Offer) -> String {
 
 pub(crate) fn failed(error: LoginError) -> Failure {
     let exit = match &error {
-        LoginError::Refused { .. } | LoginError::Required { .. } => Exit::Refused,
+        LoginError::Refused { .. } | LoginError::Required { .. } => Exit::Rejected,
         LoginError::Signature | LoginError::Foreign | LoginError::Malformed(_) => Exit::Invalid,
         _ => Exit::NoNode,
     };

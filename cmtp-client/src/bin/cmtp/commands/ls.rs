@@ -13,7 +13,7 @@ use crate::caller::CallerArgs;
 use crate::connect::with_channel;
 use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::rejection::Refusal;
+use crate::rejection::Rejection;
 use crate::terminal;
 
 /// List what you may call at a node.
@@ -38,7 +38,7 @@ pub(crate) struct Ls {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct TargetRow {
     target: String,
     #[serde(default)]
     does: String,
@@ -52,17 +52,17 @@ impl Ls {
         let caller = self.caller.caller().map_err(Failure::usage)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
             let connection = channel.connect().await.map_err(Failure::no_node)?;
-            let answer = connection.targets().await.map_err(Failure::no_node)?;
-            if let Some(refusal) = Refusal::of(&answer) {
-                if [Status::FORBIDDEN, Status::NOT_FOUND].contains(&answer.status()) {
+            let response = connection.targets().await.map_err(Failure::no_node)?;
+            if let Some(rejection) = Rejection::of(&response) {
+                if [Status::FORBIDDEN, Status::NOT_FOUND].contains(&response.status()) {
                     eprintln!("cmtp: this node can't say what there is to call");
-                    return Ok(Exit::Refused);
+                    return Ok(Exit::Rejected);
                 }
                 let target = Fqmn::parse(binding::SESSION_TARGETS).context("the registry")?;
-                refusal.show(&caller, &target, Some(connection.node()));
-                return Ok(Exit::Refused);
+                rejection.show(&caller, &target, Some(connection.node()));
+                return Ok(Exit::Rejected);
             }
-            let body = answer.body().unwrap_or_default();
+            let body = response.body().unwrap_or_default();
             let mut list: Value =
                 serde_json::from_slice(&body).context("what the node lists can't be read")?;
             self.show(list["targets"].take())?;
@@ -74,7 +74,7 @@ impl Ls {
         if self.json {
             return terminal::write_line(&format!("{:#}", terminal::Json(&targets)));
         }
-        let listed: Vec<Listed> =
+        let listed: Vec<TargetRow> =
             serde_json::from_value(targets).context("what the node lists can't be read")?;
         if listed.is_empty() {
             eprintln!("nothing: the node's operator has to permit it (cmtpd grant, or a policy)");
@@ -83,7 +83,8 @@ impl Ls {
     }
 }
 
-fn table(listed: &[Listed]) -> String {
-    let cells = |it: &Listed| [&it.target, &it.does, &it.about].map(|it| terminal::printable(it));
+fn table(listed: &[TargetRow]) -> String {
+    let cells =
+        |it: &TargetRow| [&it.target, &it.does, &it.about].map(|it| terminal::printable(it));
     cmtp_client::program::table(listed.iter().map(cells))
 }

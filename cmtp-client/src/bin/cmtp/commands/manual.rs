@@ -23,7 +23,7 @@ use crate::terminal;
 pub(crate) struct Manual {
     /// Directory for the pages.
     #[arg(value_name = "DIR")]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 /// Print completions for a shell.
@@ -43,9 +43,9 @@ pub(crate) struct Completions {
 impl Manual {
     pub(crate) fn run(self, mut command: Command) -> Outcome {
         command.build();
-        match self.folder {
-            Some(folder) => manual::write_pages(&command, &folder)
-                .with_context(|| folder.display().to_string())?,
+        match self.directory {
+            Some(directory) => manual::write_pages(&command, &directory)
+                .with_context(|| directory.display().to_string())?,
             None => terminal::write_out(&manual::page(&command).1)?,
         }
         Ok(Exit::Success)

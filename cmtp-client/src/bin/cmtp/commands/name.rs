@@ -76,7 +76,7 @@ pub(crate) enum Name {
     ///
     /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
     #[command(verbatim_doc_comment)]
-    List(NodeArgs),
+    List(ListArgs),
 }
 
 #[derive(Args)]
@@ -91,7 +91,7 @@ pub(crate) struct NameArgs {
 }
 
 #[derive(Args)]
-pub(crate) struct NodeArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     node: NodeArg,
     #[command(flatten)]
@@ -107,13 +107,13 @@ impl Name {
             Self::Register { name, target } => {
                 let target = Fqmn::from_sugar(&target).with_context(|| target.clone());
                 let target = target.map_err(Failure::usage)?;
-                name.ask("0xRW:register:", &format!(":{}", target.target()))
+                name.request("0xRW:register:", &format!(":{}", target.target()))
             }
-            Self::Whois(name) => name.ask("0xR:whois:", ""),
-            Self::Transfer { name, did } => name.ask("0xRW:transfer:", &format!(":{did}")),
-            Self::Renew(name) => name.ask("0xRW:renew:", ""),
-            Self::Release(name) => name.ask("0xRW:release:", ""),
-            Self::List(NodeArgs { node, caller, json }) => {
+            Self::Whois(name) => name.request("0xR:whois:", ""),
+            Self::Transfer { name, did } => name.request("0xRW:transfer:", &format!(":{did}")),
+            Self::Renew(name) => name.request("0xRW:renew:", ""),
+            Self::Release(name) => name.request("0xRW:release:", ""),
+            Self::List(ListArgs { node, caller, json }) => {
                 show(Remote::new(&caller, &node.url()?), "0xR:list", json)
             }
         }
@@ -121,13 +121,13 @@ impl Name {
 }
 
 impl NameArgs {
-    fn ask(&self, before: &str, behind: &str) -> Outcome {
+    fn request(&self, before: &str, after: &str) -> Outcome {
         let path = self.url.path.trim_start_matches("0xR:");
         // [NAM-6] On the wire a name is as in the DNS: small letters, and xn--… for others.
         let name = idna::domain_to_ascii(path).map_err(|_has_no_details| {
             Failure::usage(anyhow!("{path:?} is not a valid domain name; {INVALID_NAME}"))
         })?;
-        show(Remote::new(&self.caller, &self.url), &format!("{before}{name}{behind}"), self.json)
+        show(Remote::new(&self.caller, &self.url), &format!("{before}{name}{after}"), self.json)
     }
 }
 
@@ -135,13 +135,13 @@ impl NameArgs {
 fn show(remote: Remote<'_>, target: &str, json: bool) -> Outcome {
     let target = Fqmn::parse_target(target).with_context(|| target.to_owned());
     let target = target.map_err(Failure::usage)?;
-    remote.request_pages(&target, Request::new(target.clone()), "names", |said| {
+    remote.request_pages(&target, Request::new(target.clone()), "names", |body| {
         if json {
-            terminal::write_line(&format!("{:#}", terminal::Json(&said)))?;
+            terminal::write_line(&format!("{:#}", terminal::Json(&body)))?;
             return Ok(());
         }
         let names =
-            said["names"].as_array().map_or_else(|| vec![&said], |names| names.iter().collect());
+            body["names"].as_array().map_or_else(|| vec![&body], |names| names.iter().collect());
         names.into_iter().try_for_each(|name| terminal::write_line(&line(name)))?;
         Ok(())
     })

@@ -57,12 +57,12 @@ impl Prove {
         let saved = verify::replay(&bytes, pin, None).map_err(invalid)?;
         let caller = self.caller.caller()?;
         let home = caller.home.as_ref();
-        let patience = self.timeout;
+        let limit = self.timeout;
         let client = caller.client(None)?;
-        let channel = connect::connect(client, &url, self.caller.pin, home, Some(patience)).await?;
-        let asked = with_proof(&channel, saved.message.clone(), patience).await;
+        let channel = connect::connect(client, &url, self.caller.pin, home, Some(limit)).await?;
+        let result = with_proof(&channel, saved.message.clone(), limit).await;
         channel.close().await;
-        let message = asked?;
+        let message = result?;
         let file = message.to_stored();
         let root = message.seal.keys.map(|keys| keys.root);
         let proved = verify::replay(&file, root, None).map_err(invalid)?;
@@ -80,11 +80,12 @@ impl Prove {
 pub(crate) async fn with_proof(
     channel: &Channel,
     mut message: Message,
-    patience: Duration,
+    limit: Duration,
 ) -> Outcome<Message> {
     let keys = channel.connect().await.map_err(Failure::no_node)?.keys();
-    let proof = tokio::time::timeout(patience, inclusion::proof(channel, &message, &keys)).await;
-    let proof = proof.map_err(|_elapsed| Failure::invalid(anyhow!(inclusion::LATE)))??;
+    let proof = tokio::time::timeout(limit, inclusion::proof(channel, &message, &keys)).await;
+    let proof =
+        proof.map_err(|_elapsed| Failure::invalid(anyhow!(inclusion::PROOF_TIMED_OUT)))??;
     message.seal.proof = Some(proof.into());
     message.seal.keys = Some((*keys).clone().into_inner());
     Ok(message)

@@ -70,12 +70,12 @@ impl Pub {
         Remote::new(&self.caller, &self.url).run(&target, async |channel| {
             let rest = stream::iter(self.lines.then(|| input.into_stream())).flatten();
             let events = stream::iter([Ok(first)]).chain(rest);
-            let answers =
+            let responses =
                 events.map(async |event| check_write(&target, channel.call(publish(event?)).await));
-            let mut answers = answers.buffered(self.concurrency.into());
-            while let Some(answer) = answers.next().await {
+            let mut responses = responses.buffered(self.concurrency.into());
+            while let Some(response) = responses.next().await {
                 let sequence =
-                    answer?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
+                    response?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
                 terminal::write_line(&match self.json {
                     true => json!({ "sequence": sequence }).to_string(),
                     false => sequence.to_string(),

@@ -64,7 +64,7 @@ impl Services {
             Err(signal) => return Ok(Exit::stopped_by(signal)),
         };
         if self.json {
-            let all: Vec<_> = found.iter().map(Found::to_json).collect();
+            let all: Vec<_> = found.iter().map(Instance::to_json).collect();
             terminal::write_line(&format!("{:#}", terminal::Json(&Value::from(all))))?;
         } else if found.is_empty() {
             eprintln!("no service answers on this bus; --wait waits for slower ones");
@@ -77,7 +77,7 @@ impl Services {
 
 /// An instance of a service, as far as it answered.
 #[derive(Debug, Default)]
-struct Found {
+struct Instance {
     id: String,
     ping: Option<Value>,
     round_trip: Option<Duration>,
@@ -89,37 +89,41 @@ struct Found {
 fn silence_library() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        if !panic.location().is_some_and(|place| place.file().contains("async-nats")) {
+        if !panic.location().is_some_and(|location| location.file().contains("async-nats")) {
             usual(panic);
         }
     }));
 }
 
 /// All instances that answer within `wait`, by name and id.
-async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Found>> {
-    let troubles = Troubles::default();
-    let asked = futures::try_join!(
-        ask(url, "$SRV.PING", wait, &troubles),
-        ask(url, "$SRV.INFO", wait, &troubles),
-        ask(url, "$SRV.STATS", wait, &troubles),
+async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
+    let problems = Problems::default();
+    let result = futures::try_join!(
+        discover(url, "$SRV.PING", wait, &problems),
+        discover(url, "$SRV.INFO", wait, &problems),
+        discover(url, "$SRV.STATS", wait, &problems),
     );
-    let (pings, infos, stats) = asked.with_context(|| format!("no bus at {url}"))?;
-    let troubles = std::mem::take(&mut *troubles.0.lock().unwrap_or_else(PoisonError::into_inner));
-    let troubles = troubles.into_iter().collect::<Vec<_>>().join("; ");
-    if !troubles.is_empty() && pings.is_empty() && infos.is_empty() && stats.is_empty() {
-        bail!("bus {url}: {troubles}");
+    let (pings, infos, stats) = result.with_context(|| format!("no bus at {url}"))?;
+    let problems = std::mem::take(&mut *problems.0.lock().unwrap_or_else(PoisonError::into_inner));
+    let problems = problems.into_iter().collect::<Vec<_>>().join("; ");
+    if !problems.is_empty() && pings.is_empty() && infos.is_empty() && stats.is_empty() {
+        bail!("bus {url}: {problems}");
     }
-    if !troubles.is_empty() {
-        eprintln!("services may be missing here: {troubles}");
+    if !problems.is_empty() {
+        eprintln!("services may be missing here: {problems}");
     }
     let mut found = BTreeMap::new();
-    let mut put = |answers: Vec<(Value, Duration)>, keep: fn(&mut Found, Value, Duration)| {
-        for (answer, after) in answers {
-            let (name, id) = (text(&answer, "name"), text(&answer, "id"));
+    let mut put = |responses: Vec<(Value, Duration)>, store: fn(&mut Instance, Value, Duration)| {
+        for (response, after) in responses {
+            let (name, id) = (text(&response, "name"), text(&response, "id"));
             // Without an id it can't be told from others.
-            if !id.is_empty() && found.len() < FOUND_MAX {
+            if !id.is_empty() && found.len() < INSTANCES_MAX {
                 let entry = found.entry((name, id.clone()));
-                keep(entry.or_insert_with(|| Found { id, ..Found::default() }), answer, after);
+                store(
+                    entry.or_insert_with(|| Instance { id, ..Instance::default() }),
+                    response,
+                    after,
+                );
             }
         }
     };
@@ -134,9 +138,9 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Found>> {
 
 /// What kept services from being asked or heard.
 #[derive(Clone, Default)]
-struct Troubles(Arc<Mutex<BTreeSet<String>>>);
+struct Problems(Arc<Mutex<BTreeSet<String>>>);
 
-impl Troubles {
+impl Problems {
     fn note(&self, event: &Event) {
         let text = match event {
             Event::Disconnected => UNREADABLE.to_owned(),
@@ -150,30 +154,30 @@ impl Troubles {
 /// What comes back within `wait`, and how long each answer took. Who answers with something else than JSON is passed over.
 ///
 /// Each question has a connection of its own: an answer that the client can't read ends it.
-async fn ask(
+async fn discover(
     url: &BusUrl,
     subject: &'static str,
     wait: Duration,
-    troubles: &Troubles,
+    problems: &Problems,
 ) -> Result<Vec<(Value, Duration)>, ConnectError> {
     let prefix = bus::inbox_prefix(url.reveal());
     let connecting = bus::connect_with(url.reveal(), |options| {
-        let troubles = troubles.clone();
+        let problems = problems.clone();
         options.name("cmtp").custom_inbox_prefix(&prefix).event_callback(move |event| {
-            troubles.note(&event);
+            problems.note(&event);
             ready(())
         })
     });
     let client = connecting.await?;
     let inbox = client.new_inbox();
-    let lost = || troubles.note(&Event::Disconnected);
-    let Ok(mut answers) = client.subscribe(inbox.clone()).await else {
+    let lost = || problems.note(&Event::Disconnected);
+    let Ok(mut responses) = client.subscribe(inbox.clone()).await else {
         lost();
         return Ok(Vec::new());
     };
-    let began = Instant::now();
-    let asked = client.publish_with_reply(subject, inbox, "".into()).await;
-    if asked.is_err() || client.flush().await.is_err() {
+    let started = Instant::now();
+    let result = client.publish_with_reply(subject, inbox, "".into()).await;
+    if result.is_err() || client.flush().await.is_err() {
         lost();
     }
     let mut found = Vec::new();
@@ -181,36 +185,39 @@ async fn ask(
     tokio::pin!(until);
     loop {
         let message = tokio::select! {
-            message = answers.next() => message,
+            message = responses.next() => message,
             () = &mut until => return Ok(found),
         };
         match message {
             // Nobody listens, so that nothing is to be waited for.
             Some(message) if message.status == Some(StatusCode::NO_RESPONDERS) => return Ok(found),
             Some(message) => {
-                let answer = serde_json::from_slice(&message.payload);
-                found.extend(answer.ok().map(|answer| (answer, began.elapsed())));
+                let response = serde_json::from_slice(&message.payload);
+                found.extend(response.ok().map(|response| (response, started.elapsed())));
             }
             None => {
                 lost();
                 return Ok(found);
             }
         }
-        if found.len() >= FOUND_MAX {
+        if found.len() >= INSTANCES_MAX {
             return Ok(found);
         }
     }
 }
 
-impl Found {
+impl Instance {
     /// What any of the answers says of this.
-    fn says(&self, key: &str) -> &Value {
-        let answers = [&self.info, &self.ping, &self.stats].into_iter().flatten();
-        answers.map(|answer| &answer[key]).find(|value| !value.is_null()).unwrap_or(&Value::Null)
+    fn field(&self, key: &str) -> &Value {
+        let responses = [&self.info, &self.ping, &self.stats].into_iter().flatten();
+        responses
+            .map(|response| &response[key])
+            .find(|value| !value.is_null())
+            .unwrap_or(&Value::Null)
     }
 
     fn metadata(&self, key: &str) -> Option<&str> {
-        self.says("metadata")[key].as_str()
+        self.field("metadata")[key].as_str()
     }
 
     fn is_layered(&self) -> bool {
@@ -228,8 +235,8 @@ impl Found {
 
     /// The endpoints, with their numbers where there are any.
     fn endpoints(&self) -> Vec<Value> {
-        let list = |answer: &Option<Value>| {
-            let endpoints = answer.as_ref().and_then(|answer| answer["endpoints"].as_array());
+        let list = |response: &Option<Value>| {
+            let endpoints = response.as_ref().and_then(|response| response["endpoints"].as_array());
             endpoints.cloned().unwrap_or_default()
         };
         let (infos, stats) = (list(&self.info), list(&self.stats));
@@ -253,10 +260,10 @@ impl Found {
     fn to_json(&self) -> Value {
         let schemes = self.metadata(binding::SERVICE_SCHEMES);
         json!({
-            "name": self.says("name"),
+            "name": self.field("name"),
             "id": self.id,
-            "version": self.says("version"),
-            "description": self.says("description"),
+            "version": self.field("version"),
+            "description": self.field("description"),
             "kind": self.kind(),
             "actor": self.metadata(binding::SERVICE_ACTOR),
             "schemes": schemes.map(|schemes| schemes.split(' ').collect::<Vec<_>>()),
@@ -268,7 +275,7 @@ impl Found {
     }
 }
 
-fn table(found: &[Found]) -> String {
+fn table(found: &[Instance]) -> String {
     let head = [
         "NAME", "VERSION", "KIND", "HEALTH", "PING", "SUBJECT", "GROUP", "REQUESTS", "ERRORS",
         "MEAN",
@@ -276,8 +283,8 @@ fn table(found: &[Found]) -> String {
     let mut rows = vec![(head.map(str::to_owned).to_vec(), None)];
     for instance in found {
         let own = [
-            shown(instance.says("name")),
-            shown(instance.says("version")),
+            shown(instance.field("name")),
+            shown(instance.field("version")),
             instance.kind().to_owned(),
             instance.health().to_owned(),
             instance.round_trip.map_or_else(|| "-".to_owned(), milliseconds),
@@ -319,8 +326,8 @@ fn shown(value: &Value) -> String {
     }
 }
 
-fn text(answer: &Value, key: &str) -> String {
-    answer[key].as_str().unwrap_or_default().to_owned()
+fn text(response: &Value, key: &str) -> String {
+    response[key].as_str().unwrap_or_default().to_owned()
 }
 
 fn milliseconds(span: Duration) -> String {
@@ -330,4 +337,4 @@ fn milliseconds(span: Duration) -> String {
 const UNREADABLE: &str = "a connection ended, as it does on an answer with a header that is no text; \
     the services are asked again by the same command";
 /// More instances than a person reads; a bus can't fill the memory of who looks at it.
-const FOUND_MAX: usize = 10_000;
+const INSTANCES_MAX: usize = 10_000;

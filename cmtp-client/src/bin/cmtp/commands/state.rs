@@ -127,7 +127,7 @@ pub(crate) struct List {
 /// Exit codes: 0; 1 where there never was anything, or the node refuses; 2 for usage; 3 where there is no node.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct History {
+pub(crate) struct KeyHistory {
     #[command(flatten)]
     key: KeyArgs,
     /// Print the list as JSON.
@@ -174,14 +174,14 @@ impl Get {
             let version = Field::new("version", version.to_string());
             request = request.field(version.map_err(anyhow::Error::from)?);
         }
-        Remote::new(&self.key.caller, &self.key.url).request(&target, request, |answer| {
-            let body = answer.body().unwrap_or_default();
+        Remote::new(&self.key.caller, &self.key.url).request(&target, request, |response| {
+            let body = response.body().unwrap_or_default();
             if self.json {
                 let value = match std::str::from_utf8(&body) {
                     Ok(text) => json!({ "value": text }),
                     Err(_no_text) => json!({ "base64": BASE64.encode(&body) }),
                 };
-                let mut shown = json!({ "target": target.target(), "version": answer.number(FieldIndex::STATE_VERSION) });
+                let mut shown = json!({ "target": target.target(), "version": response.number(FieldIndex::STATE_VERSION) });
                 if let (Some(shown), Some(value)) = (shown.as_object_mut(), value.as_object()) {
                     shown.extend(value.clone());
                 }
@@ -235,7 +235,7 @@ impl List {
     }
 }
 
-impl History {
+impl KeyHistory {
     pub(crate) fn run(self) -> Outcome {
         self.key.act("0xS", async |state, key| {
             rows::print(stream::once(state.history(key)), self.json, |_| String::new()).await

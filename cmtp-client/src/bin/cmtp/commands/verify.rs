@@ -18,7 +18,7 @@ use cmtp_codec::{
 use cmtp_spec::{LayerFlags, binding, limits};
 use serde_json::json;
 
-use crate::commands::verify::expected_request::{Asked, Question};
+use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::{inclusion, terminal};
 
@@ -58,7 +58,7 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
     #[command(flatten)]
-    question: Question,
+    expected: ExpectedRequest,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
@@ -67,44 +67,49 @@ pub(crate) struct Verify {
 impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         check_known_nodes(self.pin.as_ref())?;
-        let asked = self.question.read().map_err(Failure::usage)?;
+        let matcher = self.expected.read().map_err(Failure::usage)?;
         if let [file] = self.files.as_slice() {
-            return self.judge(file, asked.as_ref(), color);
+            return self.verify_file(file, matcher.as_ref(), color);
         }
         let mut exits = Vec::new();
         for file in &self.files {
             if !self.json {
                 terminal::write_line(&format!("{}:", terminal::printable(file)))?;
             }
-            exits.push(self.judge(file, asked.as_ref(), color).unwrap_or_else(|failure| {
-                failure.say();
+            exits.push(self.verify_file(file, matcher.as_ref(), color).unwrap_or_else(|failure| {
+                failure.print();
                 failure.exit()
             }));
         }
-        let gravest = [Exit::Invalid, Exit::Usage, Exit::NotAuthentic];
-        Ok(gravest.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Success))
+        let by_severity = [Exit::Invalid, Exit::Usage, Exit::NotAuthentic];
+        Ok(by_severity.into_iter().find(|exit| exits.contains(exit)).unwrap_or(Exit::Success))
     }
 
-    fn judge(&self, file: &str, asked: Option<&Asked<'_>>, color: ColorChoice) -> Outcome {
+    fn verify_file(
+        &self,
+        file: &str,
+        matcher: Option<&RequestMatcher<'_>>,
+        color: ColorChoice,
+    ) -> Outcome {
         let bytes = terminal::read_file(file, limits::STORED_MAX)?;
         let policy = self.policy.as_deref().map(inclusion::read_policy).transpose()?;
         let asks_for_witnesses = policy.as_ref().is_some_and(|it| it.asks_for_witnesses());
         let latest = self.key_list.as_deref().map(read_key_list).transpose();
         let latest = latest.map_err(Failure::usage)?.map(Arc::new);
-        let judged = replay_by(&bytes, self.pin, policy, latest.clone()).and_then(|replay| {
+        let verified = replay_by(&bytes, self.pin, policy, latest.clone()).and_then(|replay| {
             check_process(&replay)?;
             Ok(replay)
         });
-        let answers = match (asked, &judged) {
-            (Some(asked), Ok(replay)) => Some(asked.check(replay)),
+        let matched = match (matcher, &verified) {
+            (Some(matcher), Ok(replay)) => Some(matcher.check(replay)),
             _ => None,
         };
         if self.json {
-            let mut view = match &judged {
+            let mut view = match &verified {
                 Ok(replay) => {
                     let mut view = cmtp_client::json(replay);
-                    if let Some(answers) = &answers {
-                        view["answers"] = json!(answers.is_ok());
+                    if let Some(matched) = &matched {
+                        view["answers"] = json!(matched.is_ok());
                     }
                     view["missing"] = json!(missing(replay, self.pin.as_ref(), latest.as_deref()));
                     view
@@ -116,9 +121,9 @@ impl Verify {
             }
             terminal::write_line(&format!("{:#}", terminal::Json(&view)))?;
         }
-        let replay =
-            judged.map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
-        if let Some(Err(other)) = answers {
+        let replay = verified
+            .map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
+        if let Some(Err(other)) = matched {
             let other = other.context(format!("{file}: not the answer to this question"));
             return Err(Failure::invalid(other));
         }

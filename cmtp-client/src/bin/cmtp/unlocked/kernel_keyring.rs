@@ -3,11 +3,11 @@
 use linux_keyutils::{KeyError, KeyRing, KeyRingIdentifier};
 use zeroize::Zeroizing;
 
-use crate::unlocked::{Kept, NotKept};
+use crate::unlocked::{CacheError, CachedSecret};
 
 /// Keeps `secret` until nobody has asked for it for so many seconds, in place of what had this name.
-pub(crate) fn keep(name: &str, secret: &[u8], seconds: u32) -> Result<(), NotKept> {
-    let mut payload = Zeroizing::new(Vec::with_capacity(TIME + secret.len()));
+pub(crate) fn store(name: &str, secret: &[u8], seconds: u32) -> Result<(), CacheError> {
+    let mut payload = Zeroizing::new(Vec::with_capacity(TIMEOUT_LEN + secret.len()));
     payload.extend_from_slice(&seconds.to_be_bytes());
     payload.extend_from_slice(secret);
     let put = || {
@@ -20,13 +20,13 @@ pub(crate) fn keep(name: &str, secret: &[u8], seconds: u32) -> Result<(), NotKep
     };
     put().map_err(|error| match error {
         // A payload is 32,767 bytes at most, and all of a user's 20,000 where nobody raised that.
-        KeyError::QuotaExceeded | KeyError::InvalidArguments => NotKept::Full,
-        _ => NotKept::Unavailable,
+        KeyError::QuotaExceeded | KeyError::InvalidArguments => CacheError::Full,
+        _ => CacheError::Unavailable,
     })
 }
 
 /// What is kept under this name; its time begins anew.
-pub(crate) fn find(name: &str) -> Option<Kept> {
+pub(crate) fn find(name: &str) -> Option<CachedSecret> {
     let find = || {
         let key = user_keyring()?.search(name)?;
         let mut payload = Zeroizing::new(vec![0; PAYLOAD_MAX]);
@@ -35,7 +35,7 @@ pub(crate) fn find(name: &str) -> Option<Kept> {
         let (time, secret) = payload.split_first_chunk().ok_or(KeyError::InvalidArguments)?;
         let seconds = u32::from_be_bytes(*time);
         key.set_timeout(seconds as usize)?;
-        Ok::<_, KeyError>(Kept { secret: Zeroizing::new(secret.to_vec()), seconds })
+        Ok::<_, KeyError>(CachedSecret { secret: Zeroizing::new(secret.to_vec()), seconds })
     };
     // Expired, never there, or no keyring: whoever asks has another way.
     find().ok()
@@ -58,6 +58,6 @@ fn user_keyring() -> Result<KeyRing, KeyError> {
 }
 
 /// The seconds in front of a secret, as a u32.
-const TIME: usize = size_of::<u32>();
+const TIMEOUT_LEN: usize = size_of::<u32>();
 /// The kernel's own limit for a key of the type `user`.
 const PAYLOAD_MAX: usize = 32_767;

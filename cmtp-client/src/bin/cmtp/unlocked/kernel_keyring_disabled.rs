@@ -2,13 +2,13 @@
 
 use std::convert::Infallible;
 
-use crate::unlocked::{Kept, NotKept};
+use crate::unlocked::{CacheError, CachedSecret};
 
-pub(crate) const fn keep(_name: &str, _secret: &[u8], _seconds: u32) -> Result<(), NotKept> {
-    Err(NotKept::Unavailable)
+pub(crate) const fn store(_name: &str, _secret: &[u8], _seconds: u32) -> Result<(), CacheError> {
+    Err(CacheError::Unavailable)
 }
 
-pub(crate) const fn find(_name: &str) -> Option<Kept> {
+pub(crate) const fn find(_name: &str) -> Option<CachedSecret> {
     None
 }
 

@@ -63,8 +63,8 @@ impl Accept {
         let known = KnownNodes::load(home).map_err(Failure::usage)?;
         let at_url = || known.lookup(&url.host, url.port).map(|node| node.root);
         url.did.or_else(at_url).ok_or_else(|| {
-            let place = url.authority();
-            Failure::usage(anyhow!("no node is known at {place}; name it by its DID: did:key:…"))
+            let address = url.authority();
+            Failure::usage(anyhow!("no node is known at {address}; name it by its DID: did:key:…"))
         })
     }
 }

@@ -8,47 +8,50 @@ use cmtp_contract::{Changes, Outcome, rows};
 use cmtp_spec::{FieldIndex, binding};
 
 /// [CON-17] Describes the first difference between the node's claims and the auditor's result.
-pub(super) fn first(assemble: &Layer, changes: &Changes, again: &Outcome) -> Option<String> {
+pub(super) fn first(assemble: &Layer, changes: &Changes, computed: &Outcome) -> Option<String> {
     let code = |it: Option<Digest>| it.map(|it| it.to_string());
     let read =
         |it: &Changes| it.read.clone().into_iter().map(|(key, it)| (key, Some(it))).collect();
-    let field = |what, name, again: &Option<String>| {
-        differs(what, assemble.literal(name), again.as_deref())
+    let field = |what, name, computed: &Option<String>| {
+        differs(what, assemble.literal(name), computed.as_deref())
     };
-    differs("the code", code(assemble.digest(FieldIndex::CODE_DIGEST)), code(again.code))
-        .or_else(|| rows_differ("read", &read(changes), &read(&again.changes)))
-        .or_else(|| rows_differ("written", &changes.written, &again.changes.written))
+    differs("the code", code(assemble.digest(FieldIndex::CODE_DIGEST)), code(computed.code))
+        .or_else(|| rows_differ("read", &read(changes), &read(&computed.changes)))
+        .or_else(|| rows_differ("written", &changes.written, &computed.changes.written))
         .or_else(|| {
-            differs("the answer", assemble.data(), Some(&again.body).filter(|it| !it.is_empty()))
+            differs("the answer", assemble.data(), Some(&computed.body).filter(|it| !it.is_empty()))
         })
-        .or_else(|| field("the events", binding::CONTRACT_EVENTS, &again.events))
-        .or_else(|| field("State", binding::CONTRACT_STATE, &again.state))
+        .or_else(|| field("the events", binding::CONTRACT_EVENTS, &computed.events))
+        .or_else(|| field("State", binding::CONTRACT_STATE, &computed.state))
 }
 
 fn differs<T: AsRef<[u8]> + PartialEq>(
     what: &str,
-    said: Option<T>,
-    again: Option<T>,
+    recorded: Option<T>,
+    computed: Option<T>,
 ) -> Option<String> {
     let shown = |it: Option<T>| {
         it.map_or("nothing".to_owned(), |it| {
             format!("`{:.600}`", String::from_utf8_lossy(it.as_ref()))
         })
     };
-    (said != again).then(|| {
-        format!("{what}: the node has {}, and run again it is {}", shown(said), shown(again))
+    (recorded != computed).then(|| {
+        format!("{what}: the node has {}, and run again it is {}", shown(recorded), shown(computed))
     })
 }
 
 type Rows = BTreeMap<Vec<u8>, Option<Bytes>>;
 
-fn rows_differ(how: &str, said: &Rows, again: &Rows) -> Option<String> {
-    let keys = said.keys().chain(again.keys()).filter(|key| said.get(*key) != again.get(*key));
+fn rows_differ(how: &str, recorded: &Rows, computed: &Rows) -> Option<String> {
+    let keys = recorded
+        .keys()
+        .chain(computed.keys())
+        .filter(|key| recorded.get(*key) != computed.get(*key));
     // A record only sums up storage, which says more.
     let key = keys.min_by_key(|key| (rows::of_storage(key).is_none(), *key))?;
     let what = format!("the row {} as {how}", key.escape_ascii());
     let value = |rows: &Rows| rows.get(key).cloned().flatten();
-    differs(&what, value(said), value(again))
+    differs(&what, value(recorded), value(computed))
         .or(Some(format!("{what}: only one of the two removes it")))
 }
 
@@ -60,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_thing_that_a_node_made_up_is_named() {
+    fn first_difference_is_reported() {
         // [CON-17]
         let (node, salt) = (PublicKey([1; 32]), Salt(Default::default()));
         let assemble = &Layer::new(Step::ASSEMBLE, node, 0, salt).with_body(salt, "yes");
@@ -73,8 +76,8 @@ mod tests {
         };
         let named = |body: &'static str, value, events: Option<&str>| {
             let (body, changes, events) = (body.into(), wrote(value), events.map(str::to_owned));
-            let again = Outcome { body, changes, events, code: None, state: None, fuel: 9 };
-            first(assemble, &wrote("1"), &again).unwrap_or_default()
+            let computed = Outcome { body, changes, events, code: None, state: None, fuel: 9 };
+            first(assemble, &wrote("1"), &computed).unwrap_or_default()
         };
         assert_eq!(named("yes", "1", None), "");
         assert_eq!(

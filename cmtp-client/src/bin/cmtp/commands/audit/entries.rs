@@ -27,7 +27,7 @@ pub(crate) struct Tail {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
     #[command(flatten)]
-    which: Which,
+    selection: Selection,
 }
 
 /// Print all entries of a journal that have something, a line each.
@@ -42,7 +42,7 @@ pub(crate) struct Tail {
 #[command(verbatim_doc_comment)]
 pub(crate) struct Grep {
     #[command(flatten)]
-    which: Which,
+    selection: Selection,
     /// What a field or a body contains.
     #[arg(long)]
     text: Option<String>,
@@ -50,7 +50,7 @@ pub(crate) struct Grep {
 
 /// Which entries, and of what.
 #[derive(Args)]
-pub(crate) struct Which {
+pub(crate) struct Selection {
     /// A node's data folder, or an archive.
     #[arg(value_name = "DATA-DIR|ARCHIVE")]
     source: PathBuf,
@@ -87,7 +87,7 @@ impl Tail {
     pub(crate) fn run(self) -> Outcome {
         let count = usize::try_from(self.count).unwrap_or(usize::MAX);
         let mut last = VecDeque::new();
-        self.which.each(None, |row| {
+        self.selection.each(None, |row| {
             if last.len() == count {
                 last.pop_front();
             }
@@ -95,7 +95,7 @@ impl Tail {
             Ok(())
         })?;
         for row in &last {
-            self.which.print(row)?;
+            self.selection.print(row)?;
         }
         Ok(Exit::Success)
     }
@@ -104,9 +104,9 @@ impl Tail {
 impl Grep {
     pub(crate) fn run(self) -> Outcome {
         let mut printed = Ok(());
-        self.which.each(self.text.clone(), |row| {
+        self.selection.each(self.text.clone(), |row| {
             if printed.is_ok() {
-                printed = self.which.print(&row);
+                printed = self.selection.print(&row);
             }
             Ok(())
         })?;
@@ -115,7 +115,7 @@ impl Grep {
     }
 }
 
-impl Which {
+impl Selection {
     fn each(
         &self,
         text: Option<String>,

@@ -10,7 +10,7 @@ use cmtp_contract::{Changes, Recorded, RecordedError, rows};
 use cmtp_spec::{EntryType, binding};
 use serde_json::json;
 
-use crate::commands::audit::history::{Execution, History};
+use crate::commands::audit::history::{ContractHistory, Execution};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
@@ -82,13 +82,13 @@ fn find(journal: Journal, named: &str, message: Digest) -> Outcome<(u64, Changes
 }
 
 /// Replays the entries before `end`. It keeps only the storage and code of the contracts that `changes` touches.
-fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<History> {
+fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<ContractHistory> {
     let written = changes.written.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
     let records = changes.read.iter().chain(written);
     let records =
         records.filter_map(|(key, it)| Some((rows::of_record(key)?, String::from_utf8_lossy(it))));
     let (addresses, records): (BTreeSet<_>, String) = records.unzip();
-    let history = History::default();
+    let history = ContractHistory::default();
     each(journal, |index, record| {
         if record.entry.entry_type != EntryType::CHANGES {
             return true;
@@ -111,12 +111,12 @@ fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<History> {
 }
 
 /// Shows the records in their order, as long as that says to go on.
-fn each(mut journal: Journal, mut goes_on: impl FnMut(u64, Record) -> bool) -> Outcome<()> {
+fn each(mut journal: Journal, mut proceed: impl FnMut(u64, Record) -> bool) -> Outcome<()> {
     loop {
         match journal.read().map_err(Failure::usage)? {
             Next::Commit(commit) => {
                 let mut records = (commit.first..).zip(commit.pieces);
-                if !records.all(|(index, it)| goes_on(index, it)) {
+                if !records.all(|(index, it)| proceed(index, it)) {
                     return Ok(());
                 }
             }

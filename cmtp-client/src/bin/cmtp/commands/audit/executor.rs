@@ -8,12 +8,12 @@ use cmtp_codec::{Digest, Link};
 use cmtp_contract::{Changes, Recorded, RecordedError};
 use cmtp_spec::EntryType;
 
-use crate::commands::audit::history::{Execution, History};
+use crate::commands::audit::history::{ContractHistory, Execution};
 
 /// Checks each `changes` entry against the execution of its call.
 #[derive(Default)]
 pub(super) struct Executor {
-    history: History,
+    history: ContractHistory,
     /// The index of each call's outcome, by the hash of its signed origin.
     calls: HashMap<Digest, u64>,
     /// The latest edition that a call has run under.

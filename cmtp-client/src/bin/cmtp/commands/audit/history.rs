@@ -17,7 +17,7 @@ use crate::terminal::printable;
 
 /// Replays `changes` entries in their order.
 #[derive(Default)]
-pub(super) struct History(Rc<Tables>);
+pub(super) struct ContractHistory(Rc<Tables>);
 
 /// The result of executing a recorded call.
 pub(super) enum Execution {
@@ -46,7 +46,7 @@ struct Tables {
     state: RefCell<BTreeMap<String, Option<String>>>,
 }
 
-impl History {
+impl ContractHistory {
     /// Applies an entry's writes.
     pub(super) fn apply(&self, written: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
         let (mut rows, mut removed) = (self.0.rows.borrow_mut(), self.0.removed.borrow_mut());

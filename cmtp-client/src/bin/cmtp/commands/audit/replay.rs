@@ -78,7 +78,7 @@ impl Replay {
             return with_stack(|| execute(&replay.message, journal, self.format));
         }
         if let Some(path) = &self.html {
-            terminal::check_folder("--html", path)?;
+            terminal::check_parent_dir("--html", path)?;
             let name = Path::new(&self.file).file_name().unwrap_or_default();
             let name = name.to_string_lossy().into_owned();
             let page = page(&replay, Some(&SavedFile { name, digest: Digest::of(&bytes) }));
@@ -90,7 +90,7 @@ impl Replay {
             let waits = !self.all && io::stdout().is_terminal() && io::stdin().is_terminal();
             for step in walk(&replay, terminal::style(&io::stdout(), color)) {
                 terminal::write_out(format!("{step}\n").as_bytes())?;
-                if waits && !goes_on() {
+                if waits && !proceed() {
                     break;
                 }
             }
@@ -101,7 +101,7 @@ impl Replay {
 }
 
 /// Waits for the Enter key; `false` where the reader has seen enough.
-fn goes_on() -> bool {
+fn proceed() -> bool {
     eprint!("[Enter] ");
     let mut line = String::new();
     let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut line));

@@ -120,7 +120,7 @@ impl Verify {
         let mut options = self.options()?;
         let signer = match &self.report {
             Some(path) => {
-                terminal::check_folder("--report", path)?;
+                terminal::check_parent_dir("--report", path)?;
                 Some(signer(&self.persona, options.home.as_ref())?)
             }
             None => None,
@@ -133,7 +133,7 @@ impl Verify {
         let (node, checkpoint) = (audit.node(), audit.checkpoint().cloned());
         let is_trusted = options.pin.is_some()
             || checkpoint.as_ref().is_some_and(|checkpoint| options.trusts_log(checkpoint));
-        let mut found = Found::default();
+        let mut found = Findings::default();
         let (mut skipped, mut executor) =
             (Skipped::default(), self.execute.then(Executor::default));
         let progress = Progress::new(checkpoint.as_ref().map(|it| it.untrusted().size));
@@ -163,7 +163,7 @@ impl Verify {
         };
         let has_keys = !self.is_url() && has_private_keys(Path::new(&self.source));
         let result =
-            Audited { node, checkpoint, exit, summary, found, skipped, time: now, has_keys };
+            AuditReport { node, checkpoint, exit, summary, found, skipped, time: now, has_keys };
         if let (Some(path), Some(signer)) = (&self.report, signer) {
             let note = signer.sign_report(&result.lines()).map_err(Failure::usage)?;
             let written = write_whole(path, note.as_bytes(), Existing::Replace);
@@ -201,13 +201,13 @@ impl Verify {
                 cmtp_client::text::read(Path::new(path), POLICY_MAX).map_err(Failure::usage)?;
             options.policy = Some(text.parse().with_context(|| path.clone())?);
         }
-        if let Some(folder) = &self.policies {
+        if let Some(directory) = &self.policies {
             if !IS_BUILT_IN {
                 return Err(anyhow!("--policies: this cmtp was built without policies: build it with the feature `cedar`").into());
             }
-            options.decisions = Some(match folder.to_str() {
+            options.decisions = Some(match directory.to_str() {
                 Some("journal") => Decisions::of_journal(),
-                _ => Decisions::given(folder).map_err(failure)?,
+                _ => Decisions::given(directory).map_err(failure)?,
             });
         }
         options.decide = self.decide;
@@ -236,23 +236,23 @@ impl Verify {
 /// Signs reports with the identity that is kept.
 fn signer(persona: &PersonaArgs, home: Option<&Home>) -> Result<Identity, Failure> {
     let home = home.ok_or_else(|| anyhow!("--report: set CMTP_HOME to a directory of yours"))?;
-    let identity = persona.kept(home).map_err(Failure::usage)?;
+    let identity = persona.load(home).map_err(Failure::usage)?;
     let missing = "--report: it is signed with your identity; make one: cmtp id new";
     identity.ok_or_else(|| anyhow!(missing).into())
 }
 
 /// What was found, as far as it is shown.
 #[derive(Default)]
-struct Found {
+struct Findings {
     shown: Vec<Finding>,
     more: usize,
 }
 
-impl Found {
+impl Findings {
     fn add(&mut self, findings: Vec<Finding>) {
-        let room = FINDINGS.saturating_sub(self.shown.len());
-        self.more += findings.len().saturating_sub(room);
-        self.shown.extend(findings.into_iter().take(room));
+        let capacity = FINDINGS_MAX.saturating_sub(self.shown.len());
+        self.more += findings.len().saturating_sub(capacity);
+        self.shown.extend(findings.into_iter().take(capacity));
     }
 
     /// The one with the lowest index.
@@ -262,19 +262,19 @@ impl Found {
 }
 
 /// What an audit came to.
-struct Audited {
+struct AuditReport {
     node: PublicKey,
     checkpoint: Option<SignedCheckpoint>,
     exit: Exit,
     summary: Summary,
-    found: Found,
+    found: Findings,
     skipped: Skipped,
     time: u64,
     /// Whether what was audited holds what the node signs with.
     has_keys: bool,
 }
 
-impl Audited {
+impl AuditReport {
     const fn verdict(&self) -> (Paint, &'static str) {
         match self.exit {
             Exit::Success => (Paint::Green, "sound"),
@@ -291,10 +291,10 @@ impl Audited {
                 "nothing ties it to a node that you trust; if you know it by this DID, say: --pin";
             out.push_str(&format!("  {hint} {}\n", self.node));
         }
-        for finding in self.found.shown.iter().take(FINDINGS_ON_A_SCREEN) {
+        for finding in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
             out.push_str(&format!("  {}\n", style.paint(Paint::Red, &finding.to_string())));
         }
-        let more = self.summary.findings.saturating_sub(FINDINGS_ON_A_SCREEN as u64);
+        let more = self.summary.findings.saturating_sub(PRINTED_FINDINGS_MAX as u64);
         if more > 0 {
             out.push_str(&format!("  and {more} more\n"));
         }
@@ -337,7 +337,7 @@ impl Audited {
         }
         text.push_str(&format!("time {}\nverdict {}\n", self.time, self.verdict().1));
         text.push_str(&self.summary.to_string());
-        for Finding { index, layer, what } in self.found.shown.iter().take(FINDINGS_ON_A_SCREEN) {
+        for Finding { index, layer, what } in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
             let index = index.map_or("-".to_owned(), |index| index.to_string());
             let layer = layer.map_or("-".to_owned(), |layer| layer.to_string());
             text.push_str(&format!("finding {index} {layer} {}\n", what.kind()));
@@ -389,7 +389,7 @@ fn failure(error: AuditError) -> Failure {
 }
 
 /// Findings that JSON has: a log that lost an entry differs from there on.
-const FINDINGS: usize = 1000;
-const FINDINGS_ON_A_SCREEN: usize = 20;
+const FINDINGS_MAX: usize = 1000;
+const PRINTED_FINDINGS_MAX: usize = 20;
 /// Bytes of a policy: some hundred witnesses, also where their keys are post-quantum ones.
 const POLICY_MAX: u64 = 1 << 20;

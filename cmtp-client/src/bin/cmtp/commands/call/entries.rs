@@ -14,8 +14,8 @@ impl Entries {
     pub(super) fn take(&mut self, data: &[u8]) {
         for part in data.split_inclusive(|&byte| byte == b'\n') {
             // The index is at the line's beginning; the rest need not be kept.
-            let room = INDEX_MAX.saturating_sub(self.line.len());
-            self.line.extend_from_slice(&part[..part.len().min(room)]);
+            let capacity = INDEX_MAX.saturating_sub(self.line.len());
+            self.line.extend_from_slice(&part[..part.len().min(capacity)]);
             if part.ends_with(b"\n") {
                 let line = mem::take(&mut self.line);
                 let index = line.split(|&byte| byte == b' ').next();
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_goes_on_behind_the_last_whole_line() {
+    fn resumes_after_the_last_complete_line() {
         let table = [
             (&["7 AAAA\n8 BB"][..], Some(8)),
             (&["7 AA", "AA\n1", "0 BB\n", "11"], Some(11)),

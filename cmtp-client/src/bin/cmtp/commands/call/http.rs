@@ -38,8 +38,8 @@ pub(super) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
 /// [HTP-1] The fields that say method and query.
 pub(super) fn fields(method: Option<&str>, query: Option<&str>) -> anyhow::Result<Vec<Field>> {
     let all = [(binding::HTTP_METHOD, method), (binding::HTTP_QUERY, query)];
-    let said = all.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    said.map(|(name, value)| Ok(Field::new(name, value.to_owned())?)).collect()
+    let present = all.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    present.map(|(name, value)| Ok(Field::new(name, value.to_owned())?)).collect()
 }
 
 #[cfg(test)]
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_stands_behind_the_target() {
+    fn query_follows_the_target() {
         let table = [
             ("0xS:orders?page=2&sort=a:b", ("0xS:orders", Some("page=2&sort=a:b"))),
             ("0xS:orders", ("0xS:orders", None)),
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_method_goes_with_the_targets_form() {
+    fn method_must_match_the_opcode_form() {
         // [HTP-2]
         let check = |method: &str, target: &str| {
             let checked = check_form(&super::method(method)?, &Fqmn::parse(target).unwrap());
@@ -69,12 +69,12 @@ mod tests {
         };
         check("get", "0xS:a").unwrap();
         check("DELETE", "0xSW:a:7").unwrap();
-        for (method, target, says) in [
+        for (method, target, expected) in [
             ("DELETE", "0xS:a:7", "DELETE writes: call 0xSW:a:7"),
             ("HEAD", "0xSW:a", "HEAD reads: call 0xS:a"),
             ("G ET", "0xS:a", "expected such as PUT"),
         ] {
-            assert_eq!(check(method, target).unwrap_err().to_string().find(says), Some(0));
+            assert_eq!(check(method, target).unwrap_err().to_string().find(expected), Some(0));
         }
     }
 }

@@ -3,18 +3,18 @@
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 
-use crate::rejection::Refusal;
+use crate::rejection::Rejection;
 use crate::terminal::say;
 
 /// What is asked of a target, which may be State's.
-pub(super) struct Asked<'a> {
+pub(super) struct StateRequest<'a> {
     pub(super) target: &'a Fqmn,
     pub(super) has_body: bool,
     /// Whether a removal is what is wanted.
     pub(super) deletes: bool,
 }
 
-impl Asked<'_> {
+impl StateRequest<'_> {
     /// The condition under which State removes nothing, for a write that says neither what to keep nor that it removes.
     ///
     /// The write may be for a service, which needs no body; State of every release goes by the condition.
@@ -27,15 +27,15 @@ impl Asked<'_> {
     }
 
     /// What is said beside a refusal: a value may have been forgotten.
-    pub(super) fn lacks(&self, refusal: &Refusal) -> Option<&'static str> {
-        let is_missing = self.is_guarded() && refusal.is(Step::SERVE, Status::NOT_FOUND);
+    pub(super) fn missing_body_hint(&self, rejection: &Rejection) -> Option<&'static str> {
+        let is_missing = self.is_guarded() && rejection.is(Step::SERVE, Status::NOT_FOUND);
         is_missing.then_some("the request had no body: to keep a value there, say --data VALUE")
     }
 
     /// What is said in place of a refusal that comes from the guard.
-    pub(super) fn kept_by(&self, refusal: &Refusal) -> Option<String> {
-        let is_kept = self.is_guarded() && refusal.is(Step::SERVE, Status::VERSION_CONFLICT);
-        is_kept.then(|| {
+    pub(super) fn guard_message(&self, rejection: &Rejection) -> Option<String> {
+        let is_guard = self.is_guarded() && rejection.is(Step::SERVE, Status::VERSION_CONFLICT);
+        is_guard.then(|| {
             format!(
                 "cmtp: nothing was changed: a write without a body removes what is kept at {}\n\
                  what to do: to set a value, say --data VALUE; to remove it, --delete",
@@ -45,14 +45,14 @@ impl Asked<'_> {
     }
 
     /// Says what State did where that may not be what was meant; `fields` are those of the answer.
-    pub(super) fn say_of<'f>(&self, status: Status, fields: impl Iterator<Item = &'f Field>) {
+    pub(super) fn print_note<'f>(&self, status: Status, fields: impl Iterator<Item = &'f Field>) {
         let is_version = |field: &Field| field.name.index() == Some(FieldIndex::STATE_VERSION);
         let mut fields = fields;
         if status < Status::BAD_REQUEST
             && fields.any(is_version)
-            && let Some(said) = self.note(status)
+            && let Some(note) = self.note(status)
         {
-            say!("cmtp: {said}");
+            say!("cmtp: {note}");
         }
     }
 
@@ -61,12 +61,12 @@ impl Asked<'_> {
         let (opcode, resource) = target.split_once(':')?;
         if !self.target.is_write() {
             // A body, or words, that nobody looked at.
-            let is_passed_over = self.has_body || self.target.args().is_some();
+            let has_ignored_input = self.has_body || self.target.args().is_some();
             if self.target.opcode() != Opcode::S {
-                return is_passed_over
+                return has_ignored_input
                     .then(|| format!("nothing was written: {target} is a name, which only reads"));
             }
-            return is_passed_over.then(|| {
+            return has_ignored_input.then(|| {
                 format!("nothing was written: {opcode} reads; to write, call {opcode}W:{resource} with --data VALUE")
             });
         }

@@ -29,7 +29,7 @@ use crate::terminal;
 pub(crate) struct Build {
     /// The contract's folder
     #[arg(default_value = ".")]
-    folder: PathBuf,
+    directory: PathBuf,
     #[command(flatten)]
     format: Format,
 }
@@ -44,7 +44,7 @@ enum Purpose {
 
 impl Build {
     pub(super) fn run(self) -> Outcome {
-        let (module, path) = (build(&self.folder)?, self.folder.join(MODULE));
+        let (module, path) = (build(&self.directory)?, self.directory.join(MODULE));
         let (size, code) = (module.len(), Digest::of(&module));
         let file = path.display().to_string();
         let result = json!({ "file": file, "size": size, "code": code.to_string() });
@@ -59,21 +59,21 @@ pub(super) fn module(path: &Path) -> Outcome<Vec<u8>> {
         return build(path);
     }
     let module = terminal::read_file(&path.to_string_lossy(), limits::CONTRACT_CODE_MAX)?;
-    cmtp_contract::check(&module).map_err(|why| refused(anyhow!("{}: {why}", path.display())))?;
+    cmtp_contract::check(&module).map_err(|why| rejected(anyhow!("{}: {why}", path.display())))?;
     Ok(module)
 }
 
-fn build(folder: &Path) -> Outcome<Vec<u8>> {
-    let is_rust = folder.join("Cargo.toml").exists();
-    if !is_rust && !folder.join("contract.ts").exists() {
-        let cure = "has neither contract.ts nor Cargo.toml; begin with cmtp contract new";
-        return Err(Failure::usage(anyhow!("the folder {} {cure}", folder.display())));
+fn build(directory: &Path) -> Outcome<Vec<u8>> {
+    let is_rust = directory.join("Cargo.toml").exists();
+    if !is_rust && !directory.join("contract.ts").exists() {
+        let problem = "has neither contract.ts nor Cargo.toml; begin with cmtp contract new";
+        return Err(Failure::usage(anyhow!("the folder {} {problem}", directory.display())));
     }
     let scratch = tempfile::tempdir().context("no temporary folder")?;
     let compile = |purpose| {
         let path = match is_rust {
-            true => rust(folder, purpose)?,
-            false => assembly_script(folder, purpose, scratch.path().join(MODULE))?,
+            true => rust(directory, purpose)?,
+            false => assembly_script(directory, purpose, scratch.path().join(MODULE))?,
         };
         Ok::<_, Failure>(fs::read(&path).with_context(|| path.display().to_string())?)
     };
@@ -81,33 +81,37 @@ fn build(folder: &Path) -> Outcome<Vec<u8>> {
     if let Err(why) = cmtp_contract::check(&module) {
         let debug = why.offset.and_then(|_| compile(Purpose::Debug).ok());
         let line = debug.and_then(|debug| match is_rust {
-            true => culprit::by_dwarf(&debug, folder),
+            true => culprit::by_dwarf(&debug, directory),
             false => culprit::by_source_map(&debug, &scratch.path().join(format!("{MODULE}.map"))),
         });
-        let place = line.map_or(folder.to_owned(), |line| folder.join(line));
-        return Err(refused(anyhow!("{}: a node refuses this: {}", place.display(), why.reason)));
+        let location = line.map_or(directory.to_owned(), |line| directory.join(line));
+        return Err(rejected(anyhow!(
+            "{}: a node refuses this: {}",
+            location.display(),
+            why.reason
+        )));
     }
-    let path = folder.join(MODULE);
+    let path = directory.join(MODULE);
     write_whole(&path, &module, Existing::Replace).with_context(|| path.display().to_string())?;
     Ok(module)
 }
 
-fn assembly_script(folder: &Path, purpose: Purpose, out: PathBuf) -> Outcome<PathBuf> {
+fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<PathBuf> {
     const COMPILER: &str = "node_modules/assemblyscript/bin/asc.js";
-    if !folder.join(COMPILER).exists() {
+    if !directory.join(COMPILER).exists() {
         let quietly = ["--include=dev", "--ignore-scripts", "--no-audit", "--loglevel=error"];
         output(
             Command::new("npm").args(["install", "--no-update-notifier"]).args(quietly),
-            folder,
+            directory,
         )?;
     }
     let target = if purpose == Purpose::Debug { "debug" } else { "release" };
     let arguments = [COMPILER, "contract.ts", "--target", target, "--outFile"];
-    output(Command::new("node").args(arguments).arg(&out), folder)?;
+    output(Command::new("node").args(arguments).arg(&out), directory)?;
     Ok(out)
 }
 
-fn rust(folder: &Path, purpose: Purpose) -> Outcome<PathBuf> {
+fn rust(directory: &Path, purpose: Purpose) -> Outcome<PathBuf> {
     let mut cargo = Command::new("cargo");
     cargo.args(["rustc", "--release", "--lib", "--target", "wasm32-unknown-unknown"]);
     // What cosmwasm-std leaves undefined is imported from the host.
@@ -116,8 +120,8 @@ fn rust(folder: &Path, purpose: Purpose) -> Outcome<PathBuf> {
         Purpose::Node => cargo.arg("-Cstrip=symbols"),
         Purpose::Debug => cargo.args(["-Cstrip=none", "-Cdebuginfo=1"]),
     };
-    let said = output(&mut cargo, folder)?;
-    let lines = serde_json::Deserializer::from_slice(&said).into_iter::<Value>().flatten();
+    let messages = output(&mut cargo, directory)?;
+    let lines = serde_json::Deserializer::from_slice(&messages).into_iter::<Value>().flatten();
     let files = lines.flat_map(|it| it["filenames"].as_array().cloned().unwrap_or_default());
     let modules =
         files.filter_map(|it| it.as_str().filter(|it| it.ends_with(".wasm")).map(PathBuf::from));
@@ -125,16 +129,16 @@ fn rust(folder: &Path, purpose: Purpose) -> Outcome<PathBuf> {
 }
 
 /// Runs a tool, which says itself what is wrong.
-fn output(command: &mut Command, folder: &Path) -> Outcome<Vec<u8>> {
+fn output(command: &mut Command, directory: &Path) -> Outcome<Vec<u8>> {
     let name = command.get_program().display().to_string();
-    let output = command.current_dir(folder).stderr(Stdio::inherit()).output();
+    let output = command.current_dir(directory).stderr(Stdio::inherit()).output();
     let output = output.with_context(|| format!("{name} can't be started; install it"))?;
     if !output.status.success() {
-        return Err(refused(anyhow!("{} was not built: {name} failed", folder.display())));
+        return Err(rejected(anyhow!("{} was not built: {name} failed", directory.display())));
     }
     Ok(output.stdout)
 }
 
-fn refused(error: anyhow::Error) -> Failure {
-    Failure::new(Exit::Refused, error)
+fn rejected(error: anyhow::Error) -> Failure {
+    Failure::new(Exit::Rejected, error)
 }

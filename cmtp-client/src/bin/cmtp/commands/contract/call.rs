@@ -38,24 +38,24 @@ pub(crate) struct Call {
 
 impl Call {
     pub(super) fn run(self, opcode: &str) -> Outcome {
-        self.save.iter().try_for_each(|path| terminal::check_folder("--save", path))?;
+        self.save.iter().try_for_each(|path| terminal::check_parent_dir("--save", path))?;
         let (target, request) = self.request(opcode)?;
         Remote::new(&self.caller, &self.url).run(&target, async |channel| {
-            let answer = channel.call(request).await;
-            let saved = answer.as_ref().map_or(Ok(()), |answer| self.save(answer));
-            let answer = check_write(&target, answer).inspect_err(|_rejected| {
+            let response = channel.call(request).await;
+            let saved = response.as_ref().map_or(Ok(()), |response| self.save(response));
+            let response = check_write(&target, response).inspect_err(|_rejected| {
                 if let Err(error) = &saved {
                     terminal::write_error(format_args!("warning: {error:#}"));
                 }
             })?;
-            print(&answer, self.format)?;
+            print(&response, self.format)?;
             Ok(saved.context("the call succeeded")?)
         })
     }
 
-    fn save(&self, answer: &Answer) -> anyhow::Result<()> {
+    fn save(&self, response: &Answer) -> anyhow::Result<()> {
         let Some(path) = &self.save else { return Ok(()) };
-        write_whole(path, &answer.to_saved().to_stored(), Existing::Replace)
+        write_whole(path, &response.to_saved().to_stored(), Existing::Replace)
             .with_context(|| format!("the exchange was not saved to {}", path.display()))
     }
 
@@ -86,8 +86,8 @@ impl Call {
     }
 }
 
-fn print(answer: &Answer, format: Format) -> anyhow::Result<()> {
-    let (status, body) = (answer.status().0, answer.body().unwrap_or_default());
+fn print(response: &Answer, format: Format) -> anyhow::Result<()> {
+    let (status, body) = (response.status().0, response.body().unwrap_or_default());
     if format.json {
         return format.print_if_json(&match str::from_utf8(&body) {
             Ok(text) => json!({ "status": status, "data": text }),

@@ -22,8 +22,8 @@ pub(super) fn by_source_map(module: &[u8], map: &Path) -> Option<String> {
 }
 
 /// `FILE:LINE` within `folder`, by the DWARF sections of a module.
-pub(super) fn by_dwarf(module: &[u8], folder: &Path) -> Option<String> {
-    let (folder, mut sections, mut code) = (folder.canonicalize().ok()?, HashMap::new(), 0);
+pub(super) fn by_dwarf(module: &[u8], directory: &Path) -> Option<String> {
+    let (directory, mut sections, mut code) = (directory.canonicalize().ok()?, HashMap::new(), 0);
     for payload in Parser::new(0).parse_all(module) {
         match payload.ok()? {
             Payload::CustomSection(section) => {
@@ -40,16 +40,16 @@ pub(super) fn by_dwarf(module: &[u8], folder: &Path) -> Option<String> {
         let mut frames =
             lines.find_frames(offset.checked_sub(code)? as u64).skip_all_loads().ok()?;
         std::iter::from_fn(|| frames.next().ok()?).find_map(|frame| {
-            let place = frame.location?;
-            let file = Path::new(place.file?).strip_prefix(&folder).ok()?;
-            Some(format!("{}:{}", file.display(), place.line?))
+            let site = frame.location?;
+            let file = Path::new(site.file?).strip_prefix(&directory).ok()?;
+            Some(format!("{}:{}", file.display(), site.line?))
         })
     })
 }
 
 /// Offsets of refused instructions, then of calls of the functions that have them, and so on.
 fn suspects(module: &[u8]) -> Vec<usize> {
-    let refused = cmtp_contract::check(module).err().and_then(|it| it.offset);
+    let rejected = cmtp_contract::check(module).err().and_then(|it| it.offset);
     // Each is an offset, and the function that it is in.
     let (mut found, mut calls) = (Vec::new(), HashMap::<u32, Vec<_>>::new());
     let mut function = 0;
@@ -61,15 +61,15 @@ fn suspects(module: &[u8]) -> Vec<usize> {
         let Payload::CodeSectionEntry(body) = payload else { continue };
         let Ok(mut operators) = body.get_operators_reader() else { break };
         while !operators.eof() {
-            let place = (operators.original_position(), function);
+            let site = (operators.original_position(), function);
             match operators.read() {
                 Ok(Operator::Call { function_index }) => {
-                    calls.entry(function_index).or_default().push(place)
+                    calls.entry(function_index).or_default().push(site)
                 }
-                Ok(_) if refused == Some(place.0) => found.push(place),
+                Ok(_) if rejected == Some(site.0) => found.push(site),
                 Ok(_) => {}
                 Err(_simd) => {
-                    found.push(place);
+                    found.push(site);
                     break;
                 }
             }

@@ -87,7 +87,7 @@ pub(crate) struct List {
 #[derive(Args)]
 struct Code {
     #[command(flatten)]
-    named: Named,
+    named: ContractArgs,
     /// The contract's folder, which is built; or a .wasm file
     #[arg(default_value = ".")]
     contract: PathBuf,
@@ -100,7 +100,7 @@ struct Code {
 }
 
 #[derive(Args)]
-pub(crate) struct Named {
+pub(crate) struct ContractArgs {
     /// The contract at its node: cmtp://host:port/NAME
     url: Endpoint,
     #[command(flatten)]
@@ -147,8 +147,8 @@ impl List {
     pub(super) fn run(self) -> Outcome {
         let (url, list) = (self.node.url()?, target("0xA:code:list")?);
         let mut all = Vec::new();
-        Remote::new(&self.caller, &url).request(&list, Request::new(list.clone()), |answer| {
-            let names: Vec<String> = read(answer)?;
+        Remote::new(&self.caller, &url).request(&list, Request::new(list.clone()), |response| {
+            let names: Vec<String> = read(response)?;
             let next = names.last().map(|last| list.extended(&[last]));
             if !self.format.json {
                 names.iter().try_for_each(|name| terminal::write_line(&printable(name)))?;
@@ -172,13 +172,13 @@ impl Code {
         let settings =
             Settings { code: Digest::of(&module).to_string(), version, message, reads, more };
         let settings = serde_json::to_vec(&settings).context("can't encode the settings")?;
-        self.named.ask(verb, Some(Deployment { module, settings }))
+        self.named.request(verb, Some(Deployment { module, settings }))
     }
 }
 
-impl Named {
+impl ContractArgs {
     /// Prints the contract that a verb answers with; where there are a module and settings, the module is deployed first.
-    pub(super) fn ask(&self, verb: &str, deployment: Option<Deployment>) -> Outcome {
+    pub(super) fn request(&self, verb: &str, deployment: Option<Deployment>) -> Outcome {
         let name = self.url.path.trim_start_matches("0xAW:").trim_start_matches("0xA:");
         let (deploy, target) = (target("0xAW:code:deploy")?, target(&format!("{verb}:{name}"))?);
         Remote::new(&self.caller, &self.url).run(&target, async |channel| {
@@ -209,8 +209,8 @@ fn target(text: &str) -> anyhow::Result<Fqmn> {
     Fqmn::parse_target(text).with_context(|| text.to_owned())
 }
 
-fn read<T: serde::de::DeserializeOwned>(answer: &Answer) -> anyhow::Result<T> {
-    serde_json::from_slice(&answer.body().unwrap_or_default()).context("the node's answer")
+fn read<T: serde::de::DeserializeOwned>(response: &Answer) -> anyhow::Result<T> {
+    serde_json::from_slice(&response.body().unwrap_or_default()).context("the node's answer")
 }
 
 fn shown(contract: &Value) -> String {

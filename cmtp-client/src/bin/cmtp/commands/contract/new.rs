@@ -22,7 +22,7 @@ use crate::output::Format;
 #[command(verbatim_doc_comment)]
 pub(crate) struct New {
     /// A folder that is not there yet, or empty
-    folder: PathBuf,
+    directory: PathBuf,
     /// The language.
     #[arg(long, value_enum, default_value_t = Language::As)]
     lang: Language,
@@ -80,19 +80,22 @@ impl New {
             }
         };
         files.extend([(CALLS, calls), (".gitignore", "/contract.wasm\n/node_modules\n/target\n")]);
-        let folder = self.folder.display();
-        if fs::read_dir(&self.folder).is_ok_and(|mut it| it.next().is_some()) {
-            return Err(Failure::usage(anyhow!("{folder} has files already; name a new folder")));
+        let directory = self.directory.display();
+        if fs::read_dir(&self.directory).is_ok_and(|mut it| it.next().is_some()) {
+            return Err(Failure::usage(anyhow!(
+                "{directory} has files already; name a new folder"
+            )));
         }
         for (name, text) in &files {
-            let path = self.folder.join(name);
+            let path = self.directory.join(name);
             let made = path.parent().map_or(Ok(()), fs::create_dir_all);
             made.and_then(|()| fs::write(&path, text))
                 .with_context(|| path.display().to_string())?;
         }
-        let source = self.folder.join(files[0].0).display().to_string();
-        let text = format!("created {source}; to test it: cmtp contract test {folder}");
-        self.format.print(&text, &json!({ "directory": folder.to_string(), "source": source }))?;
+        let source = self.directory.join(files[0].0).display().to_string();
+        let text = format!("created {source}; to test it: cmtp contract test {directory}");
+        self.format
+            .print(&text, &json!({ "directory": directory.to_string(), "source": source }))?;
         Ok(Exit::Success)
     }
 }

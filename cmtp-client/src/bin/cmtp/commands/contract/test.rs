@@ -48,7 +48,7 @@ pub(crate) struct Test {
 }
 
 /// What stands for a node.
-struct Rehearsal {
+struct TestNode {
     world: Rc<Offline>,
     code: Digest,
     context: Context,
@@ -62,22 +62,22 @@ impl Test {
             false => self.contract.with_file_name(CALLS),
         });
         let lines = text::read(&path, CALLS_MAX).map_err(Failure::usage)?;
-        let (mut rehearsal, mut passed, mut failures) = (Rehearsal::new(module)?, 0, Vec::new());
+        let (mut node, mut passed, mut failures) = (TestNode::new(module)?, 0, Vec::new());
         let lines = (1..).zip(lines.lines().map(str::trim));
         for (number, line) in lines.filter(|(_, it)| !it.is_empty() && !it.starts_with('#')) {
-            let (place, line) = (format!("{}:{number}", path.display()), with_dids(line)?);
+            let (location, line) = (format!("{}:{number}", path.display()), with_dids(line)?);
             let (call, expected) = split_expected(&line);
-            let Some(came) = rehearsal.line(call).context(place.clone())? else { continue };
-            if is_expected(&came, expected) {
+            let Some(result) = node.line(call).context(location.clone())? else { continue };
+            if is_expected(&result, expected) {
                 passed += 1;
                 continue;
             }
-            let actual = came.unwrap_or_else(|stop| format!("fails: {stop}"));
+            let actual = result.unwrap_or_else(|stop| format!("fails: {stop}"));
             failures.push(json!({ "line": number, "expected": expected, "actual": actual }));
             if !self.format.json {
                 let (expected, actual) = (expected.unwrap_or("any response"), printable(&actual));
                 terminal::write_line(&format!(
-                    "{place}\n  expected  {expected}\n  actual    {actual}"
+                    "{location}\n  expected  {expected}\n  actual    {actual}"
                 ))?;
             }
         }
@@ -87,27 +87,28 @@ impl Test {
         }
         let result = json!({ "passed": passed, "failed": failed, "failures": failures });
         self.format.print(&format!("{passed} passed, {failed} failed"), &result)?;
-        Ok(if failed == 0 { Exit::Success } else { Exit::Refused })
+        Ok(if failed == 0 { Exit::Success } else { Exit::Rejected })
     }
 }
 
-impl Rehearsal {
+impl TestNode {
     fn new(module: Vec<u8>) -> Outcome<Self> {
         let mut world = Offline::new(interpreted::load);
         world.debug = |text| terminal::write_error(format_args!("{}", printable(text)));
-        let node = person("")?;
-        let context = Context { node, caller: node, message_id: [0; 16], time: BEGINNING * SECOND };
-        let rehearsal = Self { world: Rc::new(world), code: Digest::of(&module), context };
-        let deployed = rehearsal.send(node, "0xAW:code:deploy", module.into())?;
-        deployed.map_err(|stop| Failure::new(Exit::Refused, stop))?;
-        Ok(rehearsal)
+        let node = user_did("")?;
+        let context =
+            Context { node, caller: node, message_id: [0; 16], time: START_TIME * SECOND };
+        let test_node = Self { world: Rc::new(world), code: Digest::of(&module), context };
+        let deployed = test_node.send(node, "0xAW:code:deploy", module.into())?;
+        deployed.map_err(|stop| Failure::new(Exit::Rejected, stop))?;
+        Ok(test_node)
     }
 
     /// What a call comes to; `None` for a line that is none.
     fn line(&mut self, line: &str) -> anyhow::Result<Option<Result<String, Stop>>> {
-        let (who, rest) = word(line);
-        let ((entry, message), caller) = (word(rest), person(who)?);
-        let (caller, target, body) = match (who, entry) {
+        let (user, rest) = word(line);
+        let ((entry, message), caller) = (word(rest), user_did(user)?);
+        let (caller, target, body) = match (user, entry) {
             ("wait", seconds) => {
                 let span = text::number(seconds)?.saturating_mul(SECOND);
                 self.context.time = self.context.time.saturating_add(span);
@@ -150,9 +151,9 @@ impl Rehearsal {
     }
 }
 
-fn is_expected(came: &Result<String, Stop>, expected: Option<&str>) -> bool {
-    match (came, expected) {
-        (Ok(answer), expected) => expected.is_none_or(|it| it == answer),
+fn is_expected(result: &Result<String, Stop>, expected: Option<&str>) -> bool {
+    match (result, expected) {
+        (Ok(response), expected) => expected.is_none_or(|it| it == response),
         (Err(stop), expected) => expected
             .and_then(|it| it.strip_prefix("fails"))
             .is_some_and(|why| stop.to_string().contains(why.trim_start_matches([':', ' ']))),
@@ -174,7 +175,7 @@ fn split_expected(line: &str) -> (&str, Option<&str>) {
 
 fn with_dids(line: &str) -> anyhow::Result<String> {
     let parts = line.split('"').map(|part| match part.strip_prefix('$') {
-        Some(name) if name.starts_with(char::is_alphabetic) => Ok(person(name)?.to_string()),
+        Some(name) if name.starts_with(char::is_alphabetic) => Ok(user_did(name)?.to_string()),
         _ => Ok(part.to_owned()),
     });
     Ok(parts.collect::<anyhow::Result<Vec<_>>>()?.join("\""))
@@ -184,12 +185,12 @@ fn word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim()))
 }
 
-fn person(name: &str) -> anyhow::Result<PublicKey> {
+fn user_did(name: &str) -> anyhow::Result<PublicKey> {
     Ok(SigningKey::from_seed(&Digest::of(name.as_bytes()).0)?.public())
 }
 
 /// Seconds since 1970.
-const BEGINNING: u64 = 1_800_000_000;
+const START_TIME: u64 = 1_800_000_000;
 const SECOND: u64 = 1_000_000;
 /// Bytes.
 const CALLS_MAX: u64 = 16 << 20;

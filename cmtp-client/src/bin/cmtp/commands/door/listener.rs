@@ -24,21 +24,21 @@ pub(crate) struct Socket(PathBuf);
 impl Socket {
     /// Binds `path`, whose folder is made where it is not there.
     pub(crate) fn bind(path: &Path) -> anyhow::Result<(Self, UnixListener)> {
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
+        let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let directory = directory.unwrap_or(Path::new("."));
         // Between bind and chmod a socket would be open to others: the folder keeps them out from the beginning.
-        let made = DirBuilder::new().recursive(true).mode(OWNER_ONLY).create(folder);
-        made.with_context(|| format!("--socket: {}", folder.display()))?;
-        let mode = fs::metadata(folder).context("--socket")?.permissions().mode() & 0o777;
+        let made = DirBuilder::new().recursive(true).mode(OWNER_ONLY).create(directory);
+        made.with_context(|| format!("--socket: {}", directory.display()))?;
+        let mode = fs::metadata(directory).context("--socket")?.permissions().mode() & 0o777;
         if mode & !OWNER_ONLY != 0 {
             bail!(
                 "--socket: others get into {} (mode {mode:03o}), and whoever reaches the socket calls as you; name a folder of \
                  its own there, which is made: {}",
-                folder.display(),
-                folder.join("door").join(path.file_name().unwrap_or_default()).display()
+                directory.display(),
+                directory.join("door").join(path.file_name().unwrap_or_default()).display()
             );
         }
-        remove_left(path)?;
+        remove_stale(path)?;
         let listener = UnixListener::bind(path);
         let listener = listener.with_context(|| format!("--socket: {}", path.display()))?;
         Ok((Self(path.to_owned()), listener))
@@ -53,7 +53,7 @@ impl Drop for Socket {
 }
 
 /// Removes the socket of a door that was killed.
-fn remove_left(path: &Path) -> anyhow::Result<()> {
+fn remove_stale(path: &Path) -> anyhow::Result<()> {
     let named = || format!("--socket: {}", path.display());
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -70,20 +70,20 @@ fn remove_left(path: &Path) -> anyhow::Result<()> {
 }
 
 /// Answers requests until it is dropped.
-pub(crate) async fn serve(mut listener: impl Listener, pages: Router) -> Infallible {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+pub(crate) async fn serve(mut listener: impl Listener, router: Router) -> Infallible {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         // Nobody closes it.
-        let place = Arc::clone(&room).acquire_owned().await;
+        let permit = Arc::clone(&permits).acquire_owned().await;
         let (stream, _peer) = listener.accept().await;
-        let pages = TowerToHyperService::new(pages.clone());
+        let router = TowerToHyperService::new(router.clone());
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let mut http = http1::Builder::new();
             // With a timer, who sends no head within 30 s is left.
             http.timer(TokioTimer::new()).max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX);
             // Nobody is left who could be told how it ended.
-            let _ended = http.serve_connection(TokioIo::new(stream), pages).await;
+            let _ended = http.serve_connection(TokioIo::new(stream), router).await;
         });
     }
 }

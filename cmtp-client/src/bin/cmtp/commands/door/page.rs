@@ -32,7 +32,7 @@ use crate::caller::Caller;
 use crate::commands::door::listener::serve;
 use crate::commands::door::page::access::Access;
 use crate::commands::door::page::launcher::Launcher;
-use crate::rejection::Refusal;
+use crate::rejection::Rejection;
 use crate::terminal;
 
 /// What the page is told of, once its browser showed that it is the one that was let in.
@@ -80,7 +80,7 @@ impl Page {
             .route("/calls", get(calls))
             .route("/calls/{id}", get(call))
             .route("/calls/{id}/proved", get(proved))
-            .route("/answers/{target}", get(answer))
+            .route("/answers/{target}", get(response))
             .route("/log", get(checkpoint))
             .route("/events/{channel}/{from}", get(events::follow))
             .layer(from_fn(guard))
@@ -88,22 +88,22 @@ impl Page {
     }
 
     /// The node's verified answer to a read.
-    async fn ask(&self, target: Fqmn) -> Result<Answer, Refused> {
-        let asked = timeout(PATIENCE, self.channel.call(Request::new(target))).await;
+    async fn request(&self, target: Fqmn) -> Result<Answer, PageError> {
+        let result = timeout(TIMEOUT, self.channel.call(Request::new(target))).await;
         let late = "The node has not ended its answer yet. Ask again, or follow it with cmtp call.";
-        let asked = asked.map_err(|_elapsed| (StatusCode::GATEWAY_TIMEOUT, late.to_owned()))?;
-        asked.map_err(no_answer)
+        let result = result.map_err(|_elapsed| (StatusCode::GATEWAY_TIMEOUT, late.to_owned()))?;
+        result.map_err(bad_gateway)
     }
 }
 
 async fn access(State(page): State<Arc<Page>>, code: String) -> Result<String, StatusCode> {
-    let secret = page.access.trade(&code).ok_or(StatusCode::FORBIDDEN)?;
+    let secret = page.access.redeem(&code).ok_or(StatusCode::FORBIDDEN)?;
     // A page that is loaded again has forgotten its secret, and needs another link.
     page.link().map_err(|_closed| StatusCode::INTERNAL_SERVER_ERROR)?;
     Ok(secret)
 }
 
-async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, Refused> {
+async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     let did = page.channel.node().await.map(|node| node.to_string());
     Ok(as_json(
@@ -112,7 +112,7 @@ async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Respo
 }
 
 /// The calls, and what is wrong with the node's log: the page asks for this again and again, whatever it shows.
-async fn calls(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, Refused> {
+async fn calls(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     let listed = page.gateway.recent().list().into_iter().map(|it| {
         json!({
@@ -128,7 +128,7 @@ async fn call(
     State(page): State<Arc<Page>>,
     Path(id): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     Ok(page.stored(&id)?.into_response())
 }
@@ -138,43 +138,43 @@ async fn proved(
     State(page): State<Arc<Page>>,
     Path(id): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     Ok(page.with_proof(&page.stored(&id)?).await?.into_response())
 }
 
 /// What the node answers to a read, as an exchange that the browser verifies like any other.
-async fn answer(
+async fn response(
     State(page): State<Arc<Page>>,
     Path(target): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     let read = Fqmn::parse_target(&target);
     let read = read.map_err(|error| (StatusCode::BAD_REQUEST, format!("{target}: {error}")))?;
     if read.is_write() || SessionTarget::of(read.target()).is_some() {
         return Err((StatusCode::FORBIDDEN, "This page only reads.".to_owned()));
     }
-    let answer = page.ask(read.clone()).await?;
-    match Refusal::of(&answer) {
-        Some(refusal) => {
-            let status = http_status(answer.status(), false);
-            Err((status, refusal.sentence(&page.caller, &read)))
+    let response = page.request(read.clone()).await?;
+    match Rejection::of(&response) {
+        Some(rejection) => {
+            let status = http_status(response.status(), false);
+            Err((status, rejection.page_text(&page.caller, &read)))
         }
-        None => Ok(answer.to_saved().to_stored().into_response()),
+        None => Ok(response.to_saved().to_stored().into_response()),
     }
 }
 
 async fn checkpoint(
     State(page): State<Arc<Page>>,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     Ok(as_json(&page.newest_checkpoint().await?))
 }
 
 impl Page {
-    fn stored(&self, id: &str) -> Result<Bytes, Refused> {
+    fn stored(&self, id: &str) -> Result<Bytes, PageError> {
         let exchange = Uuid::try_parse(id).ok().and_then(|id| self.gateway.recent().find(id));
         let stored = exchange.and_then(|it| it.stored.clone());
         stored
@@ -186,12 +186,12 @@ fn as_json(value: &Value) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 
-fn no_answer(error: impl std::fmt::Display) -> Refused {
+fn bad_gateway(error: impl std::fmt::Display) -> PageError {
     (StatusCode::BAD_GATEWAY, format!("There is no answer from the node: {error}"))
 }
 
 /// A status, and a sentence for the page's reader.
-type Refused = (StatusCode, String);
+type PageError = (StatusCode, String);
 
 /// As long as a node gives a service.
-const PATIENCE: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);
+const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);

@@ -9,7 +9,7 @@ use clap::builder::RangedU64ValueParser;
 use cmtp_client::{Home, Keyring, text};
 use serde_json::json;
 
-use crate::commands::id::{self, Making};
+use crate::commands::id::{self, CreateOptions};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
@@ -51,7 +51,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u32>::new().range(1..=1000))]
     personas: u32,
     #[command(flatten)]
-    making: Making,
+    options: CreateOptions,
 }
 
 impl Backup {
@@ -71,10 +71,10 @@ impl Backup {
 
 impl Restore {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        self.making.check(home)?;
+        self.options.check(home)?;
         let words = read_words()?;
         let restored = Keyring::restore(&words, self.personas).map_err(Failure::usage)?;
-        self.making.keep(restored, home)?;
+        self.options.store(restored, home)?;
         Ok(Exit::Success)
     }
 }
@@ -95,7 +95,7 @@ fn read_words() -> anyhow::Result<String> {
     }
     let text = text::decode(&typed).context("standard input")?;
     ensure!(
-        !text.starts_with(SEALED),
+        !text.starts_with(AGE_HEADER),
         "standard input is encrypted; decrypt it first: age -d words.age | cmtp id restore"
     );
     in_order(numbered(&text))
@@ -119,22 +119,24 @@ fn numbered(text: &str) -> Vec<(Option<usize>, String)> {
 fn in_order(mut words: Vec<(Option<usize>, String)>) -> anyhow::Result<String> {
     if words.len() == WORDS && words.iter().any(|(number, _)| number.is_some()) {
         words.sort_by_key(|(number, _)| *number);
-        let wrong = (1..).zip(&words).find(|(place, (number, _))| *number != Some(*place));
-        if let Some((place, _)) = wrong {
-            bail!("of the words one alone has to have number {place}; or leave all numbers away");
+        let wrong = (1..).zip(&words).find(|(position, (number, _))| *number != Some(*position));
+        if let Some((position, _)) = wrong {
+            bail!(
+                "of the words one alone has to have number {position}; or leave all numbers away"
+            );
         }
     }
-    let words: Vec<_> = words.into_iter().map(|(_, word)| whole(word)).collect();
+    let words: Vec<_> = words.into_iter().map(|(_, word)| complete_word(word)).collect();
     Ok(words.join(" "))
 }
 
 /// The word that begins with these four letters, as steel plates have them: no two words of the list do.
-fn whole(word: String) -> String {
+fn complete_word(word: String) -> String {
     if word.chars().count() != 4 {
         return word;
     }
-    let beginning = word.to_lowercase();
-    let found = Language::English.words_by_prefix_iter(&beginning).next().map(str::to_owned);
+    let prefix = word.to_lowercase();
+    let found = Language::English.words_by_prefix_iter(&prefix).next().map(str::to_owned);
     found.unwrap_or(word)
 }
 
@@ -142,7 +144,7 @@ fn whole(word: String) -> String {
 const WORDS_MAX: u64 = 4096;
 const WORDS: usize = 24;
 /// How a file begins that `age` encrypted.
-const SEALED: &str = "-----BEGIN AGE";
+const AGE_HEADER: &str = "-----BEGIN AGE";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

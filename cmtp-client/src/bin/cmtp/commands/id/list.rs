@@ -42,7 +42,7 @@ pub(crate) struct List {
 
 impl Show {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        let keys = unlocked::persona_keys(home)?.ok_or_else(id::none_yet)?;
+        let keys = unlocked::persona_keys(home)?.ok_or_else(id::no_identity)?;
         let name = self.name.as_deref().filter(|name| !name.is_empty());
         let persona = keys.persona(name).map_err(Failure::usage)?;
         match self.json {
@@ -57,7 +57,7 @@ impl Show {
 
 impl List {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        let keys = unlocked::persona_keys(home)?.ok_or_else(id::none_yet)?;
+        let keys = unlocked::persona_keys(home)?.ok_or_else(id::no_identity)?;
         let personas = keys.personas();
         if self.json {
             let all: Vec<_> = personas.iter().map(|it| to_json(&keys, it)).collect();

@@ -47,7 +47,7 @@ pub(crate) struct Revoke {
 
 impl Revoke {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        self.file.as_deref().map_or(Ok(()), |file| terminal::check_folder("--file", file))?;
+        self.file.as_deref().map_or(Ok(()), |file| terminal::check_parent_dir("--file", file))?;
         let keyring = id::load(home)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock")?;
         let now = u64::try_from(now.as_micros()).context("the clock")?;
@@ -59,24 +59,24 @@ impl Revoke {
             eprintln!("show {} to each node that knows {}", file.display(), statement.persona);
         }
         // Who shows it is nobody's business.
-        let caller = Caller::nobody(home)?;
+        let caller = Caller::anonymous(home)?;
         let (mut worst, mut nodes) = (Exit::Success, Vec::new());
         for url in &self.at {
-            let place = || url.authority();
-            let shown = with_channel(&caller, url, None, async |channel| {
+            let address = || url.authority();
+            let outcome = with_channel(&caller, url, None, async |channel| {
                 let connection = channel.connect().await.map_err(Failure::no_node)?;
-                let taken = connection.revoke(&statement).await;
-                taken.map_err(|error| login::failed(error).about(place()))?;
+                let result = connection.revoke(&statement).await;
+                result.map_err(|error| login::failed(error).about(address()))?;
                 let node = connection.node();
-                eprintln!("{node} at {} refuses {} for good", place(), statement.persona);
+                eprintln!("{node} at {} refuses {} for good", address(), statement.persona);
                 Ok(Exit::Success)
             });
             // Whoever has the key goes to the other nodes, too.
-            let exit = shown.unwrap_or_else(|failure| {
-                failure.say();
+            let exit = outcome.unwrap_or_else(|failure| {
+                failure.print();
                 failure.exit()
             });
-            nodes.push(json!({ "address": place(), "revoked": exit == Exit::Success }));
+            nodes.push(json!({ "address": address(), "revoked": exit == Exit::Success }));
             worst = worst.max(exit);
         }
         self.format.print_if_json(&json!({

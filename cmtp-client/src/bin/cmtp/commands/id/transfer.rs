@@ -69,7 +69,7 @@ impl Export {
         }
         let keyring = id::load(home)?;
         keyring.persona(Some(&self.name)).map_err(Failure::usage)?;
-        terminal::check_folder("--output", &self.output)?;
+        terminal::check_parent_dir("--output", &self.output)?;
         let passphrase = passphrase::for_new_file(self.no_passphrase)?;
         let bytes = keyring.export(&self.name, passphrase.as_ref()).map_err(Failure::usage)?;
         let path = self.output.display();
@@ -91,11 +91,11 @@ impl Export {
 
 impl Import {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        let kept = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
-        let ask = passphrase::of_file;
-        match kept {
+        let stored = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
+        let prompt = passphrase::of_file;
+        match stored {
             Some(mut keyring) => {
-                let imported = keyring.import(&self.file, self.name, ask);
+                let imported = keyring.import(&self.file, self.name, prompt);
                 let persona = imported.map_err(Failure::usage)?;
                 let (did, result) = (persona.did(), id::persona_json(persona));
                 id::save(&mut keyring, home)?;
@@ -103,12 +103,12 @@ impl Import {
                 self.format.print(&did.to_string(), &result)?;
             }
             None => {
-                let made = Keyring::from_exported(&self.file, self.name, ask);
+                let made = Keyring::from_exported(&self.file, self.name, prompt);
                 let mut made = made.map_err(Failure::usage)?;
                 made.protect(passphrase::for_new_file(false)?);
                 made.keep(home, Existing::Keep).map_err(Failure::usage)?;
                 eprintln!("{}", id::protection(&made, home));
-                unlocked::keep_typed(home, &made);
+                unlocked::cache_if_prompted(home, &made);
                 let persona = &made.personas()[0];
                 self.format.print(&persona.did().to_string(), &id::persona_json(persona))?;
             }

@@ -28,7 +28,7 @@ use crate::unlocked;
 #[command(verbatim_doc_comment)]
 pub(crate) struct Unlock {
     /// For how long without a use, such as 30s, 15m or 8h; 720h at most.
-    #[arg(long = "for", value_name = "TIME", value_parser = unlocked::time)]
+    #[arg(long = "for", value_name = "TIME", value_parser = unlocked::parse_timeout)]
     time: Option<u32>,
     #[command(flatten)]
     format: Format,
@@ -48,15 +48,15 @@ pub(crate) struct Lock {
 
 impl Unlock {
     pub(crate) fn run(self, home: &Home) -> Outcome {
-        let from_env = unlocked::time_from_env()?.filter(|&seconds| seconds > 0);
-        let time = self.time.or(from_env).unwrap_or_else(|| unlocked::time_until_now(home));
-        let keys = match unlocked::kept(home)? {
+        let from_env = unlocked::timeout_from_env()?.filter(|&seconds| seconds > 0);
+        let time = self.time.or(from_env).unwrap_or_else(|| unlocked::current_timeout(home));
+        let keys = match unlocked::cached(home)? {
             Some(keys) => keys,
             None => id::load(home)?.persona_keys().map_err(Failure::usage)?,
         };
-        let is_encrypted = unlocked::keep(home, &keys, time)?;
+        let is_encrypted = unlocked::cache(home, &keys, time)?;
         match is_encrypted {
-            true => eprintln!("{}", unlocked::locks_after(time)),
+            true => eprintln!("{}", unlocked::unlocked_message(time)),
             false => eprintln!(
                 "the identity has no passphrase and is never locked; to set one: cmtp id passphrase"
             ),

@@ -17,7 +17,7 @@ use cmtp_codec::Fqmn;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::channels::channel_target;
-use crate::commands::jetstream::{Ends, Halt, retry};
+use crate::commands::jetstream::{BridgeArgs, Halt, retry};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, Stopped};
 use crate::terminal::{printable, say};
@@ -37,7 +37,7 @@ use crate::terminal::{printable, say};
 #[command(verbatim_doc_comment)]
 pub(crate) struct Export {
     #[command(flatten)]
-    ends: Ends,
+    bridge: BridgeArgs,
     /// Skip the events before this number.
     ///
     /// Use it for one start only. If it stays in a service's command, every start that finds the subject empty exports
@@ -55,7 +55,7 @@ struct Exporter<'a> {
     /// The prefix of its message ids, which identifies node, channel and subject.
     source: String,
     /// Kept for when the stream discards the subject's last message.
-    position: Option<Position>,
+    position: Option<ExportPosition>,
     /// The stream's last sequence when the export began. Later messages of the subject are from this run.
     floor: u64,
     /// Whether ids end with `floor`, because the server remembers the plain ids of an earlier run whose messages are gone.
@@ -64,7 +64,7 @@ struct Exporter<'a> {
 
 /// Where the export continues in the channel.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Position {
+enum ExportPosition {
     /// At this event.
     At(u64),
     /// After an event that was copied. With its time, the node detects that a restore has reused the number.
@@ -73,15 +73,15 @@ enum Position {
 
 /// The end of the subject.
 #[derive(Clone, Copy)]
-struct End {
+struct SubjectEnd {
     /// The stream sequence of its last message, or 0.
     sequence: u64,
-    position: Position,
+    position: ExportPosition,
 }
 
 impl Export {
     pub(super) fn run(self) -> Outcome {
-        let Ends { url, caller, subject, .. } = &self.ends;
+        let BridgeArgs { url, caller, subject, .. } = &self.bridge;
         let target = channel_target(url, "0xE").map_err(Failure::usage)?;
         if subject.contains(['*', '>']) {
             return Err(
@@ -89,9 +89,9 @@ impl Export {
             );
         }
         Remote::new(caller, url).run(&target, async |channel| {
-            let source = format!("{}@", self.ends.fingerprint(channel, &target).await?);
-            let context = self.ends.connect().await?;
-            let name = self.ends.find_stream(&context).await?;
+            let source = format!("{}@", self.bridge.fingerprint(channel, &target).await?);
+            let context = self.bridge.connect().await?;
+            let name = self.bridge.find_stream(&context).await?;
             let mut exporter = Exporter {
                 export: &self,
                 channel,
@@ -109,14 +109,14 @@ impl Export {
 
 impl Exporter<'_> {
     async fn copy(&mut self, name: &str) -> Result<(), Halt> {
-        let stream = self.context.get_stream(name).await.map_err(Halt::bus)?;
+        let stream = self.context.get_stream(name).await.map_err(Halt::nats)?;
         // The sequence falls if the stream is created again, or loses messages in a power cut.
         self.floor = self.floor.min(stream.cached_info().state.last_sequence);
         let mut end = self.end(&stream).await?;
         let (channel, target) = (self.channel.clone(), self.target.clone());
         let mut events = match end.position {
-            Position::At(event) => Events::new(channel, target, Beginning::Event(event)),
-            Position::After { event, time } => Events::resume(channel, target, event, time),
+            ExportPosition::At(event) => Events::new(channel, target, Beginning::Event(event)),
+            ExportPosition::After { event, time } => Events::resume(channel, target, event, time),
         };
         while let Some(event) = events.next().await.map_err(|error| self.explain(error))? {
             if let Some(gap) = event.expired_before() {
@@ -124,56 +124,59 @@ impl Exporter<'_> {
                 say!("cmtp: events {first} to {last} expired before they were exported");
             }
             let sequence = self.store(&stream, &event, end).await?;
-            let position = Position::After { event: event.sequence(), time: event.time() };
-            (end, self.position) = (End { sequence, position }, Some(position));
+            let position = ExportPosition::After { event: event.sequence(), time: event.time() };
+            (end, self.position) = (SubjectEnd { sequence, position }, Some(position));
         }
         Ok(())
     }
 
     fn explain(&self, error: EventsError) -> Halt {
-        let (EventsError::Diverged(_), Some(Position::After { .. })) = (&error, self.position)
+        let (EventsError::Diverged(_), Some(ExportPosition::After { .. })) =
+            (&error, self.position)
         else {
             return error.into();
         };
         let error = anyhow!(
             "{} has events that the node no longer has, so it was probably restored from a backup; export to a new \
              subject, or purge this one and pass --from NUMBER. The node says: {}",
-            self.export.ends.subject,
+            self.export.bridge.subject,
             printable(&error.to_string())
         );
-        Stopped::Failed(Failure::new(Exit::Refused, error)).into()
+        Stopped::Failed(Failure::new(Exit::Rejected, error)).into()
     }
 
     /// Reads the end of the subject.
-    async fn end(&mut self, stream: &Stream) -> Result<End, Halt> {
-        let end = match stream.get_last_raw_message_by_subject(&self.export.ends.subject).await {
-            Ok(last) => End { sequence: last.sequence, position: self.position_after(&last)? },
-            Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
-                let info = stream.get_info().await.map_err(Halt::bus)?;
-                End { sequence: 0, position: self.position_in_empty(&info)? }
+    async fn end(&mut self, stream: &Stream) -> Result<SubjectEnd, Halt> {
+        let end = match stream.get_last_raw_message_by_subject(&self.export.bridge.subject).await {
+            Ok(last) => {
+                SubjectEnd { sequence: last.sequence, position: self.position_after(&last)? }
             }
-            Err(error) => return Err(Halt::bus(error)),
+            Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
+                let info = stream.get_info().await.map_err(Halt::nats)?;
+                SubjectEnd { sequence: 0, position: self.position_in_empty(&info)? }
+            }
+            Err(error) => return Err(Halt::nats(error)),
         };
         self.position = Some(end.position);
         Ok(end)
     }
 
-    fn position_after(&self, last: &StreamMessage) -> anyhow::Result<Position> {
-        let subject = &self.export.ends.subject;
+    fn position_after(&self, last: &StreamMessage) -> anyhow::Result<ExportPosition> {
+        let subject = &self.export.bridge.subject;
         let id = last.headers.get(NATS_MESSAGE_ID);
         let event = id.and_then(|id| id.as_str().strip_prefix(&self.source)?.split('/').next());
         let event = event.and_then(|event| event.parse::<u64>().ok());
         let event = event.with_context(|| format!("the last message of {subject} is not from this channel of this node; choose a subject of its own"))?;
         let time = last.headers.get(TIME).and_then(|time| text::time(time.as_str()).ok());
         Ok(match self.export.from {
-            Some(from) if from > event.saturating_add(1) => Position::At(from),
-            _ => Position::After { event, time },
+            Some(from) if from > event.saturating_add(1) => ExportPosition::At(from),
+            _ => ExportPosition::After { event, time },
         })
     }
 
     /// The position for a subject without messages.
-    fn position_in_empty(&self, info: &Info) -> anyhow::Result<Position> {
-        let (subject, from) = (&self.export.ends.subject, self.export.from);
+    fn position_in_empty(&self, info: &Info) -> anyhow::Result<ExportPosition> {
+        let (subject, from) = (&self.export.bridge.subject, self.export.from);
         let has_all = info.state.messages == info.state.last_sequence;
         match (self.position, from) {
             (Some(position), _) if !has_all => Ok(position),
@@ -181,13 +184,13 @@ impl Exporter<'_> {
                 "the stream of {subject} removes consumed messages (retention workqueue or interest), so a restart can't find \
                  the last exported event; use a stream with retention limits, or pass --from NUMBER at each start"
             )),
-            _ if has_all => Ok(Position::At(from.unwrap_or(1))),
+            _ if has_all => Ok(ExportPosition::At(from.unwrap_or(1))),
             (_, Some(from)) => {
                 say!(
                     "cmtp: {subject} is empty and its stream has discarded messages; starting at event {from}, even if it was \
                      exported before. Remove --from before the next start"
                 );
-                Ok(Position::At(from))
+                Ok(ExportPosition::At(from))
             }
             (_, None) => Err(anyhow!(
                 "the stream has discarded messages and has none of {subject}, so the last exported event is unknown; pass \
@@ -197,18 +200,23 @@ impl Exporter<'_> {
     }
 
     /// Stores an event after `end`, and returns its stream sequence.
-    async fn store(&mut self, stream: &Stream, event: &Event, mut end: End) -> Result<u64, Halt> {
+    async fn store(
+        &mut self,
+        stream: &Stream,
+        event: &Event,
+        mut end: SubjectEnd,
+    ) -> Result<u64, Halt> {
         loop {
             let suffix = if self.is_repeat { format!("/{}", self.floor) } else { String::new() };
             let message = message(event)
                 .message_id(format!("{}{}{suffix}", self.source, event.sequence()))
                 .expected_last_subject_sequence(end.sequence);
-            let sent = self.context.send_publish(self.export.ends.subject.clone(), message).await;
+            let sent = self.context.send_publish(self.export.bridge.subject.clone(), message).await;
             match async { sent?.await }.await {
                 // The server remembers an id for its duplicate window, even after a purge, and has stored nothing.
                 Ok(ack) if ack.duplicate && ack.sequence <= self.floor => {
                     if self.is_repeat {
-                        return Err(Halt::bus("the server took a new message for a duplicate"));
+                        return Err(Halt::nats("the server took a new message for a duplicate"));
                     }
                     self.is_repeat = true;
                 }
@@ -217,12 +225,12 @@ impl Exporter<'_> {
                     // The stream may only have discarded the last message.
                     let found = self.end(stream).await?;
                     if found.sequence == end.sequence || found.position != end.position {
-                        return Err(Halt::bus("the subject's last message has changed"));
+                        return Err(Halt::nats("the subject's last message has changed"));
                     }
                     end = found;
                 }
                 Err(error) => {
-                    return Err(Halt::bus(format_args!("event {}: {error}", event.sequence())));
+                    return Err(Halt::nats(format_args!("event {}: {error}", event.sequence())));
                 }
             }
         }

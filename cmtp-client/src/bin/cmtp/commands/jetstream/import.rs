@@ -23,8 +23,8 @@ use uuid::Builder;
 
 use crate::channels::channel_target;
 use crate::commands::jetstream::import::consumer::{Durable, Pull};
-use crate::commands::jetstream::import::history::History;
-use crate::commands::jetstream::{Ends, Halt, retry};
+use crate::commands::jetstream::import::history::RestoreDetector;
+use crate::commands::jetstream::{BridgeArgs, Halt, retry};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, Stopped, check_write};
 use crate::terminal::printable;
@@ -44,7 +44,7 @@ use crate::terminal::printable;
 #[command(verbatim_doc_comment)]
 pub(crate) struct Import {
     #[command(flatten)]
-    ends: Ends,
+    bridge: BridgeArgs,
     /// The stream to read. Needed for a mirror, for a stream with sources only, and if several streams match the subject.
     #[arg(long, value_name = "NAME")]
     stream: Option<String>,
@@ -61,14 +61,14 @@ struct Importer<'a> {
     channel: &'a Channel,
     target: &'a Fqmn,
     concurrency: usize,
-    history: History,
+    history: RestoreDetector,
     /// Cancelled by a stop signal.
     stop: &'a CancellationToken,
 }
 
 impl Import {
     pub(super) fn run(self) -> Outcome {
-        let Ends { url, caller, .. } = &self.ends;
+        let BridgeArgs { url, caller, .. } = &self.bridge;
         let target = channel_target(url, "0xEW").map_err(Failure::usage)?;
         Remote::new(caller, url).run_with_shutdown(&target, async |channel, shutdown| {
             let mut durable = shutdown.or(self.open(channel, &target)).await??;
@@ -77,7 +77,7 @@ impl Import {
                 channel,
                 target: &target,
                 concurrency: self.concurrency.into(),
-                history: History::default(),
+                history: RestoreDetector::default(),
                 stop: &stop,
             };
             let mut work = pin!(importer.run(&mut durable));
@@ -93,18 +93,18 @@ impl Import {
     }
 
     async fn open(&self, channel: &Channel, target: &Fqmn) -> Result<Durable<'_>, Stopped> {
-        let name = format!("cmtp-{}", self.ends.fingerprint(channel, target).await?);
-        let context = self.ends.connect().await?;
+        let name = format!("cmtp-{}", self.bridge.fingerprint(channel, target).await?);
+        let context = self.bridge.connect().await?;
         let stream = match &self.stream {
             Some(stream) => self.check_stream(&context, stream).await.map(|()| stream.clone())?,
-            None => self.ends.find_stream(&context).await?,
+            None => self.bridge.find_stream(&context).await?,
         };
         Ok(Durable::new(self, context, stream, name, format!("to {target}")))
     }
 
     /// Checks that a stream can have messages of the subject. The server would accept a consumer that never gets any.
     async fn check_stream(&self, context: &Context, name: &str) -> Result<(), Stopped> {
-        if self.ends.streams(context).await?.iter().any(|found| found == name) {
+        if self.bridge.streams(context).await?.iter().any(|found| found == name) {
             return Ok(());
         }
         let stream = context.get_stream(name).await.map_err(|error| {
@@ -116,7 +116,7 @@ impl Import {
         {
             return Ok(());
         }
-        let (subject, has) = (&self.ends.subject, printable(&config.subjects.join(", ")));
+        let (subject, has) = (&self.bridge.subject, printable(&config.subjects.join(", ")));
         Err(anyhow!("--stream {name} has no subject that matches {subject}; it has {has}").into())
     }
 }
@@ -155,7 +155,7 @@ impl Importer<'_> {
         let mut published = pin!(
             messages
                 .map(|message| {
-                    let message = message.map_err(Halt::bus)?;
+                    let message = message.map_err(Halt::nats)?;
                     Ok::<_, Halt>(self.publish(message, pull.id_time))
                 })
                 .try_buffered(self.concurrency)
@@ -170,19 +170,19 @@ impl Importer<'_> {
     async fn publish(&self, message: Message, id_time: u64) -> Result<u64, Halt> {
         let request = request(&message, self.target, id_time)?;
         // This only ends the pull request; `copy` reports the restore.
-        let lost = || Halt::bus("the node was restored");
+        let lost = || Halt::nats("the node was restored");
         self.history.check(self.channel).await?;
         if self.history.is_restored() {
             return Err(lost());
         }
         let before = self.history.last_event();
-        let answer = check_write(self.target, self.channel.call(request).await)?;
-        self.history.published(before, &answer);
+        let response = check_write(self.target, self.channel.call(request).await)?;
+        self.history.published(before, &response);
         if self.history.is_restored() {
             return Err(lost());
         }
-        message.ack().await.map_err(Halt::bus)?;
-        Ok(message.info().map_err(Halt::bus)?.stream_sequence)
+        message.ack().await.map_err(Halt::nats)?;
+        Ok(message.info().map_err(Halt::nats)?.stream_sequence)
     }
 }
 
@@ -195,21 +195,21 @@ fn restored(durable: &Durable<'_>) -> Stopped {
          --from SEQUENCE",
         durable.position()
     );
-    Stopped::Failed(Failure::new(Exit::Refused, error))
+    Stopped::Failed(Failure::new(Exit::Rejected, error))
 }
 
 fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
     let info = message.info().map_err(|error| anyhow!("a message is not of JetStream: {error}"))?;
     // With its own time: a server that lost its last messages gives their numbers to others.
-    let place = format!(
+    let origin = format!(
         "{} {}:{} {}",
         info.consumer,
         info.stream,
         info.stream_sequence,
         info.published.unix_timestamp_nanos()
     );
-    let drawn = Digest::of(place.as_bytes()).0.first_chunk().copied().unwrap_or_default();
-    let id = Builder::from_unix_timestamp_millis(time, &drawn).into_uuid();
+    let random = Digest::of(origin.as_bytes()).0.first_chunk().copied().unwrap_or_default();
+    let id = Builder::from_unix_timestamp_millis(time, &random).into_uuid();
     // NATS keeps the case of header names. The usual spelling wins, so that a redelivery makes the same request.
     let headers = message.headers.iter().flat_map(HeaderMap::iter);
     let content_type = headers

@@ -63,7 +63,7 @@ pub(crate) struct Batch {
 /// A line of the file.
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
-enum Line {
+enum BatchLine {
     Put {
         key: String,
         #[command(flatten)]
@@ -139,17 +139,17 @@ impl JsonLine {
 fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
     let (mut lines, mut changes) = (LineReader::new(file, usize::MAX), Vec::new());
     while let Some(line) = lines.read_line()? {
-        let place = || format!("line {}", line.number);
-        let text = line.text().with_context(place)?;
+        let location = || format!("line {}", line.number);
+        let text = line.text().with_context(location)?;
         if text.trim_start().starts_with('{') {
-            let json: JsonLine = serde_json::from_str(text).with_context(place)?;
-            changes.push(json.into_change().with_context(place)?);
+            let json: JsonLine = serde_json::from_str(text).with_context(location)?;
+            changes.push(json.into_change().with_context(location)?);
             continue;
         }
-        let Some(change) = change(text).with_context(place)? else { continue };
+        let Some(change) = change(text).with_context(location)? else { continue };
         if let Some(surprise) = surprise(text) {
             let surprise = terminal::printable(&surprise);
-            say!("cmtp: warning: {}: {surprise}; {QUOTE}", place());
+            say!("cmtp: warning: {}: {surprise}; {QUOTE}", location());
         }
         changes.push(change);
     }
@@ -167,12 +167,12 @@ fn change(line: &str) -> anyhow::Result<Option<(String, Change)>> {
     if words.is_empty() {
         return Ok(None);
     }
-    Ok(Some(match Line::try_parse_from(words).map_err(|error| explain(&error, line))? {
-        Line::Put { new, .. } if new.value == "@-" => {
+    Ok(Some(match BatchLine::try_parse_from(words).map_err(|error| explain(&error, line))? {
+        BatchLine::Put { new, .. } if new.value == "@-" => {
             return Err(anyhow!("a batch takes no value from standard input; name a file"));
         }
-        Line::Put { key, new } => (key, new.change()?),
-        Line::Del { key, if_version } => (key, conditional(Change::remove(), if_version)),
+        BatchLine::Put { key, new } => (key, new.change()?),
+        BatchLine::Del { key, if_version } => (key, conditional(Change::remove(), if_version)),
     }))
 }
 
@@ -195,8 +195,9 @@ fn explain(error: &clap::Error, line: &str) -> anyhow::Error {
         _ => {
             // The usage text follows the first paragraph.
             let text = error.to_string();
-            let said = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            anyhow!("{}", said.split_whitespace().collect::<Vec<_>>().join(" "))
+            let message =
+                text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            anyhow!("{}", message.split_whitespace().collect::<Vec<_>>().join(" "))
         }
     }
 }
@@ -240,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_what_put_and_del_would() {
+    fn lines_parse_like_put_and_del() {
         let put = |value: &'static str| Change::put(value);
         for (line, change) in [
             ("put a blue", put("blue")),
@@ -257,7 +258,7 @@ mod tests {
             let changes = changes(format!("\n# a comment\n{line}\n").as_bytes()).unwrap();
             assert_eq!(changes, [("a".to_owned(), change)], "{line}");
         }
-        for (line, says) in [
+        for (line, expected) in [
             ("put color", "KEY VALUE"),
             (r#"{"key": "a"}"#, "exactly one of"),
             (r#"{"key": "a", "vaule": 1}"#, "vaule"),
@@ -270,7 +271,7 @@ mod tests {
         ] {
             let error =
                 format!("{:#}", changes(format!("del a\n{line}").as_bytes()).err().unwrap());
-            assert!(error.starts_with("line 2: ") && error.contains(says), "{line}: {error}");
+            assert!(error.starts_with("line 2: ") && error.contains(expected), "{line}: {error}");
             assert!(!error.contains("Usage"), "{error}");
         }
         assert!(changes(b"# nothing\n").is_err());

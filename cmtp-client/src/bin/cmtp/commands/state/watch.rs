@@ -49,8 +49,8 @@ impl Watch {
             false => state.watch_with_values(key).await?,
         };
         let stopped = |error| match Stopped::from(error) {
-            Stopped::Refused(refusal, _) => Stopped::Refused(
-                refusal,
+            Stopped::Rejected(rejection, _) => Stopped::Rejected(
+                rejection,
                 cmtp_codec::Fqmn::parse_target(&format!("0xE:0xS:{key}")).ok(),
             ),
             other => other,

@@ -103,23 +103,23 @@ impl<'a> Worker<'a> {
     pub(crate) async fn run(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
         loop {
             self.start_queued();
-            let takes_more = self.takes_more();
+            let accepts_more = self.accepts_more();
             // Events that have arrived together are acknowledged together.
             if self.report.is_none()
                 && !self.finished.is_empty()
-                && !(takes_more && self.member.is_at_hand())
+                && !(accepts_more && self.member.is_at_hand())
             {
                 self.finished.iter().for_each(|it| _ = self.unreported.remove(&it.sequence));
                 let finished = mem::take(&mut self.finished);
                 self.report = Some(report(self.group.clone(), finished).boxed_local());
                 continue;
             }
-            if !takes_more && self.is_idle() {
+            if !accepts_more && self.is_idle() {
                 return self.stop.map_or(Ok(()), Err);
             }
             // Joining again before a report has arrived would fetch its events a second time.
             let may_read = self.member.is_joined() || self.report.is_none();
-            let reads = !self.jobs.is_empty() || takes_more && may_read;
+            let reads = !self.jobs.is_empty() || accepts_more && may_read;
             tokio::select! {
                 biased;
                 signal = shutdown.recv() => {
@@ -142,7 +142,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn takes_more(&self) -> bool {
+    fn accepts_more(&self) -> bool {
         self.stop.is_none() && self.left != Some(0)
     }
 
@@ -179,7 +179,7 @@ impl<'a> Worker<'a> {
     }
 
     fn start_queued(&mut self) {
-        while self.takes_more()
+        while self.accepts_more()
             && let Some(event) = self.queued.pop_front()
         {
             let verdict = match &self.args.run {
@@ -189,7 +189,7 @@ impl<'a> Worker<'a> {
                 },
                 Some(_) if event.is_erased() => Some(Verdict::Done),
                 Some(_) if self.args.is_fatal(&event) => Some(Verdict::Dead(FATAL.to_owned())),
-                Some(_) if !self.has_room_for(&event) => return self.queued.push_front(event),
+                Some(_) if !self.can_start(&event) => return self.queued.push_front(event),
                 Some(command) => {
                     self.start_job(command, &event);
                     None
@@ -205,7 +205,7 @@ impl<'a> Worker<'a> {
         if print_event(event, self.json)? { Ok(()) } else { Err(output_closed(event.sequence())) }
     }
 
-    fn has_room_for(&self, event: &Event) -> bool {
+    fn can_start(&self, event: &Event) -> bool {
         match self.args.is_suspect(event) {
             true => self.is_idle(),
             false if self.is_isolated => self.jobs.is_empty(),

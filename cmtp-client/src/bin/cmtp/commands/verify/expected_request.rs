@@ -13,7 +13,7 @@ use crate::{header, terminal, unlocked};
 
 /// The question, as far as it is known.
 #[derive(Args)]
-pub(super) struct Question {
+pub(super) struct ExpectedRequest {
     /// The target that you called, such as 0xS:echo. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = Fqmn::from_sugar)]
     asked: Option<Fqmn>,
@@ -33,31 +33,31 @@ pub(super) struct Question {
 }
 
 /// A question that was read, to judge any number of exchanges by.
-pub(super) struct Asked<'a> {
-    question: &'a Question,
+pub(super) struct RequestMatcher<'a> {
+    expected: &'a ExpectedRequest,
     target: &'a Fqmn,
     body: Option<Vec<u8>>,
-    askers: Vec<PublicKey>,
+    callers: Vec<PublicKey>,
 }
 
-impl Question {
+impl ExpectedRequest {
     /// `None` where nothing was asked.
-    pub(super) fn read(&self) -> anyhow::Result<Option<Asked<'_>>> {
+    pub(super) fn read(&self) -> anyhow::Result<Option<RequestMatcher<'_>>> {
         let Some(target) = &self.asked else { return Ok(None) };
         let body = self.data.as_deref().map(|data| match data.strip_prefix('@') {
             Some("-") => terminal::read_in(limits::BODY_CEILING),
             Some(path) => terminal::read_file(path, limits::BODY_CEILING),
             None => Ok(data.as_bytes().to_vec()),
         });
-        let askers = match self.by {
+        let callers = match self.by {
             Some(by) => vec![by],
             None => own_personas()?,
         };
-        Ok(Some(Asked { question: self, target, body: body.transpose()?, askers }))
+        Ok(Some(RequestMatcher { expected: self, target, body: body.transpose()?, callers }))
     }
 }
 
-impl Asked<'_> {
+impl RequestMatcher<'_> {
     /// Fails with what the exchange was for instead; it has to be verified.
     pub(super) fn check(&self, replay: &Replay) -> anyhow::Result<()> {
         let origin = replay.message.links.first().and_then(Link::layer);
@@ -84,11 +84,11 @@ impl Asked<'_> {
         }
         self.check_fields(origin)?;
         let id = Uuid::from_bytes(origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default());
-        if self.question.id.is_some_and(|asked| asked != id) {
+        if self.expected.id.is_some_and(|asked| asked != id) {
             bail!("it is an answer of another time, to the request {id}");
         }
         ensure!(
-            self.askers.is_empty() || self.askers.contains(&origin.actor),
+            self.callers.is_empty() || self.callers.contains(&origin.actor),
             "{} asked; if that is who you mean, say: --by {0}",
             origin.actor
         );
@@ -97,7 +97,7 @@ impl Asked<'_> {
 
     /// Compares the request's fields with those given by `-H`, in both directions.
     fn check_fields(&self, origin: &Layer) -> anyhow::Result<()> {
-        let (named, sent) = (by_name(&self.question.fields), by_name(origin.fields()));
+        let (named, sent) = (by_name(&self.expected.fields), by_name(origin.fields()));
         if let Some((name, _)) = named.iter().find(|(name, fields)| sent.get(*name) != Some(fields))
         {
             bail!("the field {name} was another");
@@ -142,7 +142,7 @@ fn own_personas() -> anyhow::Result<Vec<PublicKey>> {
     Ok(keys.iter().flat_map(|keys| keys.personas()).map(|persona| persona.did()).collect())
 }
 
-/// Fields that do not change what is asked, or that [`Asked::check`] compares by itself.
+/// Fields that do not change what is asked, or that [`RequestMatcher::check`] compares by itself.
 const IMPLIED: [FieldIndex; 8] = [
     FieldIndex::TARGET,
     FieldIndex::ARGS,

@@ -26,15 +26,15 @@ impl Access {
     }
 
     /// The secret, for the code.
-    pub(super) fn trade(&self, code: &str) -> Option<String> {
-        let mut kept = self.code.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.take_if(|it| is_same(it, code)).map(|_used| self.secret.clone())
+    pub(super) fn redeem(&self, code: &str) -> Option<String> {
+        let mut expected = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        expected.take_if(|it| is_same(it, code)).map(|_used| self.secret.clone())
     }
 
     /// Whether the request has the secret.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
-        let shown = headers.get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
-        let secret = shown.and_then(|it| it.strip_prefix("Bearer "));
+        let presented = headers.get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
+        let secret = presented.and_then(|it| it.strip_prefix("Bearer "));
         if secret.is_some_and(|it| is_same(&self.secret, it)) {
             return Ok(());
         }
@@ -42,8 +42,8 @@ impl Access {
     }
 }
 
-fn is_same(kept: &str, shown: &str) -> bool {
-    verify_slices_are_equal(kept.as_bytes(), shown.as_bytes()).is_ok()
+fn is_same(expected: &str, presented: &str) -> bool {
+    verify_slices_are_equal(expected.as_bytes(), presented.as_bytes()).is_ok()
 }
 
 fn random() -> anyhow::Result<String> {
@@ -58,13 +58,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_lets_one_browser_in() {
+    fn code_admits_one_browser() {
         let access = Access::new().unwrap();
-        assert_eq!(access.trade(""), None);
+        assert_eq!(access.redeem(""), None);
         let (old, code) = (access.code().unwrap(), access.code().unwrap());
-        assert_eq!(access.trade(&old), None);
-        let secret = access.trade(&code).unwrap();
-        assert_eq!(access.trade(&code), None);
+        assert_eq!(access.redeem(&old), None);
+        let secret = access.redeem(&code).unwrap();
+        assert_eq!(access.redeem(&code), None);
 
         let with = |value: String| {
             let mut headers = HeaderMap::new();

@@ -14,11 +14,11 @@ use futures::stream;
 use serde_json::{Value, json};
 
 use crate::channels::printable_event;
-use crate::commands::door::page::{Page, Refused, no_answer};
-use crate::rejection::Refusal;
+use crate::commands::door::page::{Page, PageError, bad_gateway};
+use crate::rejection::Rejection;
 
 /// A stream on its way to the browser.
-struct Following {
+struct EventStream {
     page: Arc<Page>,
     target: Fqmn,
     lines: Lines,
@@ -30,7 +30,7 @@ pub(super) async fn follow(
     State(page): State<Arc<Page>>,
     Path((channel, from)): Path<(String, u64)>,
     headers: HeaderMap,
-) -> Result<Response, Refused> {
+) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     let target = Fqmn::parse_target(&format!("0xE:{channel}"));
     let target = target.map_err(|error| {
@@ -38,13 +38,13 @@ pub(super) async fn follow(
     })?;
     let mut request = Request::new(target.clone());
     if from > 0 {
-        request = request.field(Field::new("from", from.to_string()).map_err(no_answer)?);
+        request = request.field(Field::new("from", from.to_string()).map_err(bad_gateway)?);
     }
-    let lines = Lines::new(page.channel.open(request).await.map_err(no_answer)?);
-    let following = Following { page, target, lines };
-    let lines = stream::try_unfold(Some(following), |following| async move {
-        match following {
-            Some(following) => following.next().await,
+    let lines = Lines::new(page.channel.open(request).await.map_err(bad_gateway)?);
+    let events = EventStream { page, target, lines };
+    let lines = stream::try_unfold(Some(events), |events| async move {
+        match events {
+            Some(events) => events.next().await,
             None => Ok(None),
         }
     });
@@ -52,16 +52,16 @@ pub(super) async fn follow(
     Ok((media_type, Body::from_stream(lines)).into_response())
 }
 
-impl Following {
+impl EventStream {
     async fn next(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         if let Some(line) = self.lines.next().await.map_err(io::Error::other)? {
             return Ok(Some((shortened(&line)?, Some(self))));
         }
         let ending = self.lines.finish().await.map_err(io::Error::other)?;
-        let refusal = Refusal::of_ending(&ending).filter(|_| !ending.is_cut());
-        Ok(refusal.map(|refusal| {
-            let refused = refusal.sentence(&self.page.caller, &self.target);
-            (format!("{}\n", json!({ "refused": refused })).into(), None)
+        let rejection = Rejection::of_ending(&ending).filter(|_| !ending.is_cut());
+        Ok(rejection.map(|rejection| {
+            let message = rejection.page_text(&self.page.caller, &self.target);
+            (format!("{}\n", json!({ "refused": message })).into(), None)
         }))
     }
 }

@@ -13,11 +13,11 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use crate::commands::door::page::{PATIENCE, Page, Refused, no_answer};
+use crate::commands::door::page::{Page, PageError, TIMEOUT, bad_gateway};
 use crate::commands::prove;
 use crate::commands::verify;
 use crate::inclusion;
-use crate::rejection::Refusal;
+use crate::rejection::Rejection;
 
 impl Page {
     /// What is wrong with the node's log, where anything was since the door was opened.
@@ -29,15 +29,15 @@ impl Page {
     }
 
     /// Asks for the newest checkpoint, and has it compared with what this persona saw before.
-    pub(super) async fn newest_checkpoint(&self) -> Result<Value, Refused> {
+    pub(super) async fn newest_checkpoint(&self) -> Result<Value, PageError> {
         if let Some(alarm) = self.alarm().await {
             return Ok(json!({ "state": "bad", "text": alarm }));
         }
-        let connection = self.channel.connect().await.map_err(no_answer)?;
+        let connection = self.channel.connect().await.map_err(bad_gateway)?;
         let (node, keys, logs) =
             (connection.node(), connection.keys(), Arc::clone(&self.caller.logs));
-        let asked = logs.last(&node).map_err(no_answer)?;
-        let known = asked.as_ref().map_or(0, |it| it.untrusted().size);
+        let last = logs.last(&node).map_err(bad_gateway)?;
+        let known = last.as_ref().map_or(0, |it| it.untrusted().size);
         let shown = match self.growth(known).await? {
             // A log that lost entries has nothing to prove from there; its checkpoint says how many it has.
             None => self.growth(0).await?,
@@ -45,8 +45,8 @@ impl Page {
         };
         let shown = shown.ok_or_else(|| (StatusCode::NOT_FOUND, NO_CHECKPOINT.to_owned()))?;
         let checkpoint = shown.checkpoint.clone();
-        let seen = spawn_blocking(move || logs.take(&keys, asked.as_ref(), &shown)).await;
-        let (state, text) = match seen.map_err(no_answer)? {
+        let seen = spawn_blocking(move || logs.take(&keys, last.as_ref(), &shown)).await;
+        let (state, text) = match seen.map_err(bad_gateway)? {
             LogSeen::Broken(broken) => {
                 // [QUI-28] As where the node shows it by itself.
                 connection.close();
@@ -74,32 +74,32 @@ impl Page {
     }
 
     /// The newest checkpoint, with the proof from this size; `None` where the log has no such size.
-    async fn growth(&self, from: u64) -> Result<Option<Growth>, Refused> {
+    async fn growth(&self, from: u64) -> Result<Option<Growth>, PageError> {
         let target = Fqmn::parse(&format!("{}:[{from}]", binding::LOG_CHECKPOINT));
-        let target = target.map_err(no_answer)?;
-        let answer = self.ask(target.clone()).await?;
-        match (Refusal::of(&answer), answer.status()) {
+        let target = target.map_err(bad_gateway)?;
+        let response = self.request(target.clone()).await?;
+        match (Rejection::of(&response), response.status()) {
             (None, _) => {
-                let body = answer.body().unwrap_or_default();
-                let growth = str::from_utf8(&body).map_err(no_answer)?;
-                Growth::parse(growth).map(Some).map_err(no_answer)
+                let body = response.body().unwrap_or_default();
+                let growth = str::from_utf8(&body).map_err(bad_gateway)?;
+                Growth::parse(growth).map(Some).map_err(bad_gateway)
             }
             (_, Status::NOT_FOUND) => Ok(None),
             (_, Status::NOT_IMPLEMENTED) => Err((StatusCode::NOT_FOUND, NO_LOG.to_owned())),
-            (Some(refusal), _) => {
-                Err((StatusCode::FORBIDDEN, refusal.sentence(&self.caller, &target)))
+            (Some(rejection), _) => {
+                Err((StatusCode::FORBIDDEN, rejection.page_text(&self.caller, &target)))
             }
         }
     }
 
     /// A stored exchange with the proof that the node's log has it.
-    pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, Refused> {
-        let saved = verify::replay(stored, self.channel.node().await, None).map_err(no_answer)?;
+    pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, PageError> {
+        let saved = verify::replay(stored, self.channel.node().await, None).map_err(bad_gateway)?;
         if saved.standing == LogInclusion::Unlogged {
             return Ok(stored.clone());
         }
-        let proved = prove::with_proof(&self.channel, saved.message.clone(), PATIENCE).await;
-        Ok(proved.map_err(no_answer)?.to_stored())
+        let proved = prove::with_proof(&self.channel, saved.message.clone(), TIMEOUT).await;
+        Ok(proved.map_err(bad_gateway)?.to_stored())
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_witness_counts_whose_signature_holds() {
+    fn witness_counts_only_with_a_valid_signature() {
         let signer = |name: &str, kind, seed| {
             let key = SigningKey::from_seed(&[seed; 32]).unwrap();
             let name = name.replace('~', &key.public().multibase());

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 
 use crate::commands::jetstream::Halt;
 use crate::commands::jetstream::import::gaps::Gaps;
-use crate::commands::jetstream::import::history::History;
+use crate::commands::jetstream::import::history::RestoreDetector;
 use crate::commands::jetstream::import::{Import, VALID};
 use crate::terminal::{printable, say};
 
@@ -78,48 +78,48 @@ impl<'a> Durable<'a> {
     }
 
     /// Finds or creates the consumer, reports gaps, and renews the metadata when it is due.
-    pub(super) async fn prepare(&mut self, history: &History) -> Result<Pull, Halt> {
+    pub(super) async fn prepare(&mut self, history: &RestoreDetector) -> Result<Pull, Halt> {
         let stream = self.read_stream().await?;
         let info = match stream.consumer_info(&self.name).await {
             Ok(info) => info,
             Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => {
                 self.create(&stream, history).await?
             }
-            Err(error) => return Err(Halt::bus(error)),
+            Err(error) => return Err(Halt::nats(error)),
         };
         let mut config = self.review(stream.cached_info(), &info, history)?;
-        let (kept, pending) = (number(&config.metadata, ID_TIME), info.num_ack_pending);
-        let id_time = renew(kept.unwrap_or_default(), pending);
+        let (stored, pending) = (number(&config.metadata, ID_TIME), info.num_ack_pending);
+        let id_time = renew(stored.unwrap_or_default(), pending);
         config.metadata.insert(ID_TIME.to_owned(), id_time.to_string());
         config.max_ack_pending = self.import.concurrency.into();
         // The position changes all the time, and each update is a write to the cluster's metadata.
-        if kept != Some(id_time)
+        if stored != Some(id_time)
             || config.max_ack_pending != info.config.max_ack_pending
             || history.is_unsaved(&info.config.metadata)
             || !info.config.metadata.contains_key(POSITION)
         {
-            stream.update_consumer(config).await.map_err(Halt::bus)?;
+            stream.update_consumer(config).await.map_err(Halt::nats)?;
         }
         if let Some(progress) = &mut self.progress {
             progress.id_time = id_time;
         }
-        let consumer = stream.get_consumer(&self.name).await.map_err(Halt::bus)?;
+        let consumer = stream.get_consumer(&self.name).await.map_err(Halt::nats)?;
         Ok(Pull { consumer, id_time })
     }
 
     /// Writes the position and the node's history to the metadata, before the import exits.
-    pub(super) async fn save(&mut self, history: &History) -> Result<(), Halt> {
+    pub(super) async fn save(&mut self, history: &RestoreDetector) -> Result<(), Halt> {
         if self.progress.is_none() {
             return Ok(());
         }
         let stream = self.read_stream().await?;
-        let info = stream.consumer_info(&self.name).await.map_err(Halt::bus)?;
+        let info = stream.consumer_info(&self.name).await.map_err(Halt::nats)?;
         let config = self.review(stream.cached_info(), &info, history)?;
-        stream.update_consumer(config).await.map(drop).map_err(Halt::bus)
+        stream.update_consumer(config).await.map(drop).map_err(Halt::nats)
     }
 
     async fn read_stream(&mut self) -> Result<Stream, Halt> {
-        let stream = self.context.get_stream(&self.stream).await.map_err(Halt::bus)?;
+        let stream = self.context.get_stream(&self.stream).await.map_err(Halt::nats)?;
         let info = stream.cached_info();
         // A stream that was created again, or lost messages in a power cut, reuses sequences.
         self.progress.take_if(|progress| {
@@ -128,7 +128,7 @@ impl<'a> Durable<'a> {
         Ok(stream)
     }
 
-    async fn create(&self, stream: &Stream, history: &History) -> Result<Info, Halt> {
+    async fn create(&self, stream: &Stream, history: &RestoreDetector) -> Result<Info, Halt> {
         let stream::Info { state, config, .. } = stream.cached_info();
         let (start, id_time) = match &self.progress {
             Some(progress) => {
@@ -151,7 +151,7 @@ impl<'a> Durable<'a> {
         let consumer = stream.create_consumer(Config {
             durable_name: Some(self.name.clone()),
             description: Some(self.description.clone()),
-            filter_subject: self.import.ends.subject.clone(),
+            filter_subject: self.import.bridge.subject.clone(),
             deliver_policy: match start {
                 // A work queue has no acknowledged messages, and allows no other policy.
                 Some(_) if is_queue && self.progress.is_some() => DeliverPolicy::All,
@@ -164,7 +164,7 @@ impl<'a> Durable<'a> {
             metadata,
             ..Config::default()
         });
-        let info = consumer.await.map_err(Halt::bus)?.cached_info().clone();
+        let info = consumer.await.map_err(Halt::nats)?.cached_info().clone();
         let (stream, name) = (printable(&self.stream), &self.name);
         if self.progress.is_some() {
             say!(
@@ -184,7 +184,7 @@ impl<'a> Durable<'a> {
         &mut self,
         stream: &stream::Info,
         info: &Info,
-        history: &History,
+        history: &RestoreDetector,
     ) -> Result<Config, Halt> {
         let progress = match self.progress.take() {
             Some(progress) => progress,
@@ -209,7 +209,7 @@ impl<'a> Durable<'a> {
         &self,
         stream: &stream::Info,
         info: &Info,
-        history: &History,
+        history: &RestoreDetector,
     ) -> Result<Progress, Halt> {
         let Config { metadata, inactive_threshold, deliver_policy, .. } = &info.config;
         let id_time = number(metadata, ID_TIME)
@@ -236,7 +236,7 @@ impl<'a> Durable<'a> {
             saved => saved.unwrap_or(floor),
         };
         let position = position.min(stream.state.last_sequence);
-        let gaps = Gaps::new(&self.import.ends.subject, position);
+        let gaps = Gaps::new(&self.import.bridge.subject, position);
         Ok(Progress { stream_created: stream.created, position, id_time, gaps })
     }
 }
@@ -248,7 +248,7 @@ impl Pull {
         let size = usize::try_from(max_batch).ok().filter(|&max| max > 0).unwrap_or(BATCH);
         let wait = if max_expires.is_zero() { WAIT } else { max_expires };
         let batch = self.consumer.batch().max_messages(size.min(BATCH)).expires(wait.min(WAIT));
-        batch.messages().await.map_err(Halt::bus)
+        batch.messages().await.map_err(Halt::nats)
     }
 }
 
@@ -258,9 +258,9 @@ pub(super) fn number(metadata: &HashMap<String, String>, key: &str) -> Option<u6
 }
 
 /// Returns the id time to use now, and warns if `pending` messages lose their protection against duplicates.
-fn renew(kept: u64, pending: usize) -> u64 {
-    let time = id_time(kept, now(), pending);
-    if time != kept && pending > 0 {
+fn renew(stored: u64, pending: usize) -> u64 {
+    let time = id_time(stored, now(), pending);
+    if time != stored && pending > 0 {
         say!(
             "cmtp: {pending} messages were under way too long ago for the node to know them, and may come twice"
         );
@@ -269,9 +269,9 @@ fn renew(kept: u64, pending: usize) -> u64 {
 }
 
 /// The time stays while messages may be delivered again, for as long as the node takes it.
-fn id_time(kept: u64, now: u64, pending: usize) -> u64 {
-    let lasts = if pending > 0 && kept <= now { VALID - 5 * RENEWED } else { RENEWED };
-    if Duration::from_millis(now.abs_diff(kept)) > lasts { now } else { kept }
+fn id_time(stored: u64, now: u64, pending: usize) -> u64 {
+    let lasts = if pending > 0 && stored <= now { VALID - 5 * RENEWED } else { RENEWED };
+    if Duration::from_millis(now.abs_diff(stored)) > lasts { now } else { stored }
 }
 
 fn now() -> u64 {
@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_keep_their_time_while_messages_may_come_again() {
+    fn id_time_is_stable_while_redelivery_is_possible() {
         // Seconds since it was kept, and messages that are not acknowledged.
         for (later, pending, stays) in
             [(59, 0, true), (61, 0, false), (2_699, 1, true), (2_701, 1, false)]

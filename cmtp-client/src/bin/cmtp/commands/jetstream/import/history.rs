@@ -14,12 +14,12 @@ use cmtp_spec::{FieldIndex, Status, binding};
 
 use crate::commands::jetstream::import::VALID;
 use crate::commands::jetstream::import::consumer::number;
-use crate::rejection::{Refusal, failed};
+use crate::rejection::{Rejection, failed};
 use crate::remote::Stopped;
 
 /// What the import knows of the node's history. Concurrent writes share it.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct RestoreDetector {
     /// The number of the node's log.
     log: Cell<Option<u64>>,
     /// The highest event number that a write got.
@@ -29,7 +29,7 @@ pub(super) struct History {
     checked: Cell<Option<u64>>,
 }
 
-impl History {
+impl RestoreDetector {
     pub(super) const fn is_restored(&self) -> bool {
         self.is_restored.get()
     }
@@ -51,20 +51,20 @@ impl History {
         // [LOG-10] Every caller with a token may ask, and a node without a log responds with 501.
         let target = Fqmn::parse(binding::LOG_CHECKPOINT).context("the target is invalid")?;
         let request = Request::new(target).valid_for(VALID);
-        let answer = channel.call(request).await.map_err(unreachable)?;
-        match Refusal::of(&answer) {
-            None => self.saw_log(log_of(&answer).context("the node's checkpoint is invalid")?),
-            Some(_) if answer.status() == Status::NOT_IMPLEMENTED => {}
-            Some(refusal) => return Err(Stopped::Refused(Box::new(refusal), None)),
+        let response = channel.call(request).await.map_err(unreachable)?;
+        match Rejection::of(&response) {
+            None => self.saw_log(log_of(&response).context("the node's checkpoint is invalid")?),
+            Some(_) if response.status() == Status::NOT_IMPLEMENTED => {}
+            Some(rejection) => return Err(Stopped::Rejected(Box::new(rejection), None)),
         }
         self.checked.set(Some(connection));
         Ok(())
     }
 
-    /// Checks the number that a write got. `before` is [`History::last_event`] from before it was sent.
-    pub(super) fn published(&self, before: u64, answer: &Answer) {
-        let Some(event) = answer.number(FieldIndex::SEQUENCE) else { return };
-        if event <= before && !answer.is_recorded() {
+    /// Checks the number that a write got. `before` is [`RestoreDetector::last_event`] from before it was sent.
+    pub(super) fn published(&self, before: u64, response: &Answer) {
+        let Some(event) = response.number(FieldIndex::SEQUENCE) else { return };
+        if event <= before && !response.is_recorded() {
             self.is_restored.set(true);
         }
         self.last_event.set(self.last_event().max(event));
@@ -99,8 +99,8 @@ impl History {
 }
 
 /// The number of the log in a response to `0xI:log:checkpoint`, which the node has signed as a whole.
-fn log_of(answer: &Answer) -> Option<u64> {
-    let growth = Growth::parse(str::from_utf8(&answer.body()?).ok()?).ok()?;
+fn log_of(response: &Answer) -> Option<u64> {
+    let growth = Growth::parse(str::from_utf8(&response.body()?).ok()?).ok()?;
     parse_log_origin(&growth.checkpoint.untrusted().origin).map(|(_node, log)| log.into())
 }
 
