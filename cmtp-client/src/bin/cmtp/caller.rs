@@ -1,4 +1,4 @@
-//! Who calls, what is shown, and which node is meant: what every command that calls a node has.
+//! The options that every command which calls a node shares: persona, token and pinned DID.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,52 +14,52 @@ use crate::exit::{Failure, Outcome};
 use crate::terminal::{self, say};
 use crate::unlocked;
 
-/// Which persona.
+/// The `--as` option.
 #[derive(Args)]
 pub(crate) struct PersonaArgs {
-    /// Which of your personas to be; without it the default (cmtp id list).
+    /// Persona to act as, instead of the default one (see `cmtp id list`).
     #[arg(long = "as", value_name = "NAME", env = "CMTP_PERSONA")]
     persona: Option<String>,
 }
 
 impl PersonaArgs {
-    /// The persona that is kept; `None` where nothing is kept and none was named.
+    /// Loads the persona. Returns `None` if there is no identity and no persona was named.
     pub(crate) fn load(&self, home: &Home) -> anyhow::Result<Option<Identity>> {
-        // `CMTP_PERSONA= cmtp call …` is how a shell calls as the default.
+        // `CMTP_PERSONA= cmtp call …` selects the default persona.
         let name = self.persona.as_deref().filter(|name| !name.is_empty());
         match unlocked::persona_keys(home)? {
             Some(keys) => Ok(Some(keys.identity(name)?)),
-            None if name.is_some() => bail!("no identity yet; make one: cmtp id new"),
+            None if name.is_some() => bail!("no identity yet; create one: cmtp id new"),
             None => Ok(None),
         }
     }
 }
 
-/// Who calls whom.
+/// The options for calling a node.
 #[derive(Args)]
 pub(crate) struct CallerArgs {
     #[command(flatten)]
     persona: PersonaArgs,
-    /// The token that `cmtpd grant` printed, or @file to read it from; an empty one is none.
+    /// Token from `cmtpd grant`, or @FILE to read it from a file; an empty value means no token.
     #[arg(long, env = "CMTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// The DID that the node must have: did:key:z6Mk…
+    /// DID that the node must have, such as did:key:z6Mk…
     #[arg(long, value_name = "DID", value_parser = text::did)]
     pub(crate) pin: Option<PublicKey>,
-    /// Open a session where the node asks for one, without being asked, and call again.
+    /// If the node requires a session, open one without prompting and retry.
     #[arg(long)]
     login: bool,
 }
 
 impl CallerArgs {
-    /// The identity that is kept, and the token; without an identity one that is made for this time.
+    /// Loads the identity and the token. Without a stored identity, generates an ephemeral one.
     pub(crate) fn caller(&self) -> anyhow::Result<Caller> {
         let home = match Home::from_env() {
             Err(HomeError::Nowhere) => None,
             home => Some(home?),
         };
         let stored = home.as_ref().map(|home| self.persona.load(home)).transpose()?.flatten();
-        // `CMTP_TOKEN= cmtp call …` is how a shell calls without the token that it exported.
+        // `CMTP_TOKEN= cmtp call …` overrides an exported token with none.
         let token = self.token.as_deref().filter(|token| !token.is_empty());
         let token = token.map(Token::given).transpose().context("the token")?;
         match stored {
@@ -81,9 +81,9 @@ impl CallerArgs {
             None => {
                 let identity = Arc::new(Identity::ephemeral()?);
                 if token.is_some() {
-                    say!("cmtp: no identity, so the token can't be used; make one: cmtp id new");
+                    say!("cmtp: no identity, so the token can't be used; create one: cmtp id new");
                 }
-                // Nobody could take up its session again.
+                // An ephemeral identity can't resume a session, so nothing is stored.
                 let (logs, sessions) = Default::default();
                 let login = self.login.then(Login::default);
                 let (token, is_stored) = (None, false);
@@ -93,21 +93,21 @@ impl CallerArgs {
     }
 }
 
-/// Who calls, and what is shown.
+/// An identity and its credentials.
 pub(crate) struct Caller {
     pub(crate) home: Option<Home>,
     pub(crate) identity: Arc<Identity>,
-    /// What the logs of nodes were when this persona last saw them.
+    /// The last checkpoint that this persona saw of each node's log.
     pub(crate) logs: Arc<KnownLogs>,
     pub(crate) sessions: Arc<Sessions>,
     login: Option<Login>,
     token: Option<String>,
-    /// Whether the identity is there the next time, too.
+    /// Whether the identity is stored, rather than ephemeral.
     pub(crate) is_stored: bool,
 }
 
 impl Caller {
-    /// Somebody made for this time, who knows what nodes `home` knows.
+    /// Creates an ephemeral caller that shares the known nodes of `home`.
     pub(crate) fn anonymous(home: &Home) -> anyhow::Result<Self> {
         Ok(Self {
             home: Some(home.clone()),
@@ -120,14 +120,14 @@ impl Caller {
         })
     }
 
-    /// A client that notices a node which went away without a word after `idle_timeout`.
+    /// Creates a client that treats a node as lost after `idle_timeout` of silence.
     pub(crate) fn client(&self, idle_timeout: Option<Duration>) -> Outcome<Client> {
         let config = ClientConfig {
             token: self.token.clone(),
             logs: Arc::clone(&self.logs),
             sessions: Arc::clone(&self.sessions),
             login: self.login.clone(),
-            // What a node may take it may also give back.
+            // A node may return any body that it accepts.
             body_max: limits::BODY_CEILING,
             answer_max: 2 * limits::BODY_CEILING,
             ..ClientConfig::new(Arc::clone(&self.identity))
@@ -139,23 +139,24 @@ impl Caller {
         Client::new(config).map_err(Failure::usage)
     }
 
-    /// Whether an earlier checkpoint of `node`'s log is kept.
+    /// Whether an earlier checkpoint of `node`'s log is stored.
     pub(crate) fn knows_log(&self, node: Option<PublicKey>) -> bool {
-        // A file that can't be read is told of when it is to be compared.
+        // An unreadable file is reported later, when the checkpoints are compared.
         node.is_some_and(|node| self.logs.last(&node).is_ok_and(|known| known.is_some()))
     }
 
-    /// Whether there is a token to show.
+    /// Whether a token was given.
     pub(crate) const fn has_token(&self) -> bool {
         self.token.is_some()
     }
 
-    /// Why `node` may have refused the token; only a hint, because nothing of a token can be verified here.
+    /// Guesses why `node` rejected the token. This is only a hint: the token is not verified here.
     pub(crate) fn token_fault(&self, node: Option<PublicKey>) -> Option<String> {
         let token = Token::new(self.token.as_deref()?).ok()?;
         let Some(subject) = token.unverified_subject() else {
             return Some(
-                "what was shown (--token or CMTP_TOKEN) is no token: take what `cmtpd grant` printed"
+                "the value of --token or CMTP_TOKEN is not a token; use the output of `cmtpd \
+                 grant`"
                     .to_owned(),
             );
         };
@@ -163,8 +164,8 @@ impl Caller {
         if subject != did {
             let subject = terminal::printable(&subject);
             return Some(format!(
-                "the token was granted to {subject}, and you are {did}: ask for one for that DID, or call as the persona \
-                 that has it (--as)"
+                "the token was granted to {subject}, and you are {did}; request a token for your \
+                 DID, or select the other persona with --as"
             ));
         }
         let node = node.map(|node| node.to_string())?;
@@ -172,8 +173,8 @@ impl Caller {
         if issuer != node {
             let issuer = terminal::printable(&issuer);
             return Some(format!(
-                "the token is from the node {issuer}, and you called {node}: `cmtpd grant` has to run with that node's \
-                 data directory (--data or --config)"
+                "the token is from the node {issuer}, and you called {node}; run `cmtpd grant` \
+                 with that node's data directory (--data or --config)"
             ));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
@@ -182,6 +183,8 @@ impl Caller {
     }
 }
 
-/// For who sends again: a node that was killed says nothing, and a third of the patience of a retry is a long wait. Four PINGs
-/// fit.
+/// Idle timeout for commands that retry.
+///
+/// A killed node sends nothing, and the default timeout would use up a third of the retry period.
+/// This one still leaves time for four PINGs.
 pub(crate) const RETRY_IDLE_TIMEOUT: Duration = Duration::from_secs(5);

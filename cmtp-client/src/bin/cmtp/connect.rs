@@ -1,4 +1,4 @@
-//! Finds the node of a URL, and settles whether it is the one meant.
+//! Connects to the node of a URL, and decides whether to trust it.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) fn with_channel(
     work: impl AsyncFnOnce(&Channel) -> Outcome,
 ) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("no runtime")?.block_on(async {
+    runtime.context("can't start the runtime")?.block_on(async {
         let client = caller.client(None)?;
         let channel = connect(client, url, pin, caller.home.as_ref(), None).await?;
         let outcome = work(&channel).await;
@@ -67,12 +67,14 @@ pub(crate) async fn connect(
     {
         let is_read_only =
             matches!(&error, KnownNodesError::Io { source, .. } if is_read_only(source));
-        // Who names the node, or knew it before, needs no note; whoever trusts it at first sight does the next time.
+        // A pinned or known node need not be recorded. Trust on first use depends on the record.
         match url.pinned_did(pin).or(before.map(|before| before.root)) {
             Some(_) if is_read_only => {}
-            Some(_) if error.is_retryable() => eprintln!("cmtp: the node is not noted: {error}"),
+            Some(_) if error.is_retryable() => {
+                eprintln!("cmtp: can't record the node in known_nodes: {error}")
+            }
             None if is_read_only => {
-                let fix = format!("name the node, and it need not be noted: --pin {node}");
+                let fix = format!("pin the node, so that it need not be recorded: --pin {node}");
                 return Err(Failure::no_node(anyhow!("{error}; {fix}")));
             }
             _ => return Err(Failure::no_node(error)),
@@ -81,8 +83,8 @@ pub(crate) async fn connect(
     if let Some(Err(error)) = home.map(|home| KnownKeys::in_home(home).keep(&connection.keys()))
         && !is_read_only(&error)
     {
-        // A call does not fail for it, and a home that nobody can write to keeps nothing.
-        eprintln!("cmtp: the node's key list can't be kept: {error}");
+        // The call proceeds without the stored list. A read-only home needs no warning.
+        eprintln!("cmtp: can't store the node's key list: {error}");
     }
     Ok(channel)
 }
@@ -91,22 +93,22 @@ fn is_read_only(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
 }
 
-/// Asks a person whether an unknown node is to be trusted.
+/// Asks the user whether to trust an unknown node.
 fn confirm_first_use(url: &NodeUrl, root: &PublicKey) -> Outcome<()> {
     let address = url.authority();
-    let prompt = format!(
-        "Nothing vouches for the node at {address}.\nIt says that it is {root}.\nTrust it from now on?"
-    );
+    let prompt =
+        format!("The node at {address} is unknown.\nIts DID is {root}.\nTrust it from now on?");
     match terminal::confirm(&prompt) {
         Some(true) => Ok(()),
         Some(false) => Err(Failure::no_node(anyhow!("the node at {address} is not trusted"))),
         None => Err(Failure::no_node(anyhow!(
-            "nothing vouches for the node at {address}; if its operator says that this is its DID, call it with: --pin {root}"
+            "the node at {address} is unknown; confirm its DID with its operator, then pass: \
+             --pin {root}"
         ))),
     }
 }
 
-/// Keeps the node for the next call, and says where that is news.
+/// Records the node in `known_nodes`, and reports a new or changed entry.
 fn remember(
     known: &mut KnownNodes,
     url: &NodeUrl,
@@ -119,7 +121,7 @@ fn remember(
         (Some(before), Some(now)) if before.root != now.root => {
             eprintln!("cmtp: {address} was {}; pinned it as {}", before.root, now.root);
         }
-        // One that is known at another address, such as before it was started again, is no news.
+        // A node that is already known at another address is not worth a message.
         (None, Some(now)) if is_new => eprintln!("cmtp: pinned {address} as {}", now.root),
         _ => {}
     }
@@ -139,8 +141,9 @@ fn explain(
             ..
         } if before.is_some_and(|before| before.root == *expected) => {
             anyhow!(
-                "{address} was {expected} and now says it is {shown}: refused. Somebody may stand between, or the node \
-                 was set up anew. If its operator says that this is its DID, call it with: --pin {shown}"
+                "{address} was {expected} and now says it is {shown}. The connection may be \
+                 intercepted, or the node was reinstalled. Confirm the new DID with its operator, \
+                 then pass: --pin {shown}"
             )
         }
         ChannelError::Connect {
@@ -149,11 +152,11 @@ fn explain(
         } => {
             let source = url.pinned(pin).map_or("--pin", |(_did, source)| source);
             anyhow!(
-                "{address} was to be {expected}, as {source} says, and is {shown}: refused. Is it the address that you \
-                 meant? If its operator says that this is its DID, call it with: --pin {shown}"
+                "{address} is {shown}, but {source} requires {expected}. Check the address. If \
+                 its operator confirms this DID, use it instead: --pin {shown}"
             )
         }
-        // They begin with the name or end with the address.
+        // These errors already name the host.
         ChannelError::Connect {
             source: ConnectError::Lookup { .. } | ConnectError::NoAddress { .. },
             ..
@@ -165,7 +168,8 @@ fn explain(
             ..
         } => {
             anyhow!(
-                "{address}: {error} `cmtpd serve` starts one and prints its address; a URL without a port means {}",
+                "{address}: {error} `cmtpd serve` starts a node and prints its address; a URL \
+                 without a port means {}",
                 binding::DEFAULT_PORT
             )
         }

@@ -1,4 +1,4 @@
-//! How the command ends; scripts depend on the codes.
+//! Exit codes and fatal errors. Scripts depend on the codes.
 
 use std::fmt;
 use std::process::ExitCode;
@@ -8,20 +8,20 @@ use cmtp_client::program::{Shutdown, StopSignal};
 
 use crate::terminal::say;
 
-/// How a command ends.
+/// An exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exit {
     Success = 0,
-    /// An answer with a status of 400 or more.
+    /// A response with a status of 400 or more.
     Rejected = 1,
     Usage = 2,
-    /// Transport or trust.
+    /// A connection or trust error.
     NoNode = 3,
     /// Verification failed.
     Invalid = 4,
-    /// Consistent, and nothing ties it to a trusted node.
+    /// Consistent, but not tied to a trusted node.
     NotAuthentic = 5,
-    /// A stream that ended before all of it came.
+    /// A stream was cut before its end.
     Cut = 6,
     /// SIGHUP. Shells report a signal as 128 plus its number.
     HungUp = 129,
@@ -44,7 +44,7 @@ impl Exit {
     }
 }
 
-/// Why a command ends with something else than what it was to do.
+/// An error, and the exit code that it causes.
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: Exit,
@@ -58,17 +58,17 @@ impl Failure {
         Self { exit, error: error.into() }
     }
 
-    /// The command line is at fault, or what it names.
+    /// An invalid command line, or a problem with something that it names.
     pub(crate) fn usage(error: impl Into<Error>) -> Self {
         Self::new(Exit::Usage, error)
     }
 
-    /// No connection, or not to the node that was meant.
+    /// The node is unreachable, or is not the expected one.
     pub(crate) fn no_node(error: impl Into<Error>) -> Self {
         Self::new(Exit::NoNode, error)
     }
 
-    /// Something does not verify.
+    /// A verification failure.
     pub(crate) fn invalid(error: impl Into<Error>) -> Self {
         Self::new(Exit::Invalid, error)
     }
@@ -77,12 +77,12 @@ impl Failure {
         self.exit
     }
 
-    /// The same, with what it is about said first.
+    /// Prefixes the message with `what`.
     pub(crate) fn about(self, what: String) -> Self {
         Self { error: self.error.context(what), ..self }
     }
 
-    /// Prints it to standard error.
+    /// Prints the error to standard error.
     pub(crate) fn print(&self) {
         say!("cmtp: {self}");
     }
@@ -95,7 +95,7 @@ impl fmt::Display for Failure {
 }
 
 impl From<Error> for Failure {
-    /// Files that can't be read or written, and the like: what the command line names does not do.
+    /// Treats any other error, such as an unreadable file, as a usage error.
     fn from(error: Error) -> Self {
         Self::usage(error)
     }
@@ -106,7 +106,7 @@ pub(crate) fn catch_signals() -> Outcome<Shutdown> {
     Ok(Shutdown::listen().context("can't catch signals")?)
 }
 
-/// Says what went wrong, and ends.
+/// Prints the error, if there is one, and returns the exit code.
 pub(crate) fn report(outcome: Outcome) -> ExitCode {
     let exit = outcome.unwrap_or_else(|failure| {
         failure.print();
@@ -115,7 +115,7 @@ pub(crate) fn report(outcome: Outcome) -> ExitCode {
     ExitCode::from(exit as u8)
 }
 
-/// An error and its causes; a cause that was said already is not said again.
+/// Formats an error and its causes, skipping any cause that the text already contains.
 fn message(error: &Error) -> String {
     error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();

@@ -1,4 +1,4 @@
-//! Fields as they are typed: `-H 'name: value'`.
+//! Parsing and formatting of `-H 'name: value'`.
 
 use anyhow::{anyhow, ensure};
 use cmtp_client::text;
@@ -6,30 +6,32 @@ use cmtp_codec::{Digest, Field, Name, PublicKey};
 use cmtp_spec::{FieldIndex, FieldKind, JournalMode};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
-/// Reads `name: value`. The value of one of CMTP's own fields is typed as it is shown: numbers, DIDs, hexadecimal digits.
+/// Parses `name: value`. CMTP's own fields use their display form: a number, a DID or hex digits.
 pub(crate) fn field(text: &str) -> anyhow::Result<Field> {
-    let (name, value) =
-        text.split_once(':').ok_or_else(|| anyhow!("expected such as 'accept: text/plain'"))?;
+    let (name, value) = text
+        .split_once(':')
+        .ok_or_else(|| anyhow!("expected NAME: VALUE, such as 'accept: text/plain'"))?;
     let (name, value) = (Name::new(name.trim())?, value.trim());
     if name.index().is_none() {
         check_spelling(name.as_str())?;
     }
-    // One text: the causes of a bad argument are not shown.
+    // One string, because clap does not print an error's causes.
     let value = encode(&name, value).map_err(|error| anyhow!("{name}: {error}"))?;
     Ok(Field::new(name.as_str(), value)?)
 }
 
-/// Refuses what is meant for State's condition: nobody would read it, and the write would be done without.
+/// Rejects a misspelled `if-state-version`, which would make the write unconditional.
 fn check_spelling(name: &str) -> anyhow::Result<()> {
     let letters: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
     ensure!(
         !CONDITION.contains(&letters.as_str()),
-        "{name}: nobody reads that; the condition is spelled if-state-version"
+        "{name}: unknown field; the condition is spelled if-state-version"
     );
-    // A service may have a use for them.
+    // Only a warning, because a service may read these.
     if HTTP_CONDITIONS.contains(&name) {
         eprintln!(
-            "cmtp: State does not read {name}, and writes whatever it says; its condition is if-state-version"
+            "cmtp: State ignores {name} and writes unconditionally; its condition is \
+             if-state-version"
         );
     }
     Ok(())
@@ -74,7 +76,7 @@ fn encode(name: &Name, value: &str) -> anyhow::Result<Vec<u8>> {
     })
 }
 
-/// The letters of what people write for `if-state-version`.
+/// Common misspellings of `if-state-version`, without punctuation.
 const CONDITION: [&str; 4] = ["ifstateversion", "ifversion", "ifstate", "ifstatevers"];
 const HTTP_CONDITIONS: [&str; 4] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"];

@@ -1,4 +1,4 @@
-//! What is known of an answer in the node's log: its receipts, and whether the log only grew.
+//! Log checks for a response: inclusion proofs, and the consistency of the node's log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::exit::{Failure, Outcome};
 use crate::rejection::failed;
 
-/// Which receipt is waited for.
+/// The receipt to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ReceiptLevel {
-    /// R0: the node's signed promise, which comes with the answer.
+    /// R0: the node's signed promise to log the response; arrives with the response.
     Promise,
-    /// R1: the proof that the answer's entry is in the node's log.
+    /// R1: a proof that the response is in the node's log.
     Proof,
-    /// R2: the same, under a checkpoint that the witnesses of --policy signed.
+    /// R2: that proof, under a checkpoint signed by the witnesses in --policy.
     Witnessed,
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn read_policy(path: &Path) -> anyhow::Result<Arc<Policy>> {
     Ok(Arc::new(text.parse().with_context(named)?))
 }
 
-/// The answer with the receipt that is wanted; `patience` is how long to wait for it.
+/// Returns the response with the wanted receipt, waiting at most `limit` for it.
 pub(crate) async fn with_receipt(
     channel: &Channel,
     response: &Answer,
@@ -44,7 +44,7 @@ pub(crate) async fn with_receipt(
 ) -> Outcome<Verified<Replay>> {
     let replay = response.replay();
     let until = Instant::now() + limit;
-    // A refusal before a token was accepted has no entry that could be proved.
+    // A rejection before a token was accepted has no log entry to prove.
     if wanted == ReceiptLevel::Promise || replay.standing == LogInclusion::Unlogged {
         return Ok(replay.clone());
     }
@@ -60,20 +60,23 @@ pub(crate) async fn with_receipt(
         match &verified.standing {
             LogInclusion::Witnessed { .. } => return Ok(verified),
             LogInclusion::Logged { .. } if wanted == ReceiptLevel::Proof => return Ok(verified),
-            // Witnesses are asked with every checkpoint.
+            // The node contacts its witnesses at every checkpoint.
             LogInclusion::Logged { .. } if Instant::now() + POLL_INTERVAL < until => {
                 sleep(POLL_INTERVAL).await
             }
             _ => {
                 return Err(Failure::invalid(anyhow!(
-                    "the witnesses of the policy have not signed a checkpoint with this entry; the answer is not saved"
+                    "the policy's witnesses have not signed a checkpoint with this entry; the \
+                     response is not saved"
                 )));
             }
         }
     }
 }
 
-/// The proof of a message that was saved: under a mark, where the node's keys say that its seal needs that.
+/// Fetches the inclusion proof of a saved message.
+///
+/// If the key list marks the sealing key, the proof is made under the earliest mark that covers it.
 pub(crate) async fn proof(
     channel: &Channel,
     message: &Message,
@@ -87,13 +90,14 @@ pub(crate) async fn proof(
     let over = keys.marks().map(|mark| mark.size).filter(|size| *size > index).min();
     let Some(size) = over else {
         return Err(Failure::invalid(anyhow!(
-            "the node sealed it when others may have had the key already: nothing can prove it any more"
+            "the response was sealed after the key may have been compromised, so it can no longer \
+             be proved"
         )));
     };
     request_proof(channel, message, Some((index, size))).await
 }
 
-/// Asks for the proof of a message, or of the entry `index` under the mark with so many leaves.
+/// Requests the proof of a message. `marked` is its entry's index and the tree size of a mark.
 async fn request_proof(
     channel: &Channel,
     message: &Message,
@@ -111,65 +115,66 @@ async fn request_proof(
     let read = || {
         if response.status() != Status::OK {
             bail!(
-                "the node gave no proof: {} {}",
+                "the node returned no proof: {} {}",
                 response.status().0,
                 response.detail().unwrap_or_default()
             );
         }
         let body = response.body().context("the node's proof is empty")?;
-        String::from_utf8(body.to_vec()).context("the node's proof is no text")
+        String::from_utf8(body.to_vec()).context("the node's proof is not UTF-8")
     };
     read().map_err(Failure::invalid)
 }
 
-/// Waits for what the node shows of its log, and says what is wrong with it.
+/// Waits for the node's checkpoint, and reports any inconsistency of its log.
 ///
-/// `known` is whether an earlier checkpoint is kept, which the node then has to prove itself from.
+/// `known` means that an earlier checkpoint is stored, so the node must prove consistency with it.
 pub(crate) async fn check_log(channel: &Channel, known: bool) -> Outcome<()> {
     let limit = if known { CONSISTENCY_TIMEOUT } else { FIRST_CHECKPOINT_TIMEOUT };
     match timeout(limit, channel.log_seen()).await.ok().flatten() {
         Some(LogSeen::Broken(broken)) => {
             let detail = anyhow!(contradiction(&broken, channel.node().await));
             Err(Failure::invalid(
-                detail.context("do not rely on this node before its operator has explained this"),
+                detail.context("do not rely on this node until its operator has explained this"),
             ))
         }
         Some(LogSeen::Followed { before, now }) => {
             eprintln!(
-                "cmtp: the node was restored from a backup, its operator says: what it did since then may be lost, and a session \
-                 that you opened since then with it. It goes on with a new log, {}; {} had {} entries when you called last. This is \
-                 said once.",
+                "cmtp: the node was restored from a backup, according to its operator. Changes \
+                 and sessions since the backup may be lost. Its new log is {}; {} had {} entries \
+                 at your last call. This notice appears once.",
                 now.origin, before.origin, before.size
             );
             Ok(())
         }
         Some(LogSeen::Unknown(error)) => {
-            eprintln!("cmtp: whether the node's log only grew is not known: {error}");
+            eprintln!("cmtp: can't check the consistency of the node's log: {error}");
             Ok(())
         }
         None if known => Err(Failure::invalid(anyhow!(
-            "the node did not show that its log only grew since the last call; do not rely on it before it does"
+            "the node did not prove that its log only grew since the last call; do not rely on it \
+             until it does"
         ))),
         Some(_) | None => Ok(()),
     }
 }
 
-/// What is wrong with a log, and what to do about it.
+/// Returns the message for an inconsistent log, with the command that accepts it.
 pub(crate) fn contradiction(broken: &LogBroken, node: Option<PublicKey>) -> String {
     let node = node.map(|node| node.to_string()).unwrap_or_default();
     format!(
-        "the node's log is not what it was: {broken}. Where the node was restored from a backup, and its operator says \
-         so, accept it: cmtp audit accept {node}"
+        "the node's log is inconsistent: {broken}. If its operator confirms a restore from a \
+         backup, accept it: cmtp audit accept {node}"
     )
 }
 
-/// A line for a person.
+/// Describes a response's inclusion in the log, in one line.
 pub(crate) fn describe(standing: &LogInclusion) -> String {
     match standing {
         LogInclusion::Unlogged => "not in the node's log".to_owned(),
         LogInclusion::Promised => "promised to be in the node's log (R0)".to_owned(),
         LogInclusion::NotChecked => {
-            "with a proof that no key list or policy here can judge".to_owned()
+            "has a proof that can't be verified without a key list or policy".to_owned()
         }
         LogInclusion::Logged { index, size } => {
             format!("entry {index} of the node's log, proved under a checkpoint of {size} (R1)")
@@ -178,7 +183,8 @@ pub(crate) fn describe(standing: &LogInclusion) -> String {
             let names: Vec<_> = witnesses.iter().map(|(name, _)| name.as_str()).collect();
             let names = names.join(", ");
             format!(
-                "entry {index} of the node's log, under a checkpoint of {size} that {names} signed, too (R2)"
+                "entry {index} of the node's log, under a checkpoint of {size} cosigned by \
+                 {names} (R2)"
             )
         }
         other => format!("{other:?}"),
@@ -187,11 +193,11 @@ pub(crate) fn describe(standing: &LogInclusion) -> String {
 
 const PROOF: &str = binding::LOG_PROOF;
 pub(crate) const PROOF_TIMED_OUT: &str =
-    "the node gave no proof in time; ask again with a longer --timeout";
-/// A node shows its log right behind the answer that accepted the token.
+    "the node returned no proof in time; retry with a longer --timeout";
+/// A node sends its checkpoint right after the response that accepted the token.
 const CONSISTENCY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where nothing is known there is nothing to compare, and a call should be quick.
+/// Short, because a first checkpoint has nothing to be compared with and must not delay the call.
 const FIRST_CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(200);
-/// The least time between two checkpoints, by default.
+/// The default minimum time between two checkpoints.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLICY_MAX: u64 = 1 << 20;

@@ -1,6 +1,6 @@
-//! `cmtp`: calls CMTP nodes, and judges what they answered.
+//! `cmtp`: calls CMTP nodes and verifies their responses.
 
-/// As the standard one, which panics where nobody reads standard error any more.
+/// Shadows the standard macro, which panics if standard error is closed.
 macro_rules! eprintln {
     ($($text:tt)*) => {
         $crate::terminal::say!($($text)*)
@@ -34,18 +34,20 @@ use crate::commands::{
 };
 use crate::exit::Failure;
 
-/// A request makes and drops some dozen small pieces; the system's allocator takes several times as long for each.
+/// A request makes dozens of small allocations, and each takes several times as long with the
+/// system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Call CMTP nodes, and judge what they answered.
+/// Call CMTP nodes and verify their responses.
 ///
-/// Every request is signed by your identity; every answer comes as a chain of layers that the node
-/// sealed, and is verified before anything of it is shown. `cmtp COMMAND --help` explains a command, with examples.
+/// Requests are made with your identity. Each response is a chain of layers that the node has
+/// sealed, and is verified before it is printed. Run `cmtp COMMAND --help` for details and
+/// examples.
 #[derive(Parser)]
 #[command(name = "cmtp", version, after_long_help = AFTER)]
 struct Cmtp {
-    /// Whether trees and verdicts are coloured; auto: on a terminal, unless NO_COLOR is set.
+    /// Color trees and verdicts; auto means on a terminal, unless NO_COLOR is set.
     #[arg(long, global = true, value_name = "WHEN", default_value_t = ColorChoice::Auto)]
     color: ColorChoice,
     #[command(subcommand)]
@@ -95,37 +97,46 @@ enum Command {
 const VARIABLES: [&str; 3] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_BUS"];
 
 const AFTER: &str = "\
-First steps:
-  cmtpd serve &                                 a node to try with; prints its address
-  cmtp id new                                   make an identity; prints its DID
-  cmtp login cmtp://127.0.0.1:4433              open a session there
-  cmtp ls cmtp://127.0.0.1:4433                 what there is to call
-  cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hello --save hello.cmtp
-  cmtp verify hello.cmtp                        judges it offline, now or in ten years
+Getting started:
+  cmtpd serve &                           start a test node; prints its address
+  export CMTP_URL=cmtp://127.0.0.1:4433   make it the default node
+  cmtp id new                             create an identity; prints its DID
+  cmtp login                              open a session
+  cmtp ls                                 list the targets that you may call
+  cmtp call 0xS:echo --data hello --save hello.cmtp
+  cmtp verify hello.cmtp                  verify the saved response offline
 
 Environment:
-  CMTP_HOME            directory of identities, sessions, known nodes [default: ~/.config/cmtp]
-  CMTP_TOKEN           token for `call` and `bench`, in place of a session
-  CMTP_PERSONA         which persona calls, as --as says
-  CMTP_PASSPHRASE      opens and encrypts the file of identities where nobody is to be asked; it is UTF-8, and
-                       a line end behind it is none of it
-  CMTP_NEW_PASSPHRASE  the one that `id passphrase` sets where nobody is to be asked
-  CMTP_UNLOCKED_FOR    after how long without use a passphrase is asked for again, such as 8h;
-                       0: each time [default: 15m]
-  NO_COLOR             if set and not empty, no colours, unless --color always asks for them
+  CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a
+                       URL, and commands that need only the node need no argument. A full URL
+                       overrides it. A bare target that looks like a URL, such as one with a slash,
+                       needs its opcode: 0xS:files:a/b
+  CMTP_HOME            Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
+  CMTP_TOKEN           Token to send instead of the session's, for every command that has --token
+  CMTP_PERSONA         Persona to act as, like --as
+  CMTP_PASSPHRASE      Passphrase of the identity file, instead of a prompt. It must be UTF-8, and a
+                       trailing newline is ignored
+  CMTP_NEW_PASSPHRASE  Passphrase that `cmtp id passphrase` sets, instead of a prompt
+  CMTP_UNLOCKED_FOR    Idle time after which the passphrase is needed again, such as 8h; 0 prompts
+                       every time [default: 15m]
+  CMTP_BUS             NATS server for `cmtp services` and `cmtp jetstream`, like --bus
+  CMTP_EVENT           Number of the current event; `cmtp sub --run` sets it for its command
+  NO_COLOR             Disables colors if set and not empty; --color always overrides it
 
 Exit codes:
-  0  success
-  1  an answer with a status of 400 or more
-  2  usage
-  3  transport or trust: no connection, or not the node that was meant
-  4  verification failed; the layer is named
-  5  consistent, but nothing ties it to a trusted node
-  6  a stream that was cut before its end
-  130  stopped by Ctrl-C";
+  0    Success
+  1    Rejected: the response has a status of 400 or more
+  2    Usage error: an invalid command line, or a problem with a file that it names
+  3    Connection or trust error: the node is unreachable, or is not the expected one
+  4    Verification failed; the message names the layer
+  5    Consistent, but not tied to a trusted node
+  6    A stream was cut before its end
+  129  Stopped by SIGHUP
+  130  Stopped by Ctrl-C (SIGINT)
+  143  Stopped by SIGTERM";
 
 fn main() -> ExitCode {
-    // What reads the command line says of a variable that it can't read only that there is one.
+    // clap's error for a variable that is not UTF-8 does not name the variable.
     let read = VARIABLES.into_iter().try_for_each(|name| text::variable(name).map(drop));
     if let Err(error) = read {
         return exit::report(Err(Failure::usage(error)));

@@ -1,4 +1,4 @@
-//! Where a passphrase comes from: CMTP_PASSPHRASE, else who sits at the terminal.
+//! Passphrase input, from `CMTP_PASSPHRASE` or else a terminal prompt.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use cmtp_client::{KeyringError, Passphrase, text};
 
-/// The passphrase that opens the file at `path`.
+/// Returns the passphrase of the existing file at `path`.
 pub(crate) fn of_file(path: &Path) -> Result<Passphrase, KeyringError> {
     if !has_terminal() || Passphrase::in_env()?.is_some() {
         return Passphrase::from_env(path);
@@ -17,7 +17,7 @@ pub(crate) fn of_file(path: &Path) -> Result<Passphrase, KeyringError> {
     Passphrase::new(typed.map_err(io)?).ok_or_else(none)
 }
 
-/// The passphrase for a file that is made; `None` where it is not to be encrypted, or nobody can be asked.
+/// Returns the passphrase for a new file, or `None` if the user wants none or there is no terminal.
 pub(crate) fn for_new_file(no_passphrase: bool) -> anyhow::Result<Option<Passphrase>> {
     if no_passphrase {
         return Ok(None);
@@ -28,7 +28,7 @@ pub(crate) fn for_new_file(no_passphrase: bool) -> anyhow::Result<Option<Passphr
     }
 }
 
-/// The passphrase in place of one that was: CMTP_NEW_PASSPHRASE, else who sits at the terminal.
+/// Returns the new passphrase for a file, from `CMTP_NEW_PASSPHRASE` or else a prompt.
 pub(crate) fn replacement(no_passphrase: bool) -> anyhow::Result<Option<Passphrase>> {
     if no_passphrase {
         return Ok(None);
@@ -37,30 +37,31 @@ pub(crate) fn replacement(no_passphrase: bool) -> anyhow::Result<Option<Passphra
         Some(passphrase) => Ok(Some(passphrase)),
         None if has_terminal() => prompt_twice(),
         None => bail!(
-            "there is no terminal to ask for the new passphrase; set CMTP_NEW_PASSPHRASE, or say --no-passphrase"
+            "no terminal to prompt for the new passphrase; set CMTP_NEW_PASSPHRASE, or pass \
+             --no-passphrase"
         ),
     }
 }
 
-/// Asks twice, so that nobody is shut out by a slip of the finger.
+/// Prompts twice, so that a typo does not lock the user out.
 fn prompt_twice() -> anyhow::Result<Option<Passphrase>> {
     if !has_terminal() {
         return Ok(None);
     }
     let read = |prompt: &str| rpassword::prompt_password(prompt).context("the passphrase");
     let first = read("Passphrase for the file (Enter: none): ")?;
-    if first != read("The same again: ")? {
-        bail!("that was not the same twice; nothing was written");
+    if first != read("Repeat the passphrase: ")? {
+        bail!("the passphrases do not match; nothing was written");
     }
     Ok(Passphrase::new(first))
 }
 
-/// Whether a passphrase is typed here, and not taken from the environment.
+/// Whether the passphrase comes from a prompt rather than the environment.
 pub(crate) fn is_typed() -> bool {
     has_terminal() && matches!(Passphrase::in_env(), Ok(None))
 }
 
-/// Whether somebody can be asked.
+/// Whether a prompt is possible.
 fn has_terminal() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }

@@ -1,4 +1,4 @@
-//! Receipts as lines of JSON, so that what a node promised can be compared with its journal.
+//! Receipts as JSON lines, for comparison with the node's journal.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use cmtp_spec::FieldIndex;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
-/// A file of receipts that grows.
+/// An append-only file of receipts.
 #[derive(Debug)]
 pub(crate) struct Receipts {
     path: PathBuf,
@@ -31,7 +31,8 @@ impl Receipts {
         &self.path
     }
 
-    /// Adds an answer: its line is with the operating system once this returns, so that it outlives this process.
+    /// Appends a response's receipt. The write is unbuffered, so it survives a crash of this
+    /// process.
     pub(crate) fn add(&self, response: &Answer, target: &str) -> io::Result<()> {
         let line = format!("{}\n", line(response, target));
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -57,7 +58,7 @@ fn line(response: &Answer, target: &str) -> Value {
         "status": response.status().0,
         "recorded": response.is_recorded(),
         "target": target,
-        // A refusal before a token was accepted has no receipt.
+        // A rejection before a token was accepted has no receipt.
         "mode": receipt.map_or("unlogged".to_owned(), |receipt| receipt.statement.mode.to_string()),
     })
 }

@@ -1,4 +1,4 @@
-//! What a refusal tells a person, and how a command ends with it.
+//! Messages and exit codes for rejected and failed requests.
 
 use std::env;
 
@@ -10,25 +10,25 @@ use crate::caller::Caller;
 use crate::exit::{Exit, Failure};
 use crate::terminal::{self, say};
 
-/// What is to be said of an answer, whether it was kept whole or not.
+/// The details of an error response, whether it was buffered or streamed.
 pub(crate) struct Rejection {
     status: Status,
-    /// Whose word it is: a service may use the node's statuses and remedies for its own ends.
+    /// The step that rejected the request. A service may reuse the node's statuses and remedies.
     step: Step,
     detail: Option<String>,
     remedy: Option<String>,
     retry_after: Option<u64>,
     outcome_unknown: bool,
-    /// Whether the node says that its policies deny what was asked for.
+    /// Whether the node's policies denied the request.
     is_denied_by_policy: bool,
-    /// Whether one of them forbids it, which no grant changes.
+    /// Whether a policy forbids the request, which no grant can override.
     is_forbidden: bool,
-    /// Whether something of a stream came before.
+    /// Whether part of a stream arrived before the error.
     is_cut: bool,
 }
 
 impl Rejection {
-    /// `None` where the answer is no refusal.
+    /// Returns `None` if the response is not an error.
     pub(crate) fn of(response: &Answer) -> Option<Self> {
         response.refused_at().map(|step| Self {
             is_denied_by_policy: is_access_step(step) && policies(response.fields()).is_some(),
@@ -44,7 +44,7 @@ impl Rejection {
         })
     }
 
-    /// `None` where the answer is no refusal.
+    /// Returns `None` if the stream did not end with an error.
     pub(crate) fn of_ending(ending: &Ending) -> Option<Self> {
         ending.refused_at().map(|step| Self {
             is_denied_by_policy: is_access_step(step) && policies(ending.fields()).is_some(),
@@ -60,23 +60,23 @@ impl Rejection {
         })
     }
 
-    /// Whether it is this status, and the word of who adds this layer.
+    /// Whether `step` rejected the request with `status`.
     pub(crate) fn is(&self, step: Step, status: Status) -> bool {
         (self.step, self.status) == (step, status)
     }
 
-    /// Whether the node accepted no token: to whom it shows nothing of its log.
+    /// Whether the node accepted no token. It sends such a caller no checkpoint of its log.
     pub(crate) fn is_unauthenticated(&self) -> bool {
         self.step == Step::ADMIT
             && [Status::TOKEN_INVALID, Status::IDENTITY_REQUIRED].contains(&self.status)
     }
 
-    /// Whether the node accepted no token though one was shown.
+    /// Whether the node rejected the token that was sent.
     fn is_bad_token(&self) -> bool {
         self.is_unauthenticated() && self.status == Status::TOKEN_INVALID
     }
 
-    /// Prints it to standard error, with what `caller` can do about it who called `target` of `node`.
+    /// Prints the error to standard error, with advice for `caller`, who called `target` at `node`.
     pub(crate) fn show(&self, caller: &Caller, target: &Fqmn, node: Option<PublicKey>) {
         let status = self.status;
         match &self.detail {
@@ -84,14 +84,14 @@ impl Rejection {
             None => say!("{} {status}", status.0),
         }
         if self.is_cut {
-            say!("the stream was cut there: what came before is not all of it");
+            say!("the stream was cut here: the output is incomplete");
         }
         if self.is_bad_token()
             && let Some(fault) = caller.token_fault(node)
         {
             say!("{fault}");
         }
-        // The node knows better.
+        // The node's own suggestion is better than a guess.
         let has_suggestion = [Status::NOT_FOUND, Status::FORBIDDEN].contains(&self.status)
             && self.detail.as_deref().is_some_and(|it| it.contains("did you mean"));
         if let Some(advice) = self.advice(caller, target).filter(|_| !has_suggestion) {
@@ -103,16 +103,16 @@ impl Rejection {
             && self.remedy.as_deref().is_some_and(is_fixed_by_grant)
             && !has_suggestion
         {
-            // Policies may permit what a person granted, and not the same in a session.
+            // Policies may permit a request with a granted token that they deny in a session.
             if !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
                 let resolved = self.resolved_target();
                 let resolved = resolved.map(|it| format!(" --scope '{}'", quoted(&it)));
                 let command = grant_command(caller, target);
                 say!("the operator runs: {command}{}", resolved.unwrap_or_default());
-                say!("you show the token that it prints: --token TOKEN, or CMTP_TOKEN");
+                say!("then pass the token that it prints: --token TOKEN, or CMTP_TOKEN");
             }
             if self.is_denied_by_policy {
-                say!("the operator asks why: {}", explain_command(caller, target));
+                say!("the operator can see why: {}", explain_command(caller, target));
             }
         }
         let hint = opcode_hint(target).filter(|_| is_access_step(self.step));
@@ -120,20 +120,20 @@ impl Rejection {
             (Status::FORBIDDEN | Status::NOT_FOUND, Some(hint)) => say!("{hint}"),
             (Status::FORBIDDEN, None) if is_access_step(self.step) && !self.is_denied_by_policy => {
                 let target = target.target();
-                say!("or is it misspelt? the node does not say whether there is a {target}");
+                say!("also check the spelling: the node does not reveal whether {target} exists");
             }
             _ => {}
         }
         if let Some(seconds) = self.retry_after {
             say!("try again after {seconds} s");
         }
-        // A read has none.
+        // A read has no effect.
         if self.outcome_unknown && target.is_write() {
             say!("{UNKNOWN}");
         }
     }
 
-    /// The same in a sentence, for who sees a page and no terminal.
+    /// Returns the error and its advice as prose, for the door's page.
     pub(crate) fn page_text(&self, caller: &Caller, target: &Fqmn) -> String {
         let name = target.target();
         let is_granted = is_access_step(self.step)
@@ -142,32 +142,33 @@ impl Rejection {
         if is_granted && !self.is_forbidden && (!self.is_denied_by_policy || !caller.has_token()) {
             let command = grant_command(caller, target);
             return format!(
-                "You may not read {name} until the node's operator grants it ({command}) and you show the token that this prints (--token TOKEN)."
+                "You may not read {name} until the node's operator grants it ({command}) and you \
+                 pass the resulting token (--token TOKEN)."
             );
         }
         let detail = self.detail.clone().unwrap_or_else(|| self.status.to_string());
         match self.advice(caller, target) {
             Some(advice) => {
-                format!("There is no answer from {name}: {detail}. What to do: {advice}.")
+                format!("The request to {name} failed: {detail}. What to do: {advice}.")
             }
-            None => format!("There is no answer from {name}: {detail}."),
+            None => format!("The request to {name} failed: {detail}."),
         }
     }
 
-    /// What a name stands for that the caller may not call: both have to be granted.
+    /// Returns the target that a denied name maps to. The caller needs a grant for both.
     fn resolved_target(&self) -> Option<Fqmn> {
         let mut words = self.detail.as_deref().filter(|_| self.step == Step::RESOLVE)?.split(' ');
         words.find_map(|word| Fqmn::parse_target(word).ok())
     }
 
-    /// Whether it is the token of the environment that the node does not accept.
+    /// Whether the rejection is due to the token in `CMTP_TOKEN`.
     fn is_env_token_at_fault(&self, caller: &Caller) -> bool {
         let is_set = env::var_os("CMTP_TOKEN").is_some_and(|token| !token.is_empty());
         let is_narrow = self.is(Step::ADMIT, Status::FORBIDDEN) && !self.is_denied_by_policy;
         (self.is_bad_token() || is_narrow) && caller.has_token() && is_set
     }
 
-    /// What a person does about it.
+    /// Returns the next step for the user.
     fn advice(&self, caller: &Caller, target: &Fqmn) -> Option<String> {
         let remedy = self.remedy.as_deref()?;
         if remedy == remedies::LOOK_BEFORE_RETRY.0 && !target.is_write() {
@@ -184,7 +185,7 @@ impl Rejection {
             let advice = if caller.has_token() { BY_POLICIES } else { BY_POLICIES_IN_A_SESSION };
             return Some(advice.to_owned());
         }
-        // Of a contract the node itself says what is missing.
+        // For a contract, the node's own message names the problem.
         if self.step == Step::ASSEMBLE && self.status < Status::INTERNAL_ERROR {
             return None;
         }
@@ -212,12 +213,12 @@ impl Rejection {
     }
 }
 
-/// How a command ends that has no answer to a read.
+/// Converts the error of a read that got no response.
 pub(crate) fn failed(error: ChannelError) -> Failure {
     Failure::new(exit_of(&error), error)
 }
 
-/// How a command ends that has no answer to a write, which may have had its effect.
+/// Converts the error of a write that got no response, and so may have taken effect.
 pub(crate) fn failed_write(error: ChannelError) -> Failure {
     let exit = exit_of(&error);
     let unknown = error.is_outcome_unknown() && exit == Exit::NoNode;
@@ -237,7 +238,7 @@ fn exit_of(error: &ChannelError) -> Exit {
     }
 }
 
-/// What a word alone may have been meant for, which stands for a name.
+/// Suggests an opcode for a single word, which was parsed as a name.
 fn opcode_hint(target: &Fqmn) -> Option<String> {
     let Some(Element::Segment(word)) = target.elements().nth(1) else { return None };
     let is_word = target.opcode() == Opcode::R && !word.contains('.');
@@ -249,46 +250,46 @@ fn opcode_hint(target: &Fqmn) -> Option<String> {
     })
 }
 
-/// Whether a token that covers the target would do.
+/// Whether a token that covers the target would fix the error.
 fn is_fixed_by_grant(remedy: &str) -> bool {
     [remedies::CREATE_IDENTITY, remedies::RENEW_TOKEN, remedies::ASK_ACCESS]
         .iter()
         .any(|word| word.0 == remedy)
 }
 
-/// What makes a token that lets `caller` call `target`, and no more.
+/// Returns the command that grants `caller` access to `target` only.
 fn grant_command(caller: &Caller, target: &Fqmn) -> String {
     let option = if target.is_write() { "--write" } else { "--scope" };
-    // Code is of no use without a contract that is made of it.
+    // Deployed code is useless without the right to instantiate it.
     let deploys = target.target() == "0xAW:code:deploy";
     let pattern = if deploys { "0xA:code:**".to_owned() } else { quoted(target) };
     format!("cmtpd grant --to {} {option} '{pattern}'", caller.identity.did())
 }
 
-/// A target between quotes of a shell, which one in it would end.
+/// Escapes a target for use in single quotes in a shell.
 fn quoted(target: &Fqmn) -> String {
     target.target().replace('\'', "%27")
 }
 
-/// What says why `caller` may not call `target`.
+/// Returns the command that explains why `caller` may not call `target`.
 fn explain_command(caller: &Caller, target: &Fqmn) -> String {
     let target = quoted(target);
-    // A token that was given goes before the session.
+    // An explicit token overrides the session.
     let granted = if caller.has_token() { "" } else { " --granted session" };
     format!("cmtpd policy explain --as {} --target '{target}'{granted}", caller.identity.did())
 }
 
-/// Whether it is at this step that the node judges what a caller may do: a name's target, too.
+/// Whether the node authorizes requests at this step. `RESOLVE` authorizes a name's target.
 const fn is_access_step(step: Step) -> bool {
     matches!(step, Step::ADMIT | Step::RESOLVE)
 }
 
-/// A layer of the node's that refuses has `policies` only where they refused.
+/// Finds the `policies` field, which a rejecting layer has only if policies caused the rejection.
 fn policies<'a>(mut fields: impl Iterator<Item = &'a Field>) -> Option<&'a Field> {
     fields.find(|field| field.name.index() == Some(FieldIndex::POLICIES))
 }
 
-/// Whether policies stand behind the pattern: those that forbid, in a refusal.
+/// Whether policy ids follow the pattern. In a rejection, they are the forbidding policies.
 fn lists_policies(policies: &Field) -> bool {
     policies.value.contains(&b' ')
 }
@@ -298,15 +299,14 @@ const BY_POLICIES: &str =
     "another token does not help; ask the node's operator for a policy that permits it";
 const BY_POLICIES_IN_A_SESSION: &str =
     "ask the node's operator to grant it to you, or for a policy that permits it in a session";
-const UNSET: &str = "; or unset CMTP_TOKEN: it goes before your session";
-const UNKNOWN: &str = "whether a write had its effect is not known";
+const UNSET: &str = "; or unset CMTP_TOKEN, which overrides your session";
+const UNKNOWN: &str = "the write may or may not have taken effect";
 
 const RENEW_AND_CHECK: &str = "get a new token (cmtp login URL, or ask the node's operator), then check whether the write took effect before you make a new one";
 const RETRY: &str = "call again";
-const SPELLING: &str =
-    "check how the target is spelled: capitals count, and a slash at its end does";
+const SPELLING: &str = "check the target's spelling: case and a trailing slash matter";
 const LIST_TARGETS: &str = "cmtp ls URL lists what you may call";
-/// What is done about these concerns the node that was called, and nobody behind it.
+/// Remedies that apply only to the node that was called, not to a service.
 const NODE_REMEDIES: [Remedy; 6] = [
     remedies::CREATE_IDENTITY,
     remedies::RENEW_TOKEN,
@@ -315,14 +315,16 @@ const NODE_REMEDIES: [Remedy; 6] = [
     remedies::USE_AUDIENCE,
     remedies::NEW_ID,
 ];
-const SERVICE_REJECTED: &str = "the node let you in, and the service refuses: another session or token does not help; ask who runs the service";
-const LOG_IN: &str = "open a session (cmtp login URL), or show a token of the node's operator (--token or CMTP_TOKEN)";
+const SERVICE_REJECTED: &str = "the node admitted the request, but the service rejected it, so another session or token does \
+     not help; ask the service's operator";
+const LOG_IN: &str = "open a session (cmtp login URL), or pass a token from the node's operator (--token or \
+     CMTP_TOKEN)";
 
 const ADVICE: [(Remedy, &str); 12] = [
-    (remedies::FIX_REQUEST, "the request is at fault; sending it again changes nothing"),
+    (remedies::FIX_REQUEST, "fix the request; sending it again unchanged will not help"),
     (
         remedies::CREATE_IDENTITY,
-        "make an identity (cmtp id new), then open a session (cmtp login URL)",
+        "create an identity (cmtp id new), then open a session (cmtp login URL)",
     ),
     (
         remedies::RENEW_TOKEN,
@@ -335,9 +337,6 @@ const ADVICE: [(Remedy, &str); 12] = [
     (remedies::NEW_ID, "check this machine's clock, then call again"),
     (remedies::WAIT, "wait a while, then call again"),
     (remedies::SEND_LESS, "send fewer or smaller parts"),
-    (
-        remedies::LOOK_BEFORE_RETRY,
-        "whether there was an effect is not known; look before you call again",
-    ),
+    (remedies::LOOK_BEFORE_RETRY, "the request may have taken effect; check before you call again"),
     (remedies::ASK_OPERATOR, "the node or its service is at fault; tell its operator"),
 ];

@@ -127,16 +127,16 @@ pub(crate) fn check_write(
     }
 }
 
-/// Why nothing more is done.
+/// The reason that a command stopped early.
 pub(crate) enum Stopped {
-    /// With what was refused, where that is not the target of all.
+    /// Carries the rejected target, if it is not the command's main target.
     Rejected(Box<Rejection>, Option<Fqmn>),
     Failed(Failure),
     Signal(StopSignal),
 }
 
 impl Stopped {
-    /// An error that may be a refusal.
+    /// Wraps the rejection if there is one, and otherwise the error.
     fn new(rejection: Option<Rejection>, error: impl Into<anyhow::Error>) -> Self {
         match rejection {
             Some(rejection) => Self::Rejected(Box::new(rejection), None),

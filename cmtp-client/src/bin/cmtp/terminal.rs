@@ -1,4 +1,4 @@
-//! What goes to the terminal, and what comes from standard input.
+//! Terminal output, prompts, and size-limited input.
 
 use std::env;
 use std::fmt;
@@ -13,8 +13,9 @@ use cmtp_client::Style;
 pub(crate) use cmtp_client::{PrintableJson as Json, printable};
 use terminal_size::{Width, terminal_size_of};
 
-/// Whether what goes to `stream` has colours: as was asked for, else where it is a terminal that shows them and nobody set
-/// `NO_COLOR` (<https://no-color.org>).
+/// Returns the color style for `stream`.
+///
+/// `Auto` colors a capable terminal, unless `NO_COLOR` is set (<https://no-color.org>).
 pub(crate) fn style(stream: &impl IsTerminal, color: ColorChoice) -> Style {
     let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_dumb = env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -26,7 +27,7 @@ pub(crate) fn style(stream: &impl IsTerminal, color: ColorChoice) -> Style {
     if is_wanted { Style::Coloured } else { Style::Plain }
 }
 
-/// A tree as it fits `stream`, where that is a terminal; what is piped stays as it is.
+/// Fits a tree to the width of `stream` if that is a terminal. Piped output is unchanged.
 pub(crate) fn fitted(stream: &impl AsFd, tree: String) -> String {
     match terminal_size_of(stream) {
         Some((Width(columns), _)) => cmtp_client::fit(&tree, columns.into()),
@@ -34,7 +35,7 @@ pub(crate) fn fitted(stream: &impl AsFd, tree: String) -> String {
     }
 }
 
-/// A peer's text as one line of standard output.
+/// Formats a peer's text as one line of standard output.
 ///
 /// A terminal gets it [`printable`]. A pipe or a file gets it unchanged, except that line ends become `\n` and `\r`.
 pub(crate) fn one_line(text: &str) -> String {
@@ -52,7 +53,7 @@ pub(crate) fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
     write_on(bytes).map(drop)
 }
 
-/// Writes to standard output. Whether somebody still reads it: who follows a stream need not go on where nobody does.
+/// Writes to standard output. Returns whether it is still open, so that a stream can stop early.
 pub(crate) fn write_on(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -61,7 +62,7 @@ pub(crate) fn write_on(bytes: &[u8]) -> anyhow::Result<bool> {
     }
 }
 
-/// Writes a line to standard error, as `eprintln!` does, which panics where nobody reads it any more.
+/// Like `eprintln!`, but does not panic if standard error is closed.
 macro_rules! say {
     ($($text:tt)*) => {
         $crate::terminal::write_error(format_args!($($text)*))
@@ -69,12 +70,12 @@ macro_rules! say {
 }
 pub(crate) use say;
 
-/// What [`say!`] does: where nobody reads standard error, or its disk is full, there is nobody to tell.
+/// Implements [`say!`]. Ignores write errors, which could not be reported anywhere.
 pub(crate) fn write_error(line: fmt::Arguments<'_>) {
     let _ignored = writeln!(io::stderr().lock(), "{line}");
 }
 
-/// A body on its way to standard output, perhaps in parts.
+/// Writes a body to standard output, in one or more parts.
 ///
 /// A terminal gets only text, ended by a newline. Other bytes could control the terminal, so it gets a notice instead.
 pub(crate) struct BodyOut {
@@ -115,7 +116,7 @@ impl BodyOut {
     }
 
     fn skip(&mut self, bytes: usize) {
-        say!("cmtp: {bytes} bytes that are no text; to have them: cmtp … > FILE");
+        say!("cmtp: {bytes} bytes of binary data not shown; to save them: cmtp … > FILE");
         self.ends_line = true;
     }
 }
@@ -137,7 +138,7 @@ pub(crate) fn write_line(text: &str) -> anyhow::Result<()> {
     write_out(format!("{text}\n").as_bytes())
 }
 
-/// All of standard input, up to `max` bytes.
+/// Reads all of standard input. Fails beyond `max` bytes.
 pub(crate) fn read_in(max: u64) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::stdin()
@@ -151,7 +152,7 @@ pub(crate) fn read_in(max: u64) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A file, up to `max` bytes.
+/// Reads a file. Fails beyond `max` bytes.
 pub(crate) fn read_file(path: &str, max: u64) -> anyhow::Result<Vec<u8>> {
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -165,12 +166,12 @@ pub(crate) fn read_file(path: &str, max: u64) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Fails where a file can't be made for want of a directory: before anything is sent whose answer it is to hold.
+/// Checks that the directory of an output file exists. Call it before sending the request.
 pub(crate) fn check_parent_dir(option: &str, path: &Path) -> anyhow::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     match directory.filter(|directory| !directory.is_dir()) {
         Some(missing) => anyhow::bail!(
-            "{option} {}: there is no directory {}; make it first",
+            "{option} {}: there is no directory {}; create it first",
             path.display(),
             missing.display()
         ),
@@ -178,7 +179,7 @@ pub(crate) fn check_parent_dir(option: &str, path: &Path) -> anyhow::Result<()> 
     }
 }
 
-/// What a person answers to a yes-or-no question; `None` where nobody can be asked.
+/// Prompts for yes or no. Returns `None` without a terminal.
 pub(crate) fn confirm(prompt: &str) -> Option<bool> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return None;

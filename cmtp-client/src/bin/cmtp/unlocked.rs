@@ -1,7 +1,7 @@
-//! Identities whose passphrase was typed a while ago, and is not asked for again.
+//! A cache of unlocked identities, so that calls do not prompt for the passphrase every time.
 //!
-//! What is kept is no passphrase and no root: the personas' keys, sealed so that they open beside the very file that they stand
-//! in. It lies in the kernel's memory, never on a disk.
+//! The cache holds only the personas' keys, never the passphrase or the root. They are sealed so
+//! that they open only together with their identity file, and live in kernel memory, never on disk.
 
 #[cfg_attr(not(target_os = "linux"), path = "unlocked/kernel_keyring_disabled.rs")]
 mod kernel_keyring;
@@ -16,14 +16,14 @@ use zeroize::Zeroizing;
 use crate::passphrase;
 use crate::terminal::say;
 
-/// What the kernel holds for a home.
+/// The cache entry of one home directory.
 pub(crate) struct CachedSecret {
     pub(crate) secret: Zeroizing<Vec<u8>>,
-    /// How long it stays after each use.
+    /// Idle timeout.
     pub(crate) seconds: u32,
 }
 
-/// The personas that `home` keeps, for calls; their passphrase is asked for only where it was not for a while.
+/// Returns the personas' keys. Prompts for the passphrase only if they are not cached.
 pub(crate) fn persona_keys(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
     if let Some(keys) = cached(home)? {
         return Ok(Some(keys));
@@ -33,9 +33,9 @@ pub(crate) fn persona_keys(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
     Ok(Some(keyring.persona_keys()?))
 }
 
-/// What is kept of this home; `None` where a passphrase is needed.
+/// Returns the cached keys, or `None` if a passphrase is needed.
 pub(crate) fn cached(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
-    // Who says a passphrase in the environment means that one.
+    // A passphrase in the environment overrides the cache.
     if Passphrase::in_env()?.is_some() {
         return Ok(None);
     }
@@ -43,7 +43,7 @@ pub(crate) fn cached(home: &Home) -> anyhow::Result<Option<PersonaKeys>> {
     Ok(PersonaKeys::open(home, &cached.secret)?)
 }
 
-/// Keeps what a file holds that was just opened or written, where somebody typed its passphrase for that.
+/// Caches the keys of a file that was just opened or written, if the user typed its passphrase.
 pub(crate) fn cache_if_prompted(home: &Home, keyring: &Keyring) {
     if !keyring.is_protected() || !passphrase::is_typed() {
         return;
@@ -55,28 +55,28 @@ pub(crate) fn cache_if_prompted(home: &Home, keyring: &Keyring) {
             return Ok(());
         }
         match self::cache(home, &keyring.persona_keys()?, timeout) {
-            // Nobody asked for it, and the passphrase is asked for as ever.
+            // The user did not ask for caching, so silently keep prompting.
             Err(_) if chosen.is_none() => Ok(()),
             cached => cached.map(|_| say!("cmtp: {}", unlocked_message(timeout))),
         }
     };
-    // What the passphrase was typed for is done all the same.
+    // A caching error must not fail the command.
     cache().unwrap_or_else(|error: anyhow::Error| say!("cmtp: {error:#}"));
 }
 
-/// Keeps them until they were not used for so many seconds. Whether there is a passphrase that is not asked for now.
+/// Caches the keys until they are unused for `seconds`. Returns `false` if they have no passphrase.
 pub(crate) fn cache(home: &Home, keys: &PersonaKeys, seconds: u32) -> anyhow::Result<bool> {
     let Some(sealed) = keys.seal()? else { return Ok(false) };
     kernel_keyring::store(&name(home), &sealed, seconds)?;
     Ok(true)
 }
 
-/// Has the passphrase asked for again, from now on.
+/// Removes the cached keys.
 pub(crate) fn forget(home: &Home) -> anyhow::Result<()> {
     kernel_keyring::forget(&name(home)).context("the kernel's keyring")
 }
 
-/// For how many seconds `CMTP_UNLOCKED_FOR` says; `None` where it says nothing.
+/// Returns `CMTP_UNLOCKED_FOR` in seconds, if it is set.
 pub(crate) fn timeout_from_env() -> anyhow::Result<Option<u32>> {
     match text::variable(TIMEOUT_VARIABLE)?.as_deref() {
         None => Ok(None),
@@ -87,33 +87,33 @@ pub(crate) fn timeout_from_env() -> anyhow::Result<Option<u32>> {
     }
 }
 
-/// Reads a time for which an identity may stay unlocked.
+/// Parses an idle timeout into seconds.
 pub(crate) fn parse_timeout(text: &str) -> Result<u32, String> {
     let seconds = text::seconds(text, TIMEOUT_MAX).map_err(|error| error.to_string())?;
     u32::try_from(seconds).map_err(|error| error.to_string())
 }
 
-/// The time for which it was unlocked before, by a file that may have changed since; else the usual one.
+/// Returns the timeout of the current cache entry, even a stale one, or else the default.
 pub(crate) fn current_timeout(home: &Home) -> u32 {
     kernel_keyring::find(&name(home)).map_or(DEFAULT_TIMEOUT, |cached| cached.seconds)
 }
 
-/// What a person is told of a time.
+/// Returns the message that confirms an unlock.
 pub(crate) fn unlocked_message(seconds: u32) -> String {
     let timeout = match seconds {
         _ if seconds.is_multiple_of(3600) => format!("{} h", seconds / 3600),
         _ if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
         _ => format!("{seconds} s"),
     };
-    format!("unlocked; it locks after {timeout} without use, or at once: cmtp id lock")
+    format!("unlocked; it locks after {timeout} without use, or now with: cmtp id lock")
 }
 
-/// Why a passphrase is asked for each time.
+/// The reason that keys can't be cached.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
     #[error(
-        "it can't stay unlocked here: that takes the keyring of a Linux kernel, which many containers forbid. The passphrase \
-         is asked for each time; where nobody can be asked, set CMTP_PASSPHRASE"
+        "the identity can't stay unlocked: that needs the Linux kernel keyring, which many \
+         containers block. Enter the passphrase each time, or set CMTP_PASSPHRASE"
     )]
     Unavailable,
     #[cfg_attr(
@@ -121,8 +121,8 @@ pub(crate) enum CacheError {
         expect(dead_code, reason = "only the kernel's keyring can be full")
     )]
     #[error(
-        "it can't stay unlocked: your keyring of the kernel has no room for so many personas (keyctl show lists what it \
-         holds). The passphrase is asked for each time"
+        "the identity can't stay unlocked: your kernel keyring is too full for this many personas \
+         (see `keyctl show`). Enter the passphrase each time"
     )]
     Full,
 }
@@ -130,13 +130,13 @@ pub(crate) enum CacheError {
 fn load(home: &Home) -> anyhow::Result<Option<Keyring>> {
     Keyring::load(home, passphrase::of_file).map_err(|error| match error {
         KeyringError::NoPassphrase { .. } => {
-            anyhow!("{error}, or unlock it on a terminal before: cmtp id unlock")
+            anyhow!("{error}, or unlock it on a terminal first: cmtp id unlock")
         }
         error => error.into(),
     })
 }
 
-/// What the keys of this home are called in the keyring, where `keyctl show` lists them.
+/// Returns the name of this home's keyring entry, as `keyctl show` lists it.
 fn name(home: &Home) -> String {
     let directory = home.file("");
     let directory = fs::canonicalize(&directory).unwrap_or(directory);
@@ -144,7 +144,7 @@ fn name(home: &Home) -> String {
 }
 
 const TIMEOUT_VARIABLE: &str = "CMTP_UNLOCKED_FOR";
-/// 15 minutes, in seconds: as long as a token lives.
+/// 15 minutes in seconds: the lifetime of a token.
 const DEFAULT_TIMEOUT: u32 = 15 * 60;
-/// 30 days, in seconds, as long as a session.
+/// 30 days in seconds: the lifetime of a session.
 const TIMEOUT_MAX: u64 = 30 * 24 * 3600;

@@ -15,10 +15,11 @@ use clap::{ColorChoice, Subcommand};
 
 use crate::exit::Outcome;
 
-/// Check what a node promised and did: its log, its journal, its callers' receipts.
+/// Audit a node's log, its journal and its callers' receipts.
 ///
-/// An auditor needs neither the node nor its good will: a copy of its data folder, an archive of it, or the
-/// log that it serves is enough. Nothing of what is audited is changed, and the node may run meanwhile.
+/// An audit does not depend on the node or its cooperation. It needs only a copy of the data
+/// directory, an archive, or the log that the node serves. It changes none of these, and the node
+/// may keep running.
 ///
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
 #[derive(Subcommand)]

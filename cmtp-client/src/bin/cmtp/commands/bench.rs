@@ -22,47 +22,49 @@ use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::receipts::Receipts;
 use crate::terminal;
 
-/// Load a node, verify all of its answers, and print how it did.
+/// Load-test a node, verify its responses and print the results.
 ///
-/// Over its connections so many requests in all are under way at a time, each slot one after the other. Where the
-/// node dies or drains, connect again and send the same bytes again, for up to 30 seconds beyond the end.
+/// Keeps --in-flight requests in flight over all connections; each slot sends one request at a
+/// time. If the node dies or drains, it reconnects and resends the same bytes, for up to 30 seconds
+/// after the end of the run.
 ///
 ///   cmtp bench cmtp://127.0.0.1:4433/0xS:echo
 ///   cmtp bench cmtp://127.0.0.1:4433/0xS:counter --write --seconds 30 --receipts receipts.jsonl
 ///
-/// Exit code 0 says that every request had an answer with a status below 400.
+/// Exits 0 only if every request got a response with a status below 400.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
-    /// Where and what to call: cmtp://host:port/target
+    /// Target to call: cmtp://HOST:PORT/TARGET, or TARGET with CMTP_URL
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
     /// Call the write form of the target; slot k writes to TARGET:k, so that slots do not contend.
     #[arg(long)]
     write: bool,
-    /// Call so many targets below it in turn: TARGET:0, TARGET:1 and so on.
+    /// Cycle through N targets below it: TARGET:0, TARGET:1 and so on.
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<u32>::new().range(1..=1_000_000))]
     keys: Option<u32>,
-    /// Requests under way at a time.
+    /// Number of requests in flight.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = RangedU64ValueParser::<u32>::new().range(1..=100_000))]
     in_flight: u32,
-    /// Connections, each from a socket of its own; requests are spread over them.
+    /// Number of connections, each with its own socket; requests are spread over them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u32>::new().range(1..=10_000))]
     connections: u32,
-    /// Sign reads, too, as writes are: to make and to check a signature costs both sides more than all else.
+    /// Sign reads as well as writes; signatures are the largest cost on both sides.
     #[arg(long)]
     signed: bool,
-    /// Verify one answer in N in full; of the others only the status counts. With --receipts all are verified.
+    /// Fully verify one response in N, and check only the status of the rest; --receipts verifies
+    /// all.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     verify: u64,
-    /// Seconds for which new requests are made.
+    /// Duration of the run, in seconds.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = |it: &str| text::seconds(it, Load::SECONDS_MAX))]
     seconds: u64,
-    /// Bytes of each request's body.
+    /// Size of each request body.
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = RangedU64ValueParser::<u64>::new().range(0..=limits::BODY_MAX))]
     size: u64,
-    /// Append one line of JSON for each answer.
+    /// Append one JSON line per response to this file.
     #[arg(long, value_name = "FILE")]
     receipts: Option<PathBuf>,
     /// Print the result as JSON.
@@ -81,7 +83,7 @@ impl Bench {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .context("no runtime")?;
+            .context("can't start the runtime")?;
         runtime.block_on(async {
             let channels = self.connect(&caller).await?;
             let mut shutdown = catch_signals()?;
@@ -110,7 +112,7 @@ impl Bench {
     }
 
     async fn connect(&self, caller: &Caller) -> Outcome<Vec<Channel>> {
-        // The first settles who the node is.
+        // The first connection establishes trust in the node.
         let mut channels = vec![self.connect_one(caller).await?];
         let others = stream::iter(1..self.connections).map(|_| self.connect_one(caller));
         let mut others = Box::pin(others.buffer_unordered(CONCURRENT_HANDSHAKES));
@@ -121,14 +123,15 @@ impl Bench {
                 Some(Err(failure)) => break failure,
             }
         };
-        // They would keep their places at the node until it takes them for lost: those that are being made, too.
+        // Close all connections, including pending ones, or the node counts them until they time
+        // out.
         drop(others);
         join_all(channels.iter().map(Channel::close)).await;
         let made = format!("{} of {} connections", channels.len(), self.connections);
         Err(failure.about(format!("only {made} could be made")))
     }
 
-    /// One with a socket of its own.
+    /// Opens a connection with its own socket.
     async fn connect_one(&self, caller: &Caller) -> Outcome<Channel> {
         let client = caller.client(Some(RETRY_IDLE_TIMEOUT))?;
         let (pin, home) = (self.caller.pin, caller.home.as_ref());
@@ -153,7 +156,7 @@ impl Bench {
         })
     }
 
-    /// The target of a slot.
+    /// Returns the target of a slot.
     fn target(&self, slot: u32) -> anyhow::Result<Fqmn> {
         let target = Fqmn::from_sugar(&self.url.path).with_context(|| self.url.path.clone())?;
         if !self.write && self.keys.is_none() {
@@ -181,7 +184,7 @@ async fn watch(
     loop {
         tokio::select! {
             ended = running.ended() => return ended.map(|()| None),
-            // What was done by then is still worth printing.
+            // The partial results are still worth printing.
             signal = shutdown.recv() => return Ok(Some(signal)),
             _ = ticks.tick(), if progress.is_visible() => {
                 progress.update(started.elapsed().as_secs(), || running.report().progress());
@@ -190,6 +193,6 @@ async fn watch(
     }
 }
 
-/// Connections that are made at a time: fewer than a node asks to validate their address.
+/// Stays below the number of handshakes at which a node demands address validation.
 const CONCURRENT_HANDSHAKES: usize = 16;
 const PROGRESS: Duration = Duration::from_millis(500);

@@ -26,85 +26,89 @@ use crate::inclusion::ReceiptLevel;
 use crate::terminal::{self, say};
 use crate::{header, inclusion};
 
-/// Call a target of a node, verify the answer, and print its body.
+/// Call a target, verify the response and print its body.
 ///
-/// The URL is cmtp://host:port/target; cmtp:// may be left out, without a port it is 4433, and the
-/// node's DID may stand before the host, as in cmtp://did:key:z6Mk…@host/target. A target is an FQMN
-/// such as 0xS:echo, or a name such as helloworld.mcom. Words after the URL become its arguments, a
-/// JSON array of strings; other arguments stand at the end of the URL as a JSON array, after a colon.
+/// The URL is `cmtp://[DID@]HOST[:PORT]/TARGET`. The scheme is optional, and the default port
+/// is 4433. With CMTP_URL set, TARGET alone is enough. A target is an FQMN such as 0xS:echo, or a
+/// name such as helloworld.mcom. Words after the URL become its arguments, as a JSON array of
+/// strings. For other types, append a colon and a JSON array to the URL.
 ///
 ///   cmtp call cmtp://127.0.0.1:4433/helloworld.mcom Dexter
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data @- < body.txt
 ///   cmtp call cmtp://127.0.0.1:4433/0xS:time -v
-///   cmtp call cmtp://node.example/0xS:echo --data hi --save answer.cmtp
+///   cmtp call cmtp://node.example/0xS:echo --data hi --save response.cmtp
 ///   cmtp call cmtp://node.example/0xS:echo --pin did:key:z6Mk… --json
 ///   cmtp call cmtp://node.example/0xSW:orders --data @order --pending order.pending --retry 300
 ///
-/// What no service takes the node keeps itself, in its State:
+/// Unrouted targets go to State, the node's key-value store:
 ///
-///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --data blue     keeps a value at an address and a key
-///   cmtp call cmtp://127.0.0.1:4433/0xS:0x001:color                  reads it
-///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --delete        removes it
+///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --data blue     store a value
+///   cmtp call cmtp://127.0.0.1:4433/0xS:0x001:color                  read it
+///   cmtp call cmtp://127.0.0.1:4433/0xSW:0x001:color --delete        remove it
 ///
-/// A service that speaks HTTP is asked by method and query:
+/// HTTP services accept a query and a method:
 ///
 ///   cmtp call 'cmtp://node.example/0xS:orders?page=2'
 ///   cmtp call cmtp://node.example/0xSW:orders:7 -X DELETE
 ///
-/// A streamed answer is printed as the node seals its parts; Ctrl-C cancels it. It goes on for as long as the session (cmtp
-/// login), or for as long as the token that is shown. One that ends before its service had said all ends the call with 6.
+/// A streamed response is printed as the node seals its parts; Ctrl-C cancels it. A stream lasts at
+/// most as long as the session (cmtp login) or the token. If it is cut short, the command exits 6.
 ///
-/// A node is trusted, in this order: by the DID in the URL; by --pin; because it is known (file
-/// known_nodes in CMTP_HOME); because certificate authorities vouch for it. An unknown node on this
-/// machine is pinned on first use; elsewhere you are asked, or get the exact --pin to use. A node whose
-/// DID changed is refused.
+/// The node must have the first of these DIDs: the one in the URL, --pin, the one in CMTP_URL, the
+/// one in CMTP_HOME/known_nodes. A node with another DID is rejected. An unknown node on this
+/// machine is pinned on first use. For any other unknown node, the command prompts or prints the
+/// --pin to use. A certificate from a certificate authority also establishes trust, but cmtpd
+/// always self-signs.
 ///
-/// The call is signed with your identity (cmtp id new). Without one it is signed with a key made for
-/// this call, and no token is shown.
+/// The call uses your identity (cmtp id new). Without one it uses a temporary key and sends no
+/// token.
 #[derive(Args)]
 #[command(verbatim_doc_comment, after_long_help = AFTER)]
 pub(crate) struct Call {
-    /// Where and what to call: cmtp://host:port/target
+    /// Target to call: cmtp://HOST:PORT/TARGET, or TARGET with CMTP_URL
     url: Endpoint,
-    /// Words that become the arguments.
+    /// Arguments of the call, as strings.
     #[arg(value_name = "ARG", allow_negative_numbers = true)]
     words: Vec<String>,
     #[command(flatten)]
     caller: CallerArgs,
-    /// The request's body: text, @file, or @- for standard input.
+    /// Request body: text, @FILE, or @- for standard input.
     #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true)]
     data: Option<String>,
-    /// The method for a service that speaks HTTP, such as PUT or DELETE [default: GET for a read, POST for a write]
+    /// Method for an HTTP service, such as PUT or DELETE [default: GET for a read, POST for a
+    /// write]
     #[arg(short = 'X', long, value_parser = http::method)]
     method: Option<String>,
-    /// Remove what the node's State keeps at the target, as a write without a body does; without this nothing is removed.
+    /// Remove the target's value from State; without this flag, a write without a body removes
+    /// nothing.
     #[arg(long, conflicts_with = "data")]
     delete: bool,
-    /// A field of the request, such as 'accept: text/plain' or 'if-state-version: 7'; may be repeated.
+    /// Request field, such as 'accept: text/plain' or 'if-state-version: 7'; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = header::field)]
     fields: Vec<Field>,
-    /// Keep request and answer in a file that `cmtp verify` judges offline.
+    /// Save the request and response to a file that `cmtp verify` can check offline.
     #[arg(long, value_name = "FILE.cmtp")]
     save: Option<PathBuf>,
-    /// The receipt to wait for, and to keep with --save; without it the call ends with 4.
+    /// Receipt to wait for and to include in --save; exits 4 if it does not arrive.
     #[arg(long, value_enum, default_value_t = ReceiptLevel::Promise)]
     receipt: ReceiptLevel,
-    /// Whose word is asked for with --receipt witnessed: a C2SP tlog-policy file.
+    /// Witnesses for --receipt witnessed, as a C2SP tlog-policy file.
     #[arg(long, value_name = "FILE", required_if_eq("receipt", "witnessed"))]
     policy: Option<PathBuf>,
-    /// Print the whole answer as JSON.
+    /// Print the whole response as JSON.
     #[arg(long)]
     json: bool,
-    /// Print the tree of layers to stderr.
+    /// Print the tree of layers to standard error.
     #[arg(short, long)]
     verbose: bool,
-    /// How long the request is valid, 1s to 1h; without an answer by then the call ends with 3.
+    /// Validity of the request, 1s to 1h; exits 3 if no response has started by then.
     #[arg(long, value_name = "TIME", default_value_t = limits::SERVICE_DEADLINE, value_parser = seconds)]
     timeout: u64,
-    /// Send the same request again where that is safe, for this long (1s to 1h). It stays valid as long.
+    /// Resend the same request for this long if that is safe, 1s to 1h; also sets its validity.
     #[arg(long, value_name = "TIME", conflicts_with = "timeout", value_parser = seconds)]
     retry: Option<u64>,
-    /// Keep the request in a file until it has its final answer; if the file is there, send what is in it, and nothing new.
+    /// Store the request in this file until its final response; if the file exists, resend that
+    /// request instead.
     #[arg(long, value_name = "FILE")]
     pending: Option<PathBuf>,
 }
@@ -124,7 +128,7 @@ impl Call {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .context("no runtime")?;
+            .context("can't start the runtime")?;
         runtime.block_on(async {
             let client = caller.client(self.retry.map(|_| RETRY_IDLE_TIMEOUT))?;
             let started = Instant::now();
@@ -142,7 +146,7 @@ impl Call {
             let style = terminal::style(&io::stderr(), color);
             let knows_log = caller.knows_log(channel.node().await);
             let span = Duration::from_secs(self.timeout);
-            // Where a person was asked about the node, that time does not count.
+            // If a trust prompt used up the whole timeout, start it again.
             let left = span.checked_sub(started.elapsed()).unwrap_or(span);
             let (request, policy) = (self.with_validity(request, left), policy.as_ref());
             let until = Instant::now() + left;
@@ -154,11 +158,11 @@ impl Call {
                 until,
             };
             let exchange = self.exchange(&context, request, pending);
-            // What is dropped is cancelled, and closing waits until the node was told.
+            // Dropping the exchange cancels it, and `close` waits until the node has been told.
             let outcome = shutdown.or(exchange).await;
             let node = channel.node().await;
             let checked = match &outcome {
-                // Whoever broke the connection off did it, perhaps, because of what the node showed.
+                // The client may have closed the connection because of an inconsistent checkpoint.
                 Ok(Err(_)) => inclusion::check_log(&channel, false).await,
                 Ok(Ok(CallResult::Rejected(rejection))) if rejection.is_unauthenticated() => Ok(()),
                 Ok(Ok(_)) => inclusion::check_log(&channel, knows_log).await,
@@ -206,7 +210,7 @@ impl Call {
         Ok(target.with_words(self.words.iter().map(String::as_str))?)
     }
 
-    /// Connects, for as long as the options say.
+    /// Connects within `--retry` or `--timeout`.
     async fn connect(&self, client: Client, caller: &Caller) -> Outcome<Channel> {
         let (pin, home) = (self.caller.pin, caller.home.as_ref());
         let retry_for = self.retry.map(Duration::from_secs);
@@ -218,7 +222,8 @@ impl Call {
         connected.unwrap_or_else(|_elapsed| {
             let (address, seconds) = (self.url.authority(), self.timeout);
             Err(Failure::no_node(anyhow!(
-                "{address}: nobody answered within {seconds} s; check that the node runs and that its UDP port is open"
+                "{address}: no response within {seconds} s; check that the node runs and that its \
+                 UDP port is open"
             )))
         })
     }
@@ -236,7 +241,8 @@ impl Call {
         Ok(state::StateRequest { target, has_body, deletes })
     }
 
-    /// The request, good for a little less than the time that is `left`: what its service did not do by then the node still says.
+    /// Sets the validity to slightly less than `left`, so that the node's own timeout error
+    /// arrives.
     fn with_validity(&self, request: Request, left: Duration) -> Request {
         match self.retry {
             Some(seconds) => request.valid_for(Duration::from_secs(seconds)),
@@ -257,7 +263,8 @@ impl Call {
         if let Some(data) = &self.data {
             if is_option(data) {
                 bail!(
-                    "--data has no text: {data} is an option; if it is the text, write --data={data}"
+                    "--data has no text: {data} is an option; to send it as text, write \
+                     --data={data}"
                 );
             }
             request = request.body(match data.strip_prefix('@') {
@@ -269,11 +276,11 @@ impl Call {
         Ok(self.fields.iter().cloned().fold(request, Request::field))
     }
 
-    /// The request that was kept, which has to be for what the command line names.
+    /// Loads the `--pending` request, which must be for the same target as the command line.
     fn load_pending(&self, target: &Fqmn, caller: &Caller) -> anyhow::Result<Option<Pending>> {
         let Some(path) = &self.pending else { return Ok(None) };
         if !caller.is_stored {
-            bail!("a request that is kept needs an identity that is kept; make one: cmtp id new");
+            bail!("--pending needs a stored identity; create one: cmtp id new");
         }
         let named = || path.display().to_string();
         let pending = Pending::load(path, &caller.identity).with_context(named)?;
@@ -281,7 +288,7 @@ impl Call {
         let saved = pending.request();
         if saved.is_over() {
             bail!(
-                "the request that {} holds is too old to be sent, and whether it had its effect is not known: look, \
+                "the request in {} is too old to be sent, and may have taken effect; check that, \
                  then remove the file",
                 named()
             );
@@ -295,7 +302,7 @@ impl Call {
     }
 }
 
-/// Whether it is an option that stands where the text of `--data` was forgotten.
+/// Whether the value of `--data` is really the next option, because the user forgot the text.
 fn is_option(text: &str) -> bool {
     // With `--data=TEXT` there is no doubt.
     let is_separate = || env::args_os().any(|it| it == "--data" || it == "-d");
@@ -307,7 +314,7 @@ fn is_option(text: &str) -> bool {
     text.starts_with('-') && is_separate() && command.get_arguments().any(is_it)
 }
 
-/// Nodes take nothing that is good for longer.
+/// Parses a duration of at most the longest validity that a node accepts.
 fn seconds(typed: &str) -> Result<u64, text::BadDuration> {
     text::seconds(typed, limits::NOT_AFTER_MAX)
 }
@@ -316,24 +323,25 @@ const AFTER: &str = "\
 The body goes to standard output, everything else to standard error.
 
 Environment:
-  CMTP_TOKEN   the token, if --token does not give it
-  CMTP_HOME    directory of identity and known nodes [default: ~/.config/cmtp]
+  CMTP_URL    Default node, for a target without a URL
+  CMTP_TOKEN  Token, unless --token is given
+  CMTP_HOME   Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
 
 Exit codes:
-  0  an answer with a status below 400, verified
-  1  a verified answer with a status of 400 or more; what to do about it stands on stderr
-  2  the command line, or a file that it names
-  3  no connection, or not the node that was meant
-  4  the answer does not verify, the receipt that is wanted can't be had, or the node's log is not what it was
-  6  a stream that ended before its service had said all; why stands on stderr
-  130  stopped by Ctrl-C";
+  0    Verified response with a status below 400
+  1    Verified response with a status of 400 or more; standard error has advice
+  2    Invalid command line, or a problem with a file that it names
+  3    The node is unreachable, or is not the expected one
+  4    Verification failed, the receipt is unavailable, or the node's log is inconsistent
+  6    The stream was cut before its end; standard error has the cause
+  130  Stopped by Ctrl-C";
 
 const TOKEN_LIFETIME_HINT: &str =
     "a token lasts 15 minutes at most; a session (cmtp login URL) is renewed while a stream runs";
-/// For the node's own word that the time is over, on its way.
+/// Time for the node's timeout error to reach the client.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
-/// A node says by itself what it takes; this is what is read into memory.
+/// Maximum body size to read into memory. The node enforces its own limit.
 const BODY_MAX: u64 = 16 * limits::BODY_MAX;
 
 #[cfg(test)]

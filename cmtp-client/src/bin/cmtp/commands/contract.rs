@@ -1,4 +1,4 @@
-//! `cmtp contract`: from a new folder to a contract that answers. `cmtp-spec/spec/30-contracts.md`.
+//! `cmtp contract`. See `cmtp-spec/spec/30-contracts.md`.
 
 mod build;
 mod call;
@@ -14,14 +14,14 @@ use clap::Subcommand;
 
 use crate::exit::Outcome;
 
-/// Write, try, deploy and call contracts: WebAssembly that a node runs for its callers.
+/// Create, test, deploy and call contracts: WebAssembly modules that run on a node.
 ///
 ///   cmtp contract new greeter && cd greeter
 ///   cmtp contract test
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter
 ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada
 ///
-/// Exit codes: 0; 1 where a contract or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Contract {
@@ -29,42 +29,42 @@ pub(crate) enum Contract {
     Build(build::Build),
     Test(test::Test),
     Deploy(manage::Deploy),
-    /// Have a contract execute a message, which may change what it keeps.
+    /// Send a contract a message that may change its storage.
     ///
     ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada --save greeted.cmtp
     ///   cmtp contract call cmtp://127.0.0.1/coin '{"burn":{"amount":"40"}}'
     ///
-    /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Call(call::Call),
-    /// Ask a contract something, which changes nothing.
+    /// Query a contract without changing it.
     ///
     ///   cmtp contract query cmtp://127.0.0.1/greeter count
     ///
-    /// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Query(call::Call),
     /// Show a contract's address, owner, code, version, storage and declared reads, and any announced upgrade.
     ///
     ///   cmtp contract info cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Info(manage::ContractArgs),
     List(manage::List),
     Upgrade(manage::Upgrade),
-    /// Have a contract of yours execute nothing. It still answers queries.
+    /// Pause a contract that you own; it still serves queries.
     ///
     ///   cmtp contract pause cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Pause(manage::ContractArgs),
-    /// End the pause of a contract.
+    /// Resume a paused contract.
     ///
     ///   cmtp contract resume cmtp://127.0.0.1/greeter
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Resume(manage::ContractArgs),
 }
@@ -87,16 +87,16 @@ impl Contract {
     }
 }
 
-/// Does it on a thread whose stack is enough for contracts.
+/// Runs `work` on a thread with enough stack for contracts.
 pub(crate) fn with_stack(work: impl FnOnce() -> Outcome + Send) -> Outcome {
     thread::scope(|scope| {
         let thread = thread::Builder::new().stack_size(cmtp_contract::STACK);
-        let thread = thread.spawn_scoped(scope, work).context("no thread")?;
+        let thread = thread.spawn_scoped(scope, work).context("can't start a thread")?;
         thread.join().map_err(|_panic| anyhow!("the interpreter failed"))?
     })
 }
 
-/// What `build` makes in a contract's folder.
+/// The file that `build` writes in a contract's directory.
 const MODULE: &str = "contract.wasm";
-/// What `test` runs there.
+/// The file of calls that `test` runs.
 const CALLS: &str = "calls.txt";

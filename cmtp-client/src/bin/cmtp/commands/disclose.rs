@@ -15,39 +15,39 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// Make a copy of a saved exchange that shows some private fields and hides the others.
+/// Copy a saved exchange, revealing only selected private fields.
 ///
-/// Who gets the copy can verify it as the original: no hash changes, and each hidden part leaves a salted hash in its
-/// place, from which nobody can find out what it was, not even by trying "yes" and "no". Bodies are hidden,
-/// too, unless you say --body. Public fields (target, times, statuses, who acted) always show.
+/// The copy verifies like the original, because no hash changes. Each withheld part leaves a salted
+/// hash, which reveals nothing even if the value was only "yes" or "no". Bodies are withheld unless
+/// you pass --body. Public fields (target, times, statuses, actors) are always visible.
 ///
-///   cmtp disclose answer.cmtp --field args -o shown.cmtp
-///   cmtp disclose answer.cmtp --field x-age --field x-city --layer 0 -o shown.cmtp
-///   cmtp disclose answer.cmtp --body -o shown.cmtp
+///   cmtp disclose response.cmtp --field args -o shown.cmtp
+///   cmtp disclose response.cmtp --field x-age --field x-city --layer 0 -o shown.cmtp
+///   cmtp disclose response.cmtp --body -o shown.cmtp
 ///   cmtp verify shown.cmtp
 ///
-/// Without --field all private fields are hidden. A name that no private field has is an error, which lists
-/// those that there are.
+/// Without --field, all private fields are withheld. An unknown field name is an error that lists
+/// the valid names.
 ///
-/// Exit codes: 0, 2 for usage or a name that is not there, 4 where the exchange does not hold.
+/// Exit codes: 0 success, 2 usage error or unknown field, 4 verification failed.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Disclose {
-    /// A file that `cmtp call --save` or `cmtpd journal export` wrote.
+    /// File from `cmtp call --save` or `cmtpd journal export`.
     file: String,
-    /// A private field that shows; may be repeated.
+    /// Private field to reveal; may be repeated.
     #[arg(long, value_name = "NAME")]
     field: Vec<String>,
-    /// Show fields, and with --body the body, of this layer only: 0 is the request.
+    /// Apply --field and --body to this layer only; 0 is the request.
     #[arg(long, value_name = "N")]
     layer: Option<usize>,
-    /// Show bodies.
+    /// Reveal bodies.
     #[arg(long)]
     body: bool,
-    /// Where the copy goes; replaced where there is one.
+    /// File to write, replacing any existing file.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = text::did)]
     pin: Option<PublicKey>,
     #[command(flatten)]
@@ -59,13 +59,13 @@ impl Disclose {
         terminal::check_parent_dir("--output", &self.output)?;
         verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = terminal::read_file(&self.file, limits::STORED_MAX)?;
-        // What does not hold is not passed on.
+        // Never pass on an invalid exchange.
         let replay = verify::replay(&bytes, self.pin, None)
             .map_err(|fault| Failure::invalid(fault.context(format!("{}: invalid", self.file))))?;
         let withheld = self.withheld(&replay)?;
         let copy = replay.withhold(&withheld).untrusted().to_stored();
         let again = verify::replay(&copy, self.pin, None).map_err(Failure::invalid)?;
-        // It proves what the original proves, or it is not handed out.
+        // The copy must have the same verdict as the original.
         if again.verdict != replay.verdict {
             return Err(Failure::invalid(anyhow!("the copy is only {:?}", again.verdict)));
         }
@@ -82,7 +82,7 @@ impl Disclose {
         Ok(Exit::Success)
     }
 
-    /// All that does not show.
+    /// Returns the parts to withhold.
     fn withheld(&self, replay: &Replay) -> anyhow::Result<Vec<Withheld>> {
         let layers = || {
             let links = replay.message.links.iter().enumerate();
@@ -92,7 +92,7 @@ impl Disclose {
             let count = replay.message.links.len();
             ensure!(
                 layers().any(|(known, _)| known == number),
-                "--layer {number}: there are layers 0 to {}, and that is none of them, or withheld",
+                "--layer {number}: no such layer, or it is withheld; there are layers 0 to {}",
                 count.saturating_sub(1)
             );
         }
@@ -128,7 +128,7 @@ impl Disclose {
     }
 }
 
-/// Names of the private fields that are there.
+/// Returns the names of a layer's visible private fields.
 fn fields(layer: &Layer) -> impl Iterator<Item = &Name> {
     layer.private.iter().filter_map(|private| private.field()).map(|field| &field.name)
 }

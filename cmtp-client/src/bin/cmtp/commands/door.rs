@@ -19,10 +19,11 @@ use crate::endpoint::NodeArg;
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::terminal::{self, say};
 
-/// Let programs of this machine call a node by HTTP.
+/// Run the door, a local HTTP proxy to a node.
 ///
-/// The path is a target. What asks needs no library: the door calls the node as `cmtp call` does, signed by your identity, and
-/// verifies each answer. Programs may read all that you may; --scope lets them read less, --write lets them write.
+/// The HTTP path is the target, so programs need no CMTP library. Like `cmtp call`, the door calls
+/// the node with your identity and verifies each response. By default, programs may read everything
+/// that you may, and write nothing. --scope restricts reads, and --write allows writes.
 ///
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket &
 ///   curl --unix-socket ~/.cmtp-door/socket http://d/0xS:echo -d hi
@@ -31,25 +32,26 @@ use crate::terminal::{self, say};
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket --write '0xS:0x001:**'
 ///   cmtp door cmtp://127.0.0.1 --open
 ///
-/// Whoever reaches the socket calls as you, so its folder has to be yours alone (mode 0700). The door runs until Ctrl-C or SIGTERM.
+/// Anyone who can reach the socket calls as you, so its directory must be private (mode 0700). The
+/// door runs until Ctrl-C or SIGTERM.
 ///
-/// Exit codes: 0; 2 for usage; 3 where there is no node, or another than the one meant.
+/// Exit codes: 0 success, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Door {
     #[command(flatten)]
     node: NodeArg,
-    /// Where programs reach the door: a unix socket, made in a folder that is yours alone [default: door/socket in CMTP_HOME].
+    /// Unix socket to listen on, in a private directory [default: door/socket in CMTP_HOME]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Open a page in your browser that shows each call through this door, and verifies it there.
+    /// Open a browser page that lists and verifies each call through this door.
     #[arg(long)]
     open: bool,
-    /// A pattern of what programs may read, such as '0xS:**'; may be repeated. Without this, all that you may.
-    /// A name needs a pattern for itself and one for its target.
+    /// Limit reads to this pattern, such as '0xS:**'; may be repeated. A name needs one pattern for
+    /// itself and one for its target.
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
     scope: Vec<Pattern>,
-    /// A pattern of what programs may write, such as '0xS:0x001:**'; may be repeated. Without this, nothing.
+    /// Allow writes to this pattern, such as '0xS:0x001:**'; may be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = write_pattern)]
     write: Vec<Pattern>,
     #[command(flatten)]
@@ -66,7 +68,8 @@ impl Door {
         config.warn = |warning| say!("cmtp: {warning}");
         let home = caller.home.as_ref();
         let socket = self.socket.or_else(|| Some(home?.file("door/socket")));
-        let socket = socket.context("--socket: there is no CMTP_HOME to put it in; name a path");
+        let socket =
+            socket.context("--socket: there is no CMTP_HOME for the default socket; pass a path");
         let socket = socket.map_err(Failure::usage)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
             let (_socket, listener) = Socket::bind(&socket)?;
@@ -87,7 +90,7 @@ impl Door {
     }
 }
 
-/// Reads a pattern of writes, which may be spelled in the write form, as targets are.
+/// Parses a `--write` pattern. Its opcode may be in the read or the write form.
 fn write_pattern(text: &str) -> Result<Pattern, cmtp_codec::PatternError> {
     match text.split_once(':') {
         Some((opcode, rest)) if opcode.starts_with("0x") => {

@@ -1,4 +1,4 @@
-//! `cmtp group`: groups that share the events of a channel. `cmtp-spec/spec/29-events.md`, section Groups.
+//! `cmtp group`. See `cmtp-spec/spec/29-events.md`, section Groups.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -22,15 +22,16 @@ use crate::rejection::failed;
 use crate::remote::{Remote, Stopped};
 use crate::terminal::{self, say};
 
-/// See how far the groups of a channel are, and what they could not do.
+/// Inspect and manage a channel's consumer groups and their dead letters.
 ///
-/// Whoever runs `cmtp sub CHANNEL --group NAME` is a member. A group begins with the first event of its channel.
+/// To join a group, run `cmtp sub CHANNEL --group NAME`. A new group starts at the channel's first
+/// event.
 ///
 ///   cmtp group list cmtp://127.0.0.1/orders
 ///   cmtp group dead cmtp://127.0.0.1/orders billing
 ///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Group {
@@ -40,20 +41,20 @@ pub(crate) enum Group {
     ///
     ///   cmtp group list cmtp://127.0.0.1/orders --json | jq '.groups[].left'
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     List {
         #[command(flatten)]
         channel: ChannelArgs,
-        /// Print the answer as JSON.
+        /// Print the response as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// List the events that a group could not do, with the reasons.
+    /// List a group's dead letters and the reasons that they failed.
     ///
     ///   cmtp group dead cmtp://127.0.0.1/orders billing
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Dead {
         #[command(flatten)]
@@ -62,11 +63,11 @@ pub(crate) enum Group {
         #[arg(long)]
         json: bool,
     },
-    /// Give dead letters to the group again.
+    /// Redeliver dead letters to the group.
     ///
     ///   cmtp group retry cmtp://127.0.0.1/orders billing 17 18
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Retry {
         #[command(flatten)]
@@ -77,11 +78,11 @@ pub(crate) enum Group {
         #[command(flatten)]
         format: Format,
     },
-    /// Take dead letters for done: nobody needs them any more.
+    /// Discard dead letters.
     ///
     ///   cmtp group drop cmtp://127.0.0.1/orders billing 17
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Drop {
         #[command(flatten)]
@@ -94,16 +95,16 @@ pub(crate) enum Group {
     },
     /// Move a group to another event of its channel.
     ///
-    /// If the group does not exist, this creates it and says so. On a terminal it asks first.
+    /// If the group does not exist, this creates it and says so. On a terminal it prompts first.
     ///
-    ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   all once more
+    ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   redeliver every event
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Seek {
         #[command(flatten)]
         group: GroupArgs,
-        /// The event that comes next: its number, or since when: 2h (ago), 2026-12-24T20:00Z
+        /// Next event, as a number or a time such as 2h (ago) or 2026-12-24T20:00Z
         #[arg(value_name = "NUMBER|TIME", value_parser = parse_start)]
         to: Beginning,
         #[command(flatten)]
@@ -115,7 +116,7 @@ pub(crate) enum Group {
     ///
     ///   cmtp group remove cmtp://127.0.0.1/orders billing
     ///
-    /// Exit codes: 0; 1 if the node rejects it; 2 for usage; 3 if the node can't be reached.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Remove {
         #[command(flatten)]
@@ -127,7 +128,7 @@ pub(crate) enum Group {
 
 #[derive(Args)]
 pub(crate) struct ChannelArgs {
-    /// The channel at its node: cmtp://host:port/CHANNEL
+    /// Channel: cmtp://HOST:PORT/CHANNEL, or CHANNEL with CMTP_URL
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
@@ -257,7 +258,8 @@ impl SelectedGroup<'_> {
         Ok(is_new)
     }
 
-    /// Those `events` that are not dead letters. Fails for an unknown group, which a write would create.
+    /// Returns the `events` that are not dead letters. Fails for an unknown group, which a write
+    /// would create.
     async fn not_dead(&self, events: &[u64]) -> Result<BTreeSet<u64>, Stopped> {
         let (mut letters, mut has_letters) = (self.dead_letters(), false);
         let mut missing = BTreeSet::from_iter(events.iter().copied());
@@ -303,7 +305,7 @@ impl SelectedGroup<'_> {
     }
 }
 
-/// A line of `cmtp group list`.
+/// Formats a line of `cmtp group list`.
 fn summary(group: &Value) -> String {
     let name = terminal::printable(group["group"].as_str().unwrap_or_default());
     let (left, out, dead) = (&group["left"], &group["out"], &group["dead"]);
@@ -323,7 +325,7 @@ fn list_request(events: &Fqmn) -> anyhow::Result<Request> {
     Ok(Request::new(events.clone()).field(Field::new("verb", "groups")?))
 }
 
-/// Asks on a thread that ends with the process, so that the connection stays alive and Ctrl-C works.
+/// Prompts on a detached thread, so that the connection stays alive and Ctrl-C works.
 async fn confirm(prompt: String) -> Option<bool> {
     let (sender, response) = oneshot::channel();
     thread::spawn(move || sender.send(terminal::confirm(&prompt)));

@@ -19,19 +19,20 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{passphrase, unlocked};
 
-/// Make, show, back up and restore your identity and its personas.
+/// Manage your identity and its personas.
 ///
-/// You have one root, from which any number of personas are derived. A persona is an Ed25519 key; its
-/// public half is a DID, for which a node's operator grants a token, and nobody can tell that two of
-/// them are yours. All is kept in the file `identity` of CMTP_HOME (~/.config/cmtp), under a
-/// passphrase or not; whoever can open the file is you.
+/// An identity is one root secret, from which any number of personas are derived. A persona is an
+/// Ed25519 key. Its public half is a DID, to which a node's operator grants tokens. The DIDs of two
+/// personas can't be linked to each other. Everything is stored in the file `identity` in CMTP_HOME
+/// (~/.config/cmtp), optionally encrypted. Anyone who can open that file can act as you.
 ///
-///   cmtp id new                   make a root and its first persona, main
-///   cmtp id backup                show the 24 words that bring all of it back
-///   cmtp id persona add work      one more persona: cmtp call --as work …
-///   cmtp id show                  print a persona's DID again
+///   cmtp id new                   create a root and its first persona, main
+///   cmtp id backup                print the 24 recovery words
+///   cmtp id persona add work      add a persona, for cmtp call --as work …
+///   cmtp id show                  print a persona's DID
 ///
-/// A passphrase is asked for once, and then not for a while: cmtp id unlock --help
+/// After you enter the passphrase, the identity stays unlocked for a while; see
+/// `cmtp id unlock --help`.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Id {
@@ -50,18 +51,19 @@ pub(crate) enum Id {
     Revoke(revoke::Revoke),
 }
 
-/// Make an identity, and print its DID.
+/// Create an identity and print its DID.
 ///
-/// Makes a root and its first persona, main. On a terminal a passphrase is asked for, under which the
-/// file is encrypted (Enter: none); else it is taken from CMTP_PASSPHRASE, and without one the file
-/// is not encrypted.
+/// Creates a root and its first persona, main. The file is encrypted with CMTP_PASSPHRASE, or else
+/// with a passphrase that you enter on a terminal (press Enter for none). Without either, it is not
+/// encrypted.
 ///
 ///   cmtp id new
 ///   cmtp id new --no-passphrase                # in a script
 ///   CMTP_HOME=/tmp/other cmtp id new           # a second identity
 ///
-/// The DID goes to standard output, the file's name to standard error. Exit codes: 0, or 2 where
-/// there is an identity already or CMTP_HOME can't be written.
+/// The DID goes to standard output, and the file's name to standard error.
+///
+/// Exit codes: 0 success, 2 an identity already exists or CMTP_HOME is not writable.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct New {
@@ -69,32 +71,32 @@ pub(crate) struct New {
     options: CreateOptions,
 }
 
-/// Change the passphrase of the file of identities.
+/// Change the passphrase of the identity file.
 ///
-/// Asks for the passphrase that it has, if any, and twice for the new one (Enter: none). Without a
-/// terminal the old one is CMTP_PASSPHRASE, and the new one CMTP_NEW_PASSPHRASE.
+/// Prompts for the current passphrase, if any, and twice for the new one (press Enter for none).
+/// Without a terminal, set CMTP_PASSPHRASE and CMTP_NEW_PASSPHRASE.
 ///
 ///   cmtp id passphrase
-///   cmtp id passphrase --no-passphrase         # from now on the file is not encrypted
+///   cmtp id passphrase --no-passphrase         # remove the encryption
 ///
-/// Exit codes: 0, or 2 where the file can't be opened or written.
+/// Exit codes: 0 success, 2 the file can't be opened or written.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Passphrase {
-    /// Encrypt it no more.
+    /// Remove the encryption.
     #[arg(long)]
     no_passphrase: bool,
     #[command(flatten)]
     format: Format,
 }
 
-/// How a file of identities is made.
+/// The options for creating an identity file.
 #[derive(Args)]
 struct CreateOptions {
-    /// Ask for no passphrase, and don't encrypt the file.
+    /// Do not prompt for a passphrase or encrypt the file.
     #[arg(long)]
     no_passphrase: bool,
-    /// Replace the identity that is there; it is lost for good, and so is what was granted to it.
+    /// Replace the existing identity. It is lost permanently, with everything granted to it.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -126,7 +128,7 @@ impl New {
         self.options.check(home)?;
         let made = Keyring::generate().map_err(Failure::usage)?;
         self.options.store(made, home)?;
-        eprintln!("its backup is 24 words; write them down: cmtp id backup");
+        eprintln!("to back it up, write down its 24 words: cmtp id backup");
         Ok(Exit::Success)
     }
 }
@@ -139,7 +141,7 @@ impl Passphrase {
         for persona in keyring.personas() {
             let persona = keyring.identity(Some(persona.name().as_str()));
             let sessions = Sessions::in_home(home, Arc::new(persona.map_err(Failure::usage)?));
-            // They are sealed where the identity is encrypted, from now on.
+            // Store them again, since sessions are sealed only if the identity is encrypted.
             for (node, session) in sessions.all().map_err(Failure::usage)? {
                 sessions.keep_renewed(&node, session).map_err(Failure::usage)?;
             }
@@ -151,7 +153,7 @@ impl Passphrase {
 }
 
 impl CreateOptions {
-    /// Fails before anything is asked where it would fail behind.
+    /// Fails early, before any prompt, if the identity already exists.
     fn check(&self, home: &Home) -> Outcome<()> {
         let path = home.file(FILE);
         if !self.force && path.exists() {
@@ -160,7 +162,7 @@ impl CreateOptions {
         Ok(())
     }
 
-    /// Keeps what was made, says where, and prints the DIDs.
+    /// Stores a new keyring, and prints its location and DIDs.
     fn store(&self, mut made: Keyring, home: &Home) -> Outcome<()> {
         made.protect(passphrase::for_new_file(self.no_passphrase)?);
         let existing = if self.force { Existing::Replace } else { Existing::Keep };
@@ -172,13 +174,13 @@ impl CreateOptions {
     }
 }
 
-/// The identities that are kept, with their root: the passphrase is asked for each time.
+/// Loads the keyring, including its root. This bypasses the cache of unlocked keys.
 fn load(home: &Home) -> Outcome<Keyring> {
     let stored = Keyring::load(home, passphrase::of_file).map_err(Failure::usage)?;
     stored.ok_or_else(no_identity)
 }
 
-/// Keeps what was changed. Who typed the passphrase for it is not asked for it by the next call.
+/// Saves a changed keyring, and caches its keys if the user typed the passphrase.
 fn save(keyring: &mut Keyring, home: &Home) -> Outcome<()> {
     keyring.save(home).map_err(Failure::usage)?;
     unlocked::cache_if_prompted(home, keyring);
@@ -186,14 +188,14 @@ fn save(keyring: &mut Keyring, home: &Home) -> Outcome<()> {
 }
 
 fn no_identity() -> Failure {
-    Failure::usage(anyhow!("no identity yet; make one: cmtp id new"))
+    Failure::usage(anyhow!("no identity yet; create one: cmtp id new"))
 }
 
 fn protection(keyring: &Keyring, home: &Home) -> String {
     let path = home.file(FILE);
     match keyring.is_protected() {
-        true => format!("kept in {}, encrypted under the passphrase", path.display()),
-        false => format!("kept in {}, not encrypted", path.display()),
+        true => format!("stored in {}, encrypted with the passphrase", path.display()),
+        false => format!("stored in {}, not encrypted", path.display()),
     }
 }
 

@@ -15,29 +15,29 @@ use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
-/// Show a stored exchange, layer by layer: who added what, when, and who stands for it.
+/// Show the layers of a saved exchange, with their authors, times and signers.
 ///
-/// Takes a file, hexadecimal digits, or standard input (either of the two), 1 GiB at most. Of bytes that break a rule
-/// it shows what could be read, then the byte, the layer and the rule, and ends with 4. Whether the
-/// node is one that you trust is shown and does not change the exit code; for that there is verify.
+/// Reads a file, hexadecimal digits, or either of them from standard input, up to 1 GiB. For
+/// invalid input, it prints the readable part, names the byte, layer and rule, and exits 4. It
+/// shows whether you trust the node, but only `cmtp verify` reflects that in the exit code.
 ///
-///   cmtp inspect answer.cmtp
-///   xxd -p answer.cmtp | cmtp inspect -
+///   cmtp inspect response.cmtp
+///   xxd -p response.cmtp | cmtp inspect -
 ///   cmtp inspect 89434d54500d0a1a00…
-///   cmtp inspect answer.cmtp --pin did:key:z6Mk… --json
+///   cmtp inspect response.cmtp --pin did:key:z6Mk… --json
 ///   cmtpd journal export 17 | cmtp inspect
 ///
-/// A layer is graded: signed by caller, signed by service, vouched by node (true as far as the node tells
-/// the truth), or unproved (the node is not one that you trust).
+/// Each layer is graded as signed by caller, signed by service, vouched by node (true if the node
+/// is honest), or unproved (you do not trust the node).
 ///
-/// Exit codes: 0, 2 where there is no such file, 4 where something does not hold.
+/// Exit codes: 0 success, 2 no such file, 4 verification failed.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Inspect {
     /// A file, hexadecimal digits, or - for standard input.
     #[arg(value_name = "FILE|HEX|-", default_value = "-")]
     input: String,
-    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID")]
     pin: Option<PublicKey>,
     /// Print everything as JSON.
@@ -80,7 +80,7 @@ impl Inspect {
     fn read(&self) -> anyhow::Result<Vec<u8>> {
         if self.input == "-" {
             if io::stdin().is_terminal() {
-                bail!("nothing comes in; name a file (cmtp inspect answer.cmtp) or pipe one in");
+                bail!("no input; pass a file (cmtp inspect response.cmtp) or pipe one in");
             }
             let bytes = terminal::read_in(limits::STORED_MAX)?;
             return Ok(hexadecimal(&bytes).unwrap_or(bytes));
@@ -90,12 +90,12 @@ impl Inspect {
         }
         match hexadecimal(self.input.as_bytes()) {
             Some(bytes) => Ok(bytes),
-            None => bail!("{}: no such file, and no hexadecimal digits either", self.input),
+            None => bail!("{}: no such file, and not hexadecimal digits", self.input),
         }
     }
 }
 
-/// What can be read of a message that does not hold.
+/// Formats the readable part of an invalid message.
 fn salvaged(bytes: &[u8], style: Style) -> String {
     if let Ok(message) = Unverified::from_stored(bytes.to_vec()) {
         let message = message.untrusted();
@@ -105,7 +105,7 @@ fn salvaged(bytes: &[u8], style: Style) -> String {
     if links.is_empty() { String::new() } else { cmtp_client::untrusted_tree(&links, None, style) }
 }
 
-/// The bytes that hexadecimal digits stand for, spaces and line ends apart.
+/// Decodes hexadecimal digits, ignoring whitespace.
 fn hexadecimal(text: &[u8]) -> Option<Vec<u8>> {
     if text.starts_with(&binding::STORED_MAGIC) {
         return None;

@@ -1,4 +1,4 @@
-//! `cmtp jetstream`: events between a node and a stream of NATS JetStream. Neither direction keeps a file of its own.
+//! `cmtp jetstream`: a bridge between a channel and NATS JetStream. It has no local state.
 
 mod export;
 mod import;
@@ -24,7 +24,7 @@ use crate::rejection::failed;
 use crate::remote::Stopped;
 use crate::terminal::{printable, say};
 
-/// Copy events to a stream of NATS JetStream, or from one.
+/// Copy events to or from NATS JetStream.
 ///
 ///   cmtp jetstream export cmtp://127.0.0.1/orders --bus nats://127.0.0.1:4222 --subject orders.placed
 ///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
@@ -44,15 +44,15 @@ impl Jetstream {
     }
 }
 
-/// The two ends.
+/// The channel and the subject to bridge.
 #[derive(Args)]
 struct BridgeArgs {
-    /// The channel at its node: cmtp://host:port/CHANNEL
+    /// Channel: cmtp://HOST:PORT/CHANNEL, or CHANNEL with CMTP_URL
     url: Endpoint,
-    /// The NATS server, such as nats://127.0.0.1:4222; TLS and credentials as for a node's bus.
+    /// NATS server, such as nats://127.0.0.1:4222; TLS and credentials work as for `cmtpd serve`.
     #[arg(long, value_name = "URL", env = "CMTP_BUS", hide_env_values = true)]
     bus: String,
-    /// The subject, of a stream that is there.
+    /// Subject of an existing stream.
     #[arg(long, value_parser = subject)]
     subject: String,
     /// The JetStream domain of the stream [default: that of the server]
@@ -62,9 +62,9 @@ struct BridgeArgs {
     caller: CallerArgs,
 }
 
-/// Why copying does not go on.
+/// The reason that copying stopped.
 enum Halt {
-    /// For now.
+    /// A NATS error, which is retried.
     Nats(String),
     Stopped(Stopped),
 }
@@ -86,7 +86,7 @@ impl BridgeArgs {
     async fn connect(&self) -> Result<Context, Stopped> {
         let url: BusUrl = self.bus.parse().context("--bus")?;
         let client = bus::connect(url.reveal(), "cmtp jetstream").await;
-        let client = client.with_context(|| format!("no bus at {url}"));
+        let client = client.with_context(|| format!("no NATS server at {url}"));
         let client = client.map_err(|it| Stopped::Failed(Failure::no_node(it)))?;
         Ok(match &self.domain {
             Some(domain) => jetstream::with_domain(client, domain),
@@ -150,10 +150,10 @@ impl BridgeArgs {
     }
 }
 
-/// Checks a subject. JetStream would take an empty one for "all subjects".
+/// Checks a subject. JetStream would treat an empty one as "all subjects".
 fn subject(text: &str) -> Result<String, &'static str> {
     if text.contains(char::is_whitespace) || text.split('.').any(str::is_empty) {
-        return Err("expected words with dots between and no spaces, such as orders.placed");
+        return Err("expected dot-separated words without spaces, such as orders.placed");
     }
     Ok(text.to_owned())
 }

@@ -19,16 +19,18 @@ use crate::terminal;
 
 /// Open a session at a node.
 ///
-/// The node says what it asks for and what it offers; you agree, or don't. What you agree to is a grant: it lasts for
-/// weeks, and calls renew its short tokens by themselves. Nothing but your identity is needed, and nobody is asked.
-/// A session that you had at this node from here is ended.
+/// The node states its requirements and offers a scope, which you accept or decline. The resulting
+/// grant lasts for weeks, and calls renew its short-lived tokens automatically. You need only your
+/// identity; the operator does not have to act. Your previous session at this node from this
+/// machine is closed.
 ///
 ///   cmtp login cmtp://127.0.0.1
 ///   cmtp login cmtp://node.example --yes
 ///   cmtp login cmtp://node.example --read '0xS:**' --always
 ///
-/// Calls show the session from then on, unless a token is given (--token or CMTP_TOKEN). Exit codes: 0; 1 where the node
-/// refuses, or you did not agree; 2 for usage; 3 where there is no node.
+/// Later calls use the session, unless --token or CMTP_TOKEN is set.
+///
+/// Exit codes: 0 success, 1 rejected or declined, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Login {
@@ -36,20 +38,20 @@ pub(crate) struct Login {
     node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Targets that are read, at most, as a pattern (* one element, ** the rest); may be repeated. Without this and
-    /// --write all that the node offers.
+    /// Limit reads to this pattern (* is one element, ** the rest); may be repeated. Without --read
+    /// and --write, the session gets all that the node offers.
     #[arg(long, value_name = "PATTERN")]
     read: Vec<String>,
-    /// Targets that are written, at most; may be repeated.
+    /// Limit writes to this pattern; may be repeated.
     #[arg(long, value_name = "PATTERN")]
     write: Vec<String>,
-    /// A file with the token of an outside issuer that the node asks for; may be repeated.
+    /// File with a token from an identity provider that the node requires; may be repeated.
     #[arg(long, value_name = "FILE")]
     outside: Vec<String>,
-    /// Agree to what the node offers, without being asked.
+    /// Accept the node's offer without prompting.
     #[arg(long)]
     yes: bool,
-    /// Open another session here, without being asked, when this one is over.
+    /// Open a new session without prompting whenever this one expires.
     #[arg(long)]
     always: bool,
     /// Print the session as JSON.
@@ -57,13 +59,13 @@ pub(crate) struct Login {
     json: bool,
 }
 
-/// End a session at a node: its tokens are refused at once, wherever they are.
+/// Close a session at a node, and revoke all of its tokens immediately.
 ///
 ///   cmtp logout cmtp://node.example
-///   cmtp logout cmtp://node.example --all     # every session of this identity there, on other machines, too
+///   cmtp logout cmtp://node.example --all     # also sessions opened on other machines
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node (the session is forgotten here all the
-/// same).
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error (the
+/// local session is still removed).
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Logout {
@@ -71,7 +73,7 @@ pub(crate) struct Logout {
     node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
-    /// End all sessions of this identity at the node.
+    /// Close all sessions of this identity at the node.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -82,18 +84,18 @@ pub(crate) struct Logout {
 ///
 ///   cmtp sessions
 ///   cmtp sessions --json
-///   cmtp sessions cmtp://node.example     # what that node knows, opened on other machines, too
+///   cmtp sessions cmtp://node.example     # includes sessions opened on other machines
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment, name = "sessions")]
 pub(crate) struct List {
-    /// Ask this node, in place of what is kept here.
+    /// List the sessions that this node knows, instead of the local ones. CMTP_URL is not used.
     #[arg(value_parser = Endpoint::of_node)]
     url: Option<Endpoint>,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Print them as JSON, an object a line.
+    /// Print one JSON object per session.
     #[arg(long)]
     json: bool,
 }
@@ -103,7 +105,7 @@ impl Login {
         let url = self.node.url()?;
         let caller = self.caller.caller().map_err(Failure::usage)?;
         if !caller.is_stored {
-            return Err(Failure::usage(anyhow!("no identity yet; make one: cmtp id new")));
+            return Err(Failure::usage(anyhow!("no identity yet; create one: cmtp id new")));
         }
         let request = self.request(&caller)?;
         with_channel(&caller, &url, self.caller.pin, async |channel| {
@@ -118,7 +120,7 @@ impl Login {
                     }
                     None => {
                         return Err(Failure::usage(anyhow!(
-                            "nobody can be asked here whether to agree; if so, say it with --yes"
+                            "no terminal to confirm the node's offer; accept it with --yes"
                         )));
                     }
                 }
@@ -138,7 +140,7 @@ impl Login {
         })
     }
 
-    /// [ISS-15] A node does not say what it holds against an issuer's token: who can find out is named.
+    /// [ISS-15] A node does not say why it rejects a provider's token, so refer to its operator.
     fn failed(&self, error: LoginError) -> Failure {
         let is_bad_token =
             matches!(error, LoginError::Refused { status: Status::TOKEN_INVALID, .. });
@@ -148,7 +150,8 @@ impl Login {
         Failure::new(
             Exit::Rejected,
             anyhow!(
-                "{error}; if that is about the outside token, who runs the node sees why: cmtpd issuer check ISSUER --token FILE"
+                "{error}; if the identity provider's token is at fault, the node's operator can \
+                 see why: cmtpd issuer check ISSUER --token FILE"
             ),
         )
     }
@@ -176,7 +179,7 @@ impl Login {
             });
             return Ok(terminal::write_line(&terminal::Json(&value).to_string())?);
         }
-        eprintln!("cmtp: a session at {}, until {}", offer.node, date(session.ends));
+        eprintln!("cmtp: opened a session at {}, until {}", offer.node, date(session.ends));
         Ok(())
     }
 }
@@ -191,14 +194,15 @@ impl Logout {
             let found = caller.sessions.find(&node).map_err(Failure::usage)?;
             let Some(session) = found else {
                 return Err(Failure::usage(anyhow!(
-                    "there is no session at {node}; to end those from elsewhere: cmtp login {0}, then cmtp logout {0} --all",
+                    "there is no session at {node}; to close sessions from other machines: cmtp \
+                     login {0}, then cmtp logout {0} --all",
                     *url
                 )));
             };
             let (did, grant) = (persona.to_string(), session.grant.to_string());
             let what = if self.all { &did } else { &grant };
             let ended = connection.hang_up(Some(what)).await;
-            // Whatever the node says: nothing here is to show it again.
+            // Remove the local session whatever the node responds.
             caller.sessions.forget(&node).map_err(Failure::usage)?;
             let ended = ended.map_err(Failure::no_node)?;
             if ended.is_success() {
@@ -217,7 +221,7 @@ impl Logout {
         ended
     }
 
-    /// Forgets the session at the node that was last seen at the URL, which can't be asked which it is.
+    /// Removes the local session of an unreachable node, identified by its pinned or known DID.
     fn forget(&self, caller: &Caller, url: &Endpoint) -> Outcome<()> {
         let known = caller.home.as_ref().map(KnownNodes::load).transpose();
         let known = known.map_err(Failure::no_node)?;
@@ -230,7 +234,8 @@ impl Logout {
         caller.sessions.forget(&node).map_err(Failure::usage)?;
         let ends = date(session.ends);
         eprintln!(
-            "cmtp: the session at {node} is forgotten here; the node was not told, and has it until {ends}"
+            "cmtp: removed the local session at {node}; the node was not told, and accepts it \
+             until {ends}"
         );
         Ok(())
     }
@@ -271,7 +276,7 @@ impl List {
         }
         let body = response.body().unwrap_or_default();
         let list: serde_json::Value =
-            serde_json::from_slice(&body).context("what the node lists can't be read")?;
+            serde_json::from_slice(&body).context("the node's list is invalid")?;
         for grant in list["grants"].as_array().into_iter().flatten() {
             let line = if self.json {
                 terminal::Json(grant).to_string()
@@ -292,18 +297,18 @@ fn rejected(response: &Answer) -> Exit {
     Exit::Rejected
 }
 
-/// Ends the session that another one takes the place of: nothing here would show it again.
+/// Revokes the previous session, which is no longer stored locally.
 async fn replace(connection: &Connection, before: &Session, session: &Session) {
     connection.show(&session.token);
     let ended = connection.hang_up(Some(&before.grant.to_string())).await;
-    // One that is over already is nobody's to end.
+    // 403 means that the session has already ended.
     let is_over = ended.is_ok_and(|it| it.is_success() || it.status() == Status::FORBIDDEN);
     if !is_over {
-        eprintln!("cmtp: the session before this one, {}, may still be open", before.grant);
+        eprintln!("cmtp: the previous session, {}, may still be open", before.grant);
     }
 }
 
-/// What a person says to the offer; the connection is kept alive meanwhile.
+/// Prompts the user to accept the offer, while the connection stays alive.
 async fn confirm_offer(offer: &Offer) -> Option<bool> {
     let prompt = shown(offer);
     tokio::task::spawn_blocking(move || terminal::confirm(&prompt)).await.ok()?
@@ -318,8 +323,9 @@ fn shown(offer: &Offer) -> String {
     let attributes = offer.attributes.iter().map(|(name, value)| format!("{name} = {value}"));
     let days = offer.grant_seconds.div_ceil(DAY);
     format!(
-        "The node {}\nasks for   {}\noffers to  {}\n  read     {}\n  write    {}\n  groups   {}\n  known    {}\n\
-         as far as its policies allow, for {days} days, with tokens of {} s that are renewed by themselves.\nOpen a session?",
+        "The node {}\nasks for   {}\noffers to  {}\n  read     {}\n  write    {}\n  groups   {}\n \
+         known    {}\nsubject to its policies, for {days} days. Tokens last {} s and renew \
+         automatically.\nOpen a session?",
         offer.node,
         printable(&asked),
         offer.persona,
@@ -346,5 +352,5 @@ fn date(seconds: u64) -> String {
 }
 
 const DAY: u64 = 86_400;
-/// The longest message of the handshake, which has to hold it.
+/// The token must fit in a handshake message.
 const OUTSIDE_MAX: u64 = limits::SESSION_MESSAGE_MAX;

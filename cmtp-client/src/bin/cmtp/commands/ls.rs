@@ -1,4 +1,4 @@
-//! `cmtp ls`: what there is to call.
+//! `cmtp ls`.
 
 use std::io;
 
@@ -16,15 +16,15 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::rejection::Rejection;
 use crate::terminal;
 
-/// List what you may call at a node.
+/// List the targets that you may call at a node.
 ///
-/// A line each: the target, what a call of it does, and what the node says of it. In a target * stands for one element, and **
-/// for all that are left. What a token or a policy does not let you call is not listed.
+/// Each line has a target, its kind of access and its description. In a target, * matches one
+/// element and ** all remaining ones. Targets that your token or a policy denies are not listed.
 ///
 ///   cmtp ls cmtp://127.0.0.1
 ///   cmtp ls cmtp://node.example --json | jq -r '.[] | select(.does == "write") | .target'
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Ls {
@@ -55,7 +55,7 @@ impl Ls {
             let response = connection.targets().await.map_err(Failure::no_node)?;
             if let Some(rejection) = Rejection::of(&response) {
                 if [Status::FORBIDDEN, Status::NOT_FOUND].contains(&response.status()) {
-                    eprintln!("cmtp: this node can't say what there is to call");
+                    eprintln!("cmtp: this node can't list its targets");
                     return Ok(Exit::Rejected);
                 }
                 let target = Fqmn::parse(binding::SESSION_TARGETS).context("the registry")?;
@@ -64,7 +64,7 @@ impl Ls {
             }
             let body = response.body().unwrap_or_default();
             let mut list: Value =
-                serde_json::from_slice(&body).context("what the node lists can't be read")?;
+                serde_json::from_slice(&body).context("the node's list is invalid")?;
             self.show(list["targets"].take())?;
             Ok(Exit::Success)
         })
@@ -75,9 +75,9 @@ impl Ls {
             return terminal::write_line(&format!("{:#}", terminal::Json(&targets)));
         }
         let listed: Vec<TargetRow> =
-            serde_json::from_value(targets).context("what the node lists can't be read")?;
+            serde_json::from_value(targets).context("the node's list is invalid")?;
         if listed.is_empty() {
-            eprintln!("nothing: the node's operator has to permit it (cmtpd grant, or a policy)");
+            eprintln!("no targets: ask the node's operator for access (cmtpd grant, or a policy)");
         }
         terminal::write_out(terminal::fitted(&io::stdout(), table(&listed)).as_bytes())
     }

@@ -1,4 +1,4 @@
-//! What is made from the command line's own definition: manual pages and completions.
+//! Manual pages and shell completions, generated from the command definitions.
 
 use std::path::PathBuf;
 
@@ -9,15 +9,15 @@ use cmtp_client::manual::{self, Shell};
 use crate::exit::{Exit, Outcome};
 use crate::terminal;
 
-/// Write the manual: a page for each command.
+/// Generate a manual page for each command.
 ///
-/// With a directory, which is made where it is not there, each command's page becomes a file in it, such
-/// as cmtp-call.1. Without one, the page of cmtp itself goes to standard output.
+/// With a directory, which is created if needed, writes one file per command, such as cmtp-call.1.
+/// Without one, prints the page of cmtp itself.
 ///
 ///   cmtp man ~/.local/share/man/man1      # then: man cmtp-call
-///   cmtp man | man -l -                   # look at one page without keeping it
+///   cmtp man | man -l -                   # view one page without saving it
 ///
-/// Exit codes: 0, or 2 where the directory can't be written.
+/// Exit codes: 0 success, 2 the directory is not writable.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Manual {
@@ -32,11 +32,11 @@ pub(crate) struct Manual {
 ///   cmtp completions zsh > ~/.zfunc/_cmtp      # a directory of $fpath
 ///   cmtp completions fish > ~/.config/fish/completions/cmtp.fish
 ///
-/// A new shell has them.
+/// They take effect in a new shell.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Completions {
-    /// The shell.
+    /// Shell to generate them for.
     shell: Shell,
 }
 

@@ -1,4 +1,4 @@
-//! `cmtp name`: names that callers register. `cmtp-spec/spec/28-names.md`.
+//! `cmtp name`. See `cmtp-spec/spec/28-names.md`.
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -12,80 +12,80 @@ use crate::exit::{Failure, Outcome};
 use crate::remote::Remote;
 use crate::terminal;
 
-/// Register names, and see who has one.
+/// Register and look up names.
 ///
-/// A name stands for a target, for a year. First come, first served; for 30 days after it expires, only its owner may have it again.
-/// A name that looks like one in use is rejected.
+/// A name maps to a target. The first registrant owns it for a year. For 30 days after it expires,
+/// only its owner can register it again. A name that looks like one in use is rejected.
 ///
 ///   cmtp name register cmtp://127.0.0.1/helloWorld.mcom 0xS:0x001:hello_world
 ///   cmtp call cmtp://127.0.0.1/helloworld.mcom
 ///   cmtp name whois cmtp://127.0.0.1/helloworld.mcom
 ///
-/// Exit codes: 0; 1 where the name is taken, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 name taken or rejected, 2 usage error, 3 connection or trust error.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Name {
-    /// Have a name stand for a target; of a name that is yours already, for another one, and for a year from now.
+    /// Register a name for a year; if you own it already, change its target and renew it.
     ///
     ///   cmtp name register cmtp://127.0.0.1/hello.mcom 0xS:0x001:hello_world
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Register {
         #[command(flatten)]
         name: NameArgs,
-        /// What it stands for: a target such as 0xS:0x001:hello_world, or another name
+        /// Target that it maps to, such as 0xS:0x001:hello_world, or another name
         target: String,
     },
-    /// See who has a name, what it stands for, and until when.
+    /// Show a name's owner, target and expiry.
     ///
     ///   cmtp name whois cmtp://127.0.0.1/hello.mcom
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Whois(NameArgs),
-    /// Give a name to somebody else.
+    /// Transfer a name to another owner.
     ///
     ///   cmtp name transfer cmtp://127.0.0.1/hello.mcom did:key:z6Mk…
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Transfer {
         #[command(flatten)]
         name: NameArgs,
-        /// Whose it is from now on: did:key:z6Mk…
+        /// DID of the new owner, such as did:key:z6Mk…
         did: String,
     },
-    /// Keep a name for a year from now.
+    /// Renew a name for a year from now.
     ///
     ///   cmtp name renew cmtp://127.0.0.1/hello.mcom
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Renew(NameArgs),
-    /// Give a name up: anybody may register it.
+    /// Release a name, so that anyone can register it.
     ///
     ///   cmtp name release cmtp://127.0.0.1/hello.mcom
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Release(NameArgs),
     /// List your names at a node.
     ///
     ///   cmtp name list cmtp://127.0.0.1 --json | jq -r '.names[].name'
     ///
-    /// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+    /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     List(ListArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct NameArgs {
-    /// The name at its node: cmtp://host:port/NAME
+    /// Name: cmtp://HOST:PORT/NAME, or NAME with CMTP_URL
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Print the answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -96,7 +96,7 @@ pub(crate) struct ListArgs {
     node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Print the answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -123,7 +123,7 @@ impl Name {
 impl NameArgs {
     fn request(&self, before: &str, after: &str) -> Outcome {
         let path = self.url.path.trim_start_matches("0xR:");
-        // [NAM-6] On the wire a name is as in the DNS: small letters, and xn--… for others.
+        // [NAM-6] On the wire a name has its DNS form: lower case, with xn--… for non-ASCII labels.
         let name = idna::domain_to_ascii(path).map_err(|_has_no_details| {
             Failure::usage(anyhow!("{path:?} is not a valid domain name; {INVALID_NAME}"))
         })?;
@@ -131,7 +131,7 @@ impl NameArgs {
     }
 }
 
-/// Asks, and prints the names that the node answers with.
+/// Calls `target`, and prints the names in the response.
 fn show(remote: Remote<'_>, target: &str, json: bool) -> Outcome {
     let target = Fqmn::parse_target(target).with_context(|| target.to_owned());
     let target = target.map_err(Failure::usage)?;

@@ -16,25 +16,27 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{connect, inclusion, terminal};
 
-/// Ask a node to prove that a saved exchange stands in its log, and keep the proof with it.
+/// Add the node's log inclusion proof to a saved exchange.
 ///
-/// What `cmtp call --receipt proof` does for a new answer, for one that was saved with the node's promise alone. A node that
-/// replaced a key which others may have had proves what it sealed before with it, so that `cmtp verify` says authentic again.
+/// This is `cmtp call --receipt proof` for a response that was saved with only the node's promise.
+/// If the node has replaced a compromised key, the proof shows that the seal predates the
+/// compromise, so `cmtp verify` reports authentic again.
 ///
-///   cmtp prove answer.cmtp cmtp://127.0.0.1:4433
-///   cmtp verify answer.cmtp
+///   cmtp prove response.cmtp cmtp://127.0.0.1:4433
+///   cmtp verify response.cmtp
 ///
-/// Exit codes: 0; 1 where the node has no proof, 2 for usage, 3 where it is not reached, 4 where something does not hold.
+/// Exit codes: 0 success, 2 usage error, 3 connection or trust error, 4 the node has no proof or
+/// verification failed.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Prove {
-    /// A file that `cmtp call --save` wrote; it is replaced.
+    /// File from `cmtp call --save`; it is replaced.
     file: PathBuf,
     #[command(flatten)]
     node: NodeArg,
     #[command(flatten)]
     caller: CallerArgs,
-    /// How long to wait, such as 30s or 5m.
+    /// Time to wait, such as 30s or 5m.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = cmtp_client::text::duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -44,7 +46,7 @@ pub(crate) struct Prove {
 impl Prove {
     pub(crate) fn run(self) -> Outcome {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.context("can't start").map_err(Failure::usage)?.block_on(self.prove())
+        runtime.context("can't start the runtime").map_err(Failure::usage)?.block_on(self.prove())
     }
 
     async fn prove(self) -> Outcome {
@@ -76,7 +78,7 @@ impl Prove {
     }
 }
 
-/// A message with the node's proof that it stands in its log, and the keys under which that holds.
+/// Adds the node's inclusion proof to a message, with the key list that verifies it.
 pub(crate) async fn with_proof(
     channel: &Channel,
     mut message: Message,

@@ -1,4 +1,4 @@
-//! `cmtp pub`. `cmtp-spec/spec/29-events.md`.
+//! `cmtp pub`. See `cmtp-spec/spec/29-events.md`.
 
 use std::io::{self, Stdin};
 
@@ -18,27 +18,28 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, check_write};
 use crate::terminal::{self, say};
 
-/// Publish an event on a channel of a node; prints its number.
+/// Publish an event to a channel, and print its number.
 ///
 ///   cmtp pub cmtp://127.0.0.1/alarms:kitchen fire
 ///   cmtp pub cmtp://127.0.0.1/readings --lines < readings.txt
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Pub {
-    /// The channel at its node: cmtp://host:port/CHANNEL
+    /// Channel: cmtp://HOST:PORT/CHANNEL, or CHANNEL with CMTP_URL
     url: Endpoint,
-    /// The event: text, @file, or @- for standard input.
+    /// Event data: text, @FILE, or @- for standard input.
     #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
     event: Option<String>,
     /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines are skipped.
     #[arg(long, conflicts_with = "event")]
     lines: bool,
-    /// How many lines are under way at once, 1 to 256. More than one is faster, and the events may get another order than the lines.
+    /// Number of lines in flight, 1 to 256. More than one is faster, but may reorder events.
     #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, conflicts_with = "key", value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
-    /// What events have in common that groups are to work off one after the other, such as a customer's number.
+    /// Ordering key, such as a customer number; a group processes events with the same key one at a
+    /// time.
     #[arg(long)]
     key: Option<String>,
     /// Print one JSON object per event.
@@ -74,8 +75,9 @@ impl Pub {
                 events.map(async |event| check_write(&target, channel.call(publish(event?)).await));
             let mut responses = responses.buffered(self.concurrency.into());
             while let Some(response) = responses.next().await {
-                let sequence =
-                    response?.number(FieldIndex::SEQUENCE).context("the node says no number")?;
+                let sequence = response?
+                    .number(FieldIndex::SEQUENCE)
+                    .context("the response has no event number")?;
                 terminal::write_line(&match self.json {
                     true => json!({ "sequence": sequence }).to_string(),
                     false => sequence.to_string(),
@@ -117,7 +119,7 @@ impl InputLines {
         Ok(None)
     }
 
-    /// Reads on a thread that ends with the process, so that the connection stays alive meanwhile.
+    /// Reads on a detached thread, so that the connection stays alive meanwhile.
     fn into_stream(mut self) -> impl Stream<Item = anyhow::Result<Vec<u8>>> {
         let (sender, mut events) = tokio::sync::mpsc::channel(64);
         std::thread::spawn(move || {

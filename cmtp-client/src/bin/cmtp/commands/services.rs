@@ -1,4 +1,4 @@
-//! `cmtp services`: what answers on a bus.
+//! `cmtp services`: NATS service discovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -18,33 +18,34 @@ use serde_json::{Value, json};
 use crate::exit::{Exit, Failure, Outcome, catch_signals};
 use crate::terminal;
 
-/// List the services on a bus: what they are called, what they listen to, and how they do.
+/// List the services on NATS, with their subjects and statistics.
 ///
-/// Asks with $SRV.PING, $SRV.INFO and $SRV.STATS, which every NATS micro service answers, layered or
-/// plain, one line for each instance. A layered service names its actor: the DID that a route of the
-/// node pins with `actors`. Nobody authenticates what is shown; it is what the bus says.
+/// Sends $SRV.PING, $SRV.INFO and $SRV.STATS, which every NATS micro service supports, layered or
+/// plain. Prints one line per instance. A layered service names its actor: the DID that a node's
+/// route pins with `actors`. None of this is authenticated.
 ///
-/// Health is `ok` where all three were answered, and `partial` where not; calls to such a service may
-/// still succeed. The times are the mean time to answer since it started, and that of the ping.
+/// Health is `ok` if the instance responded to all three, and `partial` otherwise; calls to it may
+/// still succeed. MEAN is its mean response time since it started, and PING is the round-trip time.
 ///
 ///   cmtp services --bus nats://127.0.0.1:4222
 ///   CMTP_BUS="$(cat bus.url)" cmtp services --wait 2000
 ///   cmtp services --bus 'tls://bus.example:4222?creds=ann.creds' --json | jq '.[] | select(.kind == "layered") | .actor'
 ///
-/// Exit codes: 0 (also where there are none), 2 for a bus that can't be named so, 3 where no bus is, or where it let nothing be
-/// asked or heard.
+/// Exit codes: 0 success (even with no services), 2 invalid --bus, 3 NATS is unreachable or blocked
+/// discovery.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Services {
-    /// The bus, as `cmtpd serve` takes it; the URL may hold user:password@ or token@.
+    /// NATS server, as for `cmtpd serve`; the URL may contain user:password@ or token@.
     ///
-    /// Others on this machine see the command line: a URL with a password stands in CMTP_BUS.
+    /// Other users on this machine can see the command line, so put a URL with a password in
+    /// CMTP_BUS.
     #[arg(long, value_name = "URL", env = "CMTP_BUS", hide_env_values = true)]
     bus: String,
-    /// Print everything as JSON: a list with an object for each instance.
+    /// Print a JSON array with one object per instance.
     #[arg(long)]
     json: bool,
-    /// Milliseconds to wait for answers; more where services are far away.
+    /// Milliseconds to wait for responses; increase it for distant services.
     #[arg(long, value_name = "MS", default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..=60_000))]
     wait: u64,
 }
@@ -56,7 +57,7 @@ impl Services {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .context("no runtime")?;
+            .context("can't start the runtime")?;
         silence_library();
         let finding = find(&url, Duration::from_millis(self.wait));
         let found = match runtime.block_on(catch_signals()?.or(finding)) {
@@ -67,7 +68,7 @@ impl Services {
             let all: Vec<_> = found.iter().map(Instance::to_json).collect();
             terminal::write_line(&format!("{:#}", terminal::Json(&Value::from(all))))?;
         } else if found.is_empty() {
-            eprintln!("no service answers on this bus; --wait waits for slower ones");
+            eprintln!("no service responded; for slower services, increase --wait");
         } else {
             terminal::write_out(table(&found).as_bytes())?;
         }
@@ -75,7 +76,7 @@ impl Services {
     }
 }
 
-/// An instance of a service, as far as it answered.
+/// A service instance, with the discovery responses that it sent.
 #[derive(Debug, Default)]
 struct Instance {
     id: String,
@@ -85,7 +86,7 @@ struct Instance {
     stats: Option<Value>,
 }
 
-/// A panic of the NATS client ends one connection, which is told as such; it is no news by itself.
+/// Hides panics of the NATS client. Each only closes one connection, which is reported separately.
 fn silence_library() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -95,7 +96,7 @@ fn silence_library() {
     }));
 }
 
-/// All instances that answer within `wait`, by name and id.
+/// Returns the instances that respond within `wait`, sorted by name and id.
 async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
     let problems = Problems::default();
     let result = futures::try_join!(
@@ -103,11 +104,11 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
         discover(url, "$SRV.INFO", wait, &problems),
         discover(url, "$SRV.STATS", wait, &problems),
     );
-    let (pings, infos, stats) = result.with_context(|| format!("no bus at {url}"))?;
+    let (pings, infos, stats) = result.with_context(|| format!("no NATS server at {url}"))?;
     let problems = std::mem::take(&mut *problems.0.lock().unwrap_or_else(PoisonError::into_inner));
     let problems = problems.into_iter().collect::<Vec<_>>().join("; ");
     if !problems.is_empty() && pings.is_empty() && infos.is_empty() && stats.is_empty() {
-        bail!("bus {url}: {problems}");
+        bail!("NATS {url}: {problems}");
     }
     if !problems.is_empty() {
         eprintln!("services may be missing here: {problems}");
@@ -116,7 +117,7 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
     let mut put = |responses: Vec<(Value, Duration)>, store: fn(&mut Instance, Value, Duration)| {
         for (response, after) in responses {
             let (name, id) = (text(&response, "name"), text(&response, "id"));
-            // Without an id it can't be told from others.
+            // An instance without an id can't be distinguished from others.
             if !id.is_empty() && found.len() < INSTANCES_MAX {
                 let entry = found.entry((name, id.clone()));
                 store(
@@ -136,7 +137,7 @@ async fn find(url: &BusUrl, wait: Duration) -> anyhow::Result<Vec<Instance>> {
     Ok(found.into_values().collect())
 }
 
-/// What kept services from being asked or heard.
+/// NATS errors that may have hidden services.
 #[derive(Clone, Default)]
 struct Problems(Arc<Mutex<BTreeSet<String>>>);
 
@@ -151,9 +152,9 @@ impl Problems {
     }
 }
 
-/// What comes back within `wait`, and how long each answer took. Who answers with something else than JSON is passed over.
+/// Returns the JSON responses that arrive within `wait`, each with its latency. Skips others.
 ///
-/// Each question has a connection of its own: an answer that the client can't read ends it.
+/// Each request has its own connection, because a response that the client can't parse closes it.
 async fn discover(
     url: &BusUrl,
     subject: &'static str,
@@ -189,7 +190,7 @@ async fn discover(
             () = &mut until => return Ok(found),
         };
         match message {
-            // Nobody listens, so that nothing is to be waited for.
+            // There are no subscribers, so there is nothing to wait for.
             Some(message) if message.status == Some(StatusCode::NO_RESPONDERS) => return Ok(found),
             Some(message) => {
                 let response = serde_json::from_slice(&message.payload);
@@ -207,7 +208,7 @@ async fn discover(
 }
 
 impl Instance {
-    /// What any of the answers says of this.
+    /// Returns the value of `key` in the first response that has it.
     fn field(&self, key: &str) -> &Value {
         let responses = [&self.info, &self.ping, &self.stats].into_iter().flatten();
         responses
@@ -233,7 +234,7 @@ impl Instance {
         if complete { "ok" } else { "partial" }
     }
 
-    /// The endpoints, with their numbers where there are any.
+    /// Returns the endpoints, with their statistics if available.
     fn endpoints(&self) -> Vec<Value> {
         let list = |response: &Option<Value>| {
             let endpoints = response.as_ref().and_then(|response| response["endpoints"].as_array());
@@ -317,7 +318,7 @@ fn table(found: &[Instance]) -> String {
     text
 }
 
-/// A value of a peer, for a terminal.
+/// Formats a peer's value for a terminal.
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -334,7 +335,7 @@ fn milliseconds(span: Duration) -> String {
     format!("{:.2} ms", span.as_secs_f64() * 1_000.0)
 }
 
-const UNREADABLE: &str = "a connection ended, as it does on an answer with a header that is no text; \
-    the services are asked again by the same command";
-/// More instances than a person reads; a bus can't fill the memory of who looks at it.
+const UNREADABLE: &str = "a connection closed, possibly because a response had a header that is not text; run the \
+     command again";
+/// More instances than anyone reads. The limit keeps NATS peers from exhausting memory.
 const INSTANCES_MAX: usize = 10_000;

@@ -1,4 +1,4 @@
-//! `cmtp get`, `put`, `del`, `batch`, `list`, `history` and `watch`: what a node keeps in its State. `cmtp-spec/spec/27-state.md`.
+//! Commands for State, the node's key-value store. See `cmtp-spec/spec/27-state.md`.
 
 mod batch;
 mod rows;
@@ -24,27 +24,27 @@ use crate::output::Format;
 use crate::remote::{Remote, Stopped, parse_target};
 use crate::terminal::{self, BodyOut};
 
-/// The key that is meant, and who calls.
+/// A key, and the options for calling its node.
 #[derive(Args)]
 struct KeyArgs {
-    /// The key at its node: cmtp://host:port/ADDRESS:KEY, such as cmtp://127.0.0.1/0x001:color
+    /// Key, such as cmtp://127.0.0.1/0x001:color, or 0x001:color with CMTP_URL
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
 }
 
-/// Read what a node keeps under a key.
+/// Print the value of a key.
 ///
 ///   cmtp get cmtp://127.0.0.1/0x001:color
 ///   cmtp get cmtp://127.0.0.1/0x001:color --version 3
 ///
-/// Exit codes: 0; 1 where nothing is kept there, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Get {
     #[command(flatten)]
     key: KeyArgs,
-    /// The value that was there with this version (cmtp history).
+    /// Read this version instead of the latest (see `cmtp history`).
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
     /// Print value and version as JSON.
@@ -52,13 +52,14 @@ pub(crate) struct Get {
     json: bool,
 }
 
-/// Keep a value under a key; prints the key's new version.
+/// Store a value under a key, and print the new version.
 ///
 ///   cmtp put cmtp://127.0.0.1/0x001:color blue
 ///   cmtp put cmtp://127.0.0.1/0x001:photo @photo.jpg
 ///   cmtp put cmtp://127.0.0.1/0x001:leader me --if-absent --ttl 30s
 ///
-/// Exit codes: 0; 1 where a condition does not hold, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
+/// error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Put {
@@ -70,16 +71,16 @@ pub(crate) struct Put {
     format: Format,
 }
 
-/// A value, and when it is to be kept.
+/// A value, with the conditions and lifetime of its write.
 #[derive(Args)]
 struct NewValue {
-    /// The value: text, @file, or @- for standard input.
+    /// Value: text, @FILE, or @- for standard input.
     #[arg(allow_hyphen_values = true)]
     value: String,
-    /// Only if the key has this version.
+    /// Write only if the key has this version.
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
-    /// Only if nothing is kept there.
+    /// Write only if the key has no value.
     #[arg(long, conflicts_with = "if_version")]
     if_absent: bool,
     /// Time after which the value expires, such as 30s, 5m or 7d.
@@ -87,29 +88,29 @@ struct NewValue {
     ttl: Option<u64>,
 }
 
-/// Remove what a node keeps under a key; its earlier versions stay readable.
+/// Remove the value of a key; its earlier versions stay readable.
 ///
 ///   cmtp del cmtp://127.0.0.1/0x001:color
 ///
-/// Exit codes: 0; 1 where nothing is kept there, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 no value or rejected, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Del {
     #[command(flatten)]
     key: KeyArgs,
-    /// Only if the key has this version.
+    /// Remove only if the key has this version.
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
     #[command(flatten)]
     format: Format,
 }
 
-/// List the keys that a node keeps below an address, or below a key.
+/// List the keys below an address or a key.
 ///
 ///   cmtp list cmtp://127.0.0.1/0x001
 ///   cmtp list cmtp://127.0.0.1/0x001:users --json | jq -r '.[].target'
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct List {
@@ -120,11 +121,11 @@ pub(crate) struct List {
     json: bool,
 }
 
-/// List the versions of a key, the newest first.
+/// List the versions of a key, newest first.
 ///
 ///   cmtp history cmtp://127.0.0.1/0x001:color
 ///
-/// Exit codes: 0; 1 where there never was anything, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 no such key or rejected, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct KeyHistory {
@@ -136,15 +137,15 @@ pub(crate) struct KeyHistory {
 }
 
 impl KeyArgs {
-    /// State's target, which may be spelled with or without its opcode.
+    /// Returns the key as a target with `opcode`.
     fn target(&self, opcode: &str) -> Outcome<Fqmn> {
         let target = parse_target(&self.url, opcode);
         target
-            .with_context(|| format!("{} is no key: ADDRESS:KEY", self.url.path))
+            .with_context(|| format!("invalid key {}: expected ADDRESS:KEY", self.url.path))
             .map_err(Failure::usage)
     }
 
-    /// Does something with the key in the node's State.
+    /// Connects, and runs `act` with the node's State and the key.
     fn act(
         &self,
         opcode: &str,
@@ -205,7 +206,7 @@ impl NewValue {
         }
     }
 
-    /// What it makes of a key.
+    /// Returns the change that writes this value.
     fn change(&self) -> anyhow::Result<Change> {
         let change = conditional(Change::put(self.read()?), self.if_version);
         let change = if self.if_absent { change.if_absent() } else { change };

@@ -1,4 +1,4 @@
-//! `cmtp sub`: events. `cmtp-spec/spec/29-events.md`.
+//! `cmtp sub`. See `cmtp-spec/spec/29-events.md`.
 
 mod worker;
 
@@ -16,43 +16,47 @@ use crate::output::until_closed;
 use crate::remote::{Remote, Stopped};
 use crate::terminal::say;
 
-/// Follow a channel of a node, or the changes of what a node keeps.
+/// Subscribe to a channel, or to changes of keys or names.
 ///
-/// Each event is a line. A pipe or file gets the text unchanged, except that line ends become \n and \r; --json is exact.
-/// After a lost connection the command resumes after its last event. It names expired events on standard error, exits 1 if a restore
-/// from a backup took its position away, and exits 0 when its output is closed.
+/// Prints one line per event. A pipe or file gets the text unchanged, except that line ends become
+/// \n and \r; --json is exact. After a lost connection, the command resumes after its last event.
+/// It reports expired events on standard error. It exits 1 if a restore from a backup invalidated
+/// its position, and 0 when its output is closed.
 ///
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen --from 1 --count 10 --json
 ///   cmtp sub cmtp://127.0.0.1/alarms:kitchen --from 2h
-///   cmtp sub cmtp://127.0.0.1/0xS:0x001             what changes below an address of State
-///   cmtp sub cmtp://127.0.0.1/0xR:helloworld.mcom   what becomes of a name
+///   cmtp sub cmtp://127.0.0.1/0xS:0x001             changes below an address in State
+///   cmtp sub cmtp://127.0.0.1/0xR:helloworld.mcom   changes of a name
 ///   cmtp sub cmtp://127.0.0.1/orders --group billing --run ./bill.sh
 ///
-/// In a group, each event goes to one member. Without --run it is done once it is printed, so lines that are still in a pipe are
-/// lost if the reader crashes. The member then exits 2 at its next event, which stays in the group.
+/// In a group, each event goes to one member. Without --run, an event is done once it is printed,
+/// so lines that are still in a pipe are lost if the reader crashes. The member then exits 2 at its
+/// next event, which stays in the group.
 ///
-/// --run is the safe way: an event is done once the command exits 0. Otherwise it is retried with growing delays, and finally becomes
-/// a dead letter (cmtp group dead). Each job has its own process group and can't read from the terminal. The process group is killed
-/// if the job fails, or if the member dies or loses its connection or token. On SIGINT, SIGTERM or SIGHUP the member finishes its
+/// --run is safer: an event is done once the command exits 0. Otherwise it is retried with growing
+/// delays, and finally becomes a dead letter (cmtp group dead). Each job has its own process group
+/// and can't read from the terminal. The process group is killed if the job fails, or if the member
+/// dies or loses its connection or token. On SIGINT, SIGTERM or SIGHUP the member finishes its
 /// running jobs and exits; a second signal kills them.
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node; 130 for Ctrl-C.
+/// Exit codes: 0 success, 1 rejected, 2 usage error, 3 connection or trust error, 130 Ctrl-C.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Sub {
-    /// The channel at its node: cmtp://host:port/CHANNEL
+    /// Channel: cmtp://HOST:PORT/CHANNEL, or CHANNEL with CMTP_URL
     url: Endpoint,
-    /// The number of the first event, or since when: 2h (ago), 2026-12-24T20:00Z; without it those that come from now on.
+    /// Start at this event number or time, such as 2h (ago) or 2026-12-24T20:00Z [default: new
+    /// events only]
     #[arg(long, value_name = "NUMBER|TIME", value_parser = parse_start)]
     from: Option<Beginning>,
-    /// End after so many events.
+    /// Exit after this many events.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Print each event as JSON, with number, time and who published it.
+    /// Print each event as JSON, with its number, time and publisher.
     #[arg(long)]
     json: bool,
-    /// Share the events with the other members of this group: each goes to one of them, until one is done with it.
+    /// Join this group; each event goes to one member at a time, until one completes it.
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
     group: Option<String>,
     #[command(flatten)]
@@ -77,7 +81,7 @@ impl Sub {
         })
     }
 
-    /// Prints events until enough came. Returns whether standard output is still open.
+    /// Prints events until `--count` is reached. Returns whether standard output is still open.
     async fn follow(&self, mut events: Events) -> Result<bool, Stopped> {
         events.subscribe().await?;
         if let (Some(Beginning::Event(from)), Some(newest)) = (self.from, events.previous())

@@ -22,39 +22,41 @@ use crate::commands::verify::expected_request::{ExpectedRequest, RequestMatcher}
 use crate::exit::{Exit, Failure, Outcome};
 use crate::{inclusion, terminal};
 
-/// Judge a saved exchange offline: is it what the node sealed, and whose node is it?
+/// Verify a saved exchange offline.
 ///
-/// All hashes, signatures and the receipt are computed anew. The result is one of:
+/// Recomputes all hashes, and checks the signatures and the receipt. The verdict is one of:
 ///
-///   authentic   (exit 0)  a node that you trust promised it; nothing was changed since
-///   consistent  (exit 5)  all agrees, but nothing ties it to a node that you trust:
-///                         anyone can make such a file
-///   invalid     (exit 4)  something does not agree; the layer, or the seal, is named
+///   authentic   (exit 0)  signed by a node that you trust, and unchanged since
+///   consistent  (exit 5)  all checks pass, but nothing ties it to a node that you trust;
+///                         anyone can create such a file
+///   invalid     (exit 4)  a check failed; the output names the layer or the seal
 ///
-/// Behind it stands what is known of its entry in the node's log: promised, proved, or witnessed.
+/// The next line gives its status in the node's log: promised, proved or witnessed.
 ///
-///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save answer.cmtp
-///   cmtp verify answer.cmtp
-///   cmtp verify answer.cmtp --pin did:key:z6Mk…
-///   cmtp verify answer.cmtp --asked 0xS:echo --data hi     also whether it is the answer to this
-///   cmtp verify answer.cmtp --policy witnesses.policy
-///   cmtp verify answer.cmtp --json | jq .verdict,.standing
+///   cmtp call cmtp://127.0.0.1:4433/0xS:echo --data hi --save response.cmtp
+///   cmtp verify response.cmtp
+///   cmtp verify response.cmtp --pin did:key:z6Mk…
+///   cmtp verify response.cmtp --asked 0xS:echo --data hi     also check the request
+///   cmtp verify response.cmtp --policy witnesses.policy
+///   cmtp verify response.cmtp --json | jq .verdict,.standing
 ///   cmtp verify --pin did:key:z6Mk… *.cmtp
 ///
-/// A file that is not there ends with 2. Nothing is asked of the node, which need not exist any more.
+/// Exits 2 if a file is missing. The node is not contacted, and need not exist any more.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// Files that `cmtp call --save` wrote; of several the gravest result is the exit code: 4, then 2, then 5.
+    /// Files from `cmtp call --save`. With several, the worst result sets the exit code: 4, then 2,
+    /// then 5.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID", value_parser = text::did)]
     pin: Option<PublicKey>,
-    /// Which logs and witnesses to believe: a C2SP tlog-policy file; without their quorum the command ends with 5.
+    /// Logs and witnesses to trust, as a C2SP tlog-policy file; exits 5 without their quorum.
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// The node's latest key list: a file key-list of an archive. Without it, the one that the node showed you last.
+    /// The node's latest key list, such as key-list in an archive [default: the last one that the
+    /// node sent you]
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
     #[command(flatten)]
@@ -124,7 +126,7 @@ impl Verify {
         let replay = verified
             .map_err(|fault| Failure::invalid(fault.context(format!("{file}: invalid"))))?;
         if let Some(Err(other)) = matched {
-            let other = other.context(format!("{file}: not the answer to this question"));
+            let other = other.context(format!("{file}: not the response to this request"));
             return Err(Failure::invalid(other));
         }
         let status = replay.message.status();
@@ -145,7 +147,7 @@ impl Verify {
                 let last = replay.message.links.last();
                 let is_cut = last.is_some_and(|it| it.flags().0 & LayerFlags::CUT.0 != 0);
                 let cut = if is_cut { ", and the stream was cut before its end" } else { "" };
-                (Exit::Success, format!("{authentic}: {node} promised it; {status}{cut}"))
+                (Exit::Success, format!("{authentic}: signed by {node}; {status}{cut}"))
             }
             Some(missing) => {
                 let consistent = style.paint(Paint::Yellow, "consistent, not authentic");
@@ -155,7 +157,7 @@ impl Verify {
         if !self.json {
             terminal::write_line(&text)?;
             let receipt = replay.message.seal.receipt.as_ref();
-            // Chapter 13: the merge delay is 0 where there is no log.
+            // Chapter 13: the merge delay is 0 if there is no log.
             let has_log = receipt.is_none_or(|it| it.statement.merge_delay > 0);
             let standing = match &replay.standing {
                 LogInclusion::Promised if !has_log => {
@@ -175,7 +177,7 @@ impl Verify {
     }
 }
 
-/// Computes a stored message anew, and judges it by the root key that is pinned, or by a known node's.
+/// Verifies a saved message against the pinned root key, or else against the known nodes.
 pub(crate) fn replay(
     bytes: &[u8],
     pin: Option<PublicKey>,
@@ -184,7 +186,7 @@ pub(crate) fn replay(
     replay_by(bytes, pin, policy, None)
 }
 
-/// The same by this key list, where there is one, else by the latest that the node showed here.
+/// Like [`replay`], with the key list `latest` instead of the last one that the node sent.
 fn replay_by(
     bytes: &[u8],
     pin: Option<PublicKey>,
@@ -206,7 +208,7 @@ fn replay_by(
     Ok(message.verify_knowing(root.as_ref(), policy, latest)?)
 }
 
-/// [RCP-17] The latest key list that a node showed here; one that can't be read is none.
+/// [RCP-17] Returns the latest stored key list of a node. An unreadable one counts as missing.
 fn known_keys(root: &PublicKey) -> Option<Arc<Verified<KeyList>>> {
     KnownKeys::in_home(&Home::from_env().ok()?).latest(root).ok()?
 }
@@ -215,7 +217,7 @@ const fn is_witnessed(replay: &Replay) -> bool {
     matches!(replay.standing, LogInclusion::Witnessed { .. })
 }
 
-/// Whether the message went through the steps that its opcode demands.
+/// Checks that the message went through the steps that its opcode requires.
 pub(crate) fn check_process(replay: &Replay) -> anyhow::Result<()> {
     match &replay.process {
         ProcessVerdict::Breaks(deviation) => Err(anyhow!("the process: {deviation}")),
@@ -223,13 +225,13 @@ pub(crate) fn check_process(replay: &Replay) -> anyhow::Result<()> {
     }
 }
 
-/// The message's own root key, where a node with it is known. That it is listed is all that its word is taken for.
+/// Returns the root key that the message claims, but only if it is that of a known node.
 fn known_root(message: &Message) -> anyhow::Result<Option<PublicKey>> {
     let Some(keys) = &message.seal.keys else { return Ok(None) };
     Ok(known_nodes()?.filter(|known| known.holds(&keys.root)).map(|_known| keys.root))
 }
 
-/// Fails where known nodes are asked for, and can't be read: they are not none.
+/// Fails if `known_nodes` is needed but unreadable, which must not be mistaken for an empty list.
 pub(crate) fn check_known_nodes(pin: Option<&PublicKey>) -> Outcome<()> {
     if pin.is_none() {
         known_nodes().map_err(Failure::usage)?;
@@ -237,7 +239,7 @@ pub(crate) fn check_known_nodes(pin: Option<&PublicKey>) -> Outcome<()> {
     Ok(())
 }
 
-/// The nodes that are known; `None` where there is no place for them.
+/// Loads the known nodes. Returns `None` if there is no home directory.
 fn known_nodes() -> anyhow::Result<Option<KnownNodes>> {
     match Home::from_env() {
         Err(HomeError::Nowhere) => Ok(None),
@@ -245,7 +247,7 @@ fn known_nodes() -> anyhow::Result<Option<KnownNodes>> {
     }
 }
 
-/// What a message lacks to be authentic; `None` where it is.
+/// Returns the reason that a message is not authentic, or `None` if it is.
 fn missing(
     replay: &Replay,
     pin: Option<&PublicKey>,

@@ -1,4 +1,4 @@
-//! Where the system has no keyring that forgets by itself: nothing is kept.
+//! Stub for systems without an expiring keyring. It stores nothing.
 
 use std::convert::Infallible;
 

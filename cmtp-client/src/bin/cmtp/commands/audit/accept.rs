@@ -11,21 +11,23 @@ use crate::endpoint::Endpoint;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Accept that a node's log is not what it was, once its operator has explained why.
+/// Accept a node's inconsistent log, after its operator has explained it.
 ///
-/// `cmtp call` refuses a node whose log lost or changed what you were shown of it (exit 4). A node that was restored
-/// from a backup does so, and one that tells two stories, too: ask its operator first, by another way than the node. From
-/// the next call on, the log is taken as the node shows it then. What you knew of it until now is kept in the folder
-/// evidence of CMTP_HOME: signed by the node, it proves what the log was.
+/// `cmtp call` exits 4 if a node's log has lost or changed entries that you saw earlier. The cause
+/// may be a restore from a backup, or a split view. Ask the operator first, and not through the
+/// node.
+///
+/// The next call accepts the node's current log. Your earlier checkpoints move to
+/// CMTP_HOME/evidence. The node signed them, so they prove what the log was.
 ///
 ///   cmtp audit accept did:key:z6Mk…
 ///   cmtp audit accept cmtp://node.example
 ///
-/// Exit codes: 0; 2 where nothing is known of such a node's log.
+/// Exit codes: 0 success, 2 no log of this node is known.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Accept {
-    /// The node: its DID, or a URL at which it is known.
+    /// The node's DID, or a URL at which it is known [default: $CMTP_URL]
     #[arg(value_name = "DID|URL")]
     node: Option<String>,
     #[command(flatten)]
@@ -39,7 +41,7 @@ impl Accept {
         let accepted = accept(&home, &node).map_err(Failure::usage)?;
         if accepted.is_empty() {
             return Err(Failure::usage(anyhow!(
-                "nothing is known here of a log of {node}, so there is nothing to accept"
+                "no log of {node} is known, so there is nothing to accept"
             )));
         }
         let (mut text, mut logs) = (String::new(), Vec::new());
@@ -64,7 +66,9 @@ impl Accept {
         let at_url = || known.lookup(&url.host, url.port).map(|node| node.root);
         url.did.or_else(at_url).ok_or_else(|| {
             let address = url.authority();
-            Failure::usage(anyhow!("no node is known at {address}; name it by its DID: did:key:…"))
+            Failure::usage(anyhow!(
+                "no node is known at {address}; pass its DID instead: did:key:…"
+            ))
         })
     }
 }

@@ -12,9 +12,10 @@ use cmtp_spec::{EntryType, Opcode};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
-/// Print a journal's last entries, a line each: index, time, type, status, caller, target.
+/// Print the last entries of a journal.
 ///
-/// Callers and targets are shown where the records can be read: in a node's data folder, or with the keys of an archive.
+/// Each line has index, time, type, status, caller and target. Caller and target appear only if the
+/// records are readable: in a data directory, or in an archive with --keys.
 ///
 ///   cmtp audit tail ~/.local/share/cmtpd
 ///   cmtp audit tail ~/.local/share/cmtpd -n 100 --status 400-599
@@ -22,7 +23,7 @@ use crate::terminal;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Tail {
-    /// How many entries, 1 to 1000000.
+    /// Number of entries, 1 to 1000000.
     #[arg(short = 'n', long = "lines", value_name = "COUNT", default_value_t = 20,
         value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
@@ -30,9 +31,10 @@ pub(crate) struct Tail {
     selection: Selection,
 }
 
-/// Print all entries of a journal that have something, a line each.
+/// Search a journal.
 ///
-/// TEXT is looked for in the fields and bodies of a message, where its records can be read.
+/// Prints one line for each entry that matches all filters. --text searches the fields and bodies
+/// of messages whose records are readable.
 ///
 ///   cmtp audit grep ~/.local/share/cmtpd --opcode 0xSW --since 2026-11-01T00:00:00Z
 ///   cmtp audit grep ~/.local/share/cmtpd --caller did:key:z6Mk…
@@ -43,42 +45,42 @@ pub(crate) struct Tail {
 pub(crate) struct Grep {
     #[command(flatten)]
     selection: Selection,
-    /// What a field or a body contains.
+    /// Only messages with this text in a field or body.
     #[arg(long)]
     text: Option<String>,
 }
 
-/// Which entries, and of what.
+/// The journal to read, and the filters.
 #[derive(Args)]
 pub(crate) struct Selection {
-    /// A node's data folder, or an archive.
+    /// A node's data directory, or an archive.
     #[arg(value_name = "DATA-DIR|ARCHIVE")]
     source: PathBuf,
-    /// The keys of an archive's records.
+    /// File with the keys of an archive's records.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
-    /// Not before this time, such as 2026-11-24 (UTC), 2026-11-24T18:00+01:00, or 2h for two hours ago.
+    /// Only entries from this time on: 2026-11-24 (UTC), 2026-11-24T18:00+01:00, or 2h (ago).
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<u64>,
-    /// Before this time.
+    /// Only entries before this time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<u64>,
-    /// With this status, or one of a range such as 400-599.
+    /// Only this status, or a range such as 400-599.
     #[arg(long, value_name = "STATUS", value_parser = statuses)]
     status: Option<(u16, u16)>,
-    /// With this opcode, such as 0xSW.
+    /// Only this opcode, such as 0xSW.
     #[arg(long, value_parser = opcode)]
     opcode: Option<Opcode>,
-    /// Of this type, such as exchange, intent, outcome, refusal, config or redacted.
+    /// Only this entry type, such as exchange, intent, outcome, refusal, config or redacted.
     #[arg(long = "type", value_name = "TYPE", value_parser = entry_type)]
     entry_type: Option<EntryType>,
-    /// Whose target contains this, where it can be read.
+    /// Only readable messages whose target contains this text.
     #[arg(long, value_name = "TEXT")]
     target: Option<String>,
-    /// Whose caller's DID contains this, where it can be read: a whole DID, or what a line shows of it.
+    /// Only readable messages from this caller: a whole DID, or the part that a line shows.
     #[arg(long, value_name = "DID")]
     caller: Option<String>,
-    /// Print an object a line.
+    /// Print one JSON object per entry.
     #[arg(long)]
     json: bool,
 }
@@ -131,8 +133,8 @@ impl Selection {
         if filter.needs_records() && !journal.has_keys() {
             let source = self.source.display();
             return Err(Failure::usage(anyhow!(
-                "{source}: --text, --target and --caller look into messages, and nothing can be read of these without their keys: \
-                 --keys FILE"
+                "{source}: --text, --target and --caller search messages, which can't be read \
+                 without their keys; pass --keys FILE"
             )));
         }
         rows(journal, &filter, show).map_err(Failure::usage)

@@ -26,17 +26,18 @@ pub(super) fn execute(message: &Message, journal: Journal, format: Format) -> Ou
         Err(error) => return Err(Failure::usage(error)),
     };
     let named = call.assemble.literal(binding::CONTRACT_CHANGES);
-    let named = named.context("it changed nothing, and a node keeps no input of queries")?;
+    let named = named
+        .context("the call changed nothing, and a node does not store the input of queries")?;
     let (index, changes) = find(journal.clone(), named, message.seal.hash)?;
     let history = history(journal, index, &changes)?;
     match history.execute(&message.links, &call, &changes) {
         Execution::Same | Execution::SameAfterGap => {}
         Execution::Differs(text) => return Err(Failure::invalid(anyhow!("entry {index}: {text}"))),
         Execution::Limit(stop) => {
-            return Err(Failure::usage(anyhow!("not judged: this engine stops at {stop}")));
+            return Err(Failure::usage(anyhow!("not verified: this engine stops at {stop}")));
         }
         Execution::MissingCode => {
-            return Err(Failure::usage(anyhow!("not judged: the contract's code has expired")));
+            return Err(Failure::usage(anyhow!("not verified: the contract's code has expired")));
         }
     }
     let (read, written) = (changes.read.len(), changes.written.len());
@@ -58,7 +59,7 @@ pub(super) fn execute(message: &Message, journal: Journal, format: Format) -> Ou
     Ok(Exit::Success)
 }
 
-/// The entry `changes` with this F, which has to stand right before the message.
+/// Finds the `changes` entry with the hash `named`. It must directly precede the message.
 fn find(journal: Journal, named: &str, message: Digest) -> Outcome<(u64, Changes)> {
     let (mut before, mut found) = (None, None);
     each(journal, |index, record| {
@@ -70,7 +71,7 @@ fn find(journal: Journal, named: &str, message: Digest) -> Outcome<(u64, Changes
         true
     })?;
     let (index, record) =
-        found.context("the archive does not have this message; take a later one")?;
+        found.context("the archive does not have this message; use a later archive")?;
     let is_named = record.entry.seal.to_string() == named;
     if is_named && !record.hidden.keys.has_content() {
         return Err(Failure::usage(anyhow!("entry {index}, which had its input, has expired")));
@@ -110,7 +111,7 @@ fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<ContractHis
     Ok(history)
 }
 
-/// Shows the records in their order, as long as that says to go on.
+/// Passes each record to `proceed` in order, until it returns `false`.
 fn each(mut journal: Journal, mut proceed: impl FnMut(u64, Record) -> bool) -> Outcome<()> {
     loop {
         match journal.read().map_err(Failure::usage)? {

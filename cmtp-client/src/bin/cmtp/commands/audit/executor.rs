@@ -21,7 +21,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// [AUD-17] Executes the contract writes of a commit that the auditor has taken.
+    /// [AUD-17] Executes the contract writes of a commit that the auditor has accepted.
     pub(super) fn take(&mut self, commit: &Commit, auditor: &mut Auditor) {
         for (offset, (index, record)) in (commit.first..).zip(&commit.pieces).enumerate() {
             if record.entry.entry_type != EntryType::CHANGES {

@@ -9,14 +9,15 @@ use serde_json::json;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Copy a node's journal and log to a folder that can be audited without the node.
+/// Export a node's journal and log to an archive for offline audits.
 ///
-/// Takes what is under the node's last checkpoint, or everything where it has no log. Messages are copied as the
-/// ciphertext that they are; their keys only where --with-keys names a file for them, which belongs elsewhere than the
-/// archive. The node may run meanwhile; nothing of it is changed. All files are durable when this ends.
+/// Copies the entries under the node's last checkpoint, or all entries if it has no log. Messages
+/// stay encrypted. --with-keys writes their keys to a separate file; store it apart from the
+/// archive. The node may keep running and is not changed. All files are durable when the command
+/// exits.
 ///
-/// No erasure recalls what was exported: a message that the node redacts or forgets later can still be read
-/// from an archive by whoever has the exported keys. Keep them as you would keep the messages, and no longer.
+/// Erasure does not reach an export: anyone with the archive and its keys can read a message that
+/// the node later redacts or expires. Protect the keys like the messages, and keep them no longer.
 ///
 ///   cmtp audit export ~/.local/share/cmtpd archive
 ///   cmtp audit export ~/.local/share/cmtpd archive --with-keys archive.keys
@@ -24,12 +25,12 @@ use crate::output::Format;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Export {
-    /// The node's data folder.
+    /// The node's data directory.
     #[arg(value_name = "DATA-DIR")]
     data: PathBuf,
-    /// The folder to make; it must not be there yet.
+    /// Directory to create; it must not exist.
     archive: PathBuf,
-    /// A file to make, with the keys of all records: with it, and no erasure recalls it, messages can be read.
+    /// Write the keys of all records to this new file; they decrypt messages even after an erasure.
     #[arg(long, value_name = "FILE")]
     with_keys: Option<PathBuf>,
     #[command(flatten)]

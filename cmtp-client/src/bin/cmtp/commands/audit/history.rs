@@ -1,4 +1,4 @@
-//! The rows of all contracts as a journal's `changes` entries leave them, and the execution of recorded calls on them.
+//! Contract storage rebuilt from a journal's `changes` entries, and re-execution of calls on it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,7 +22,7 @@ pub(super) struct ContractHistory(Rc<Tables>);
 /// The result of executing a recorded call.
 pub(super) enum Execution {
     Same,
-    /// The same, on rows that only the node vouches for because an earlier entry is gone.
+    /// The same, but on rows that only the node attests, because an earlier entry is gone.
     SameAfterGap,
     /// The first difference, safe to print.
     Differs(String),
@@ -119,7 +119,7 @@ impl ContractHistory {
         }
     }
 
-    /// After a gap, takes the node's word for a row the first time that a call reads it.
+    /// After a gap, trusts the node's value of a row the first time that a call reads it.
     fn adopt_unknown_rows(&self, changes: &Changes) {
         let Some(removed) = &*self.0.removed.borrow() else { return };
         let mut rows = self.0.rows.borrow_mut();

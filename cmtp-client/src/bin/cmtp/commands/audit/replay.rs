@@ -16,44 +16,45 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// Walk through a saved exchange step by step: each layer, what is hashed of it, who signed it, the seal, the receipts.
+/// Step through a saved exchange: its layers, hashes, signatures, seal and receipts.
 ///
-/// On a terminal each step waits for the Enter key (q ends it); else, and with --all, everything is printed. With
-/// --html one page is written that needs no other file and loads nothing: first who asked what of whom, what was answered and what
-/// that proves, for readers who know nothing of CMTP.
+/// On a terminal, press Enter for the next step or q to quit. Otherwise, or with --all, every step
+/// is printed. --html writes a self-contained page for readers who do not know CMTP. It opens with
+/// the caller, the request, the response and what they prove.
 ///
-///   cmtp audit replay answer.cmtp
-///   cmtp audit replay answer.cmtp --all | less
-///   cmtp audit replay answer.cmtp --html answer.html
+///   cmtp audit replay response.cmtp
+///   cmtp audit replay response.cmtp --all | less
+///   cmtp audit replay response.cmtp --html response.html
 ///   cmtpd journal export 17 > message.cmtp && cmtp audit replay message.cmtp
 ///
-/// With --execute a contract's write is run again, on the code and rows that the node's archive has, and the first difference
-/// is named. The archive's earlier entries are trusted; `cmtp audit verify --execute` checks all of them.
+/// --execute runs a contract write again on the code and rows in the node's archive, and reports
+/// the first difference. It trusts the archive's earlier entries; `cmtp audit verify --execute`
+/// checks all of them.
 ///
 ///   cmtp audit replay transfer.cmtp --execute --archive audit --keys audit.keys
 ///
-/// Exit codes: 0, 2 where there is no such file, 4 where something does not hold; with --execute 5 for an unknown node.
+/// Exit codes: 0 success, 2 no such file, 4 verification failed, 5 unknown node (with --execute).
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Replay {
-    /// A file that `cmtp call --save` or `cmtpd journal export` wrote.
+    /// File from `cmtp call --save` or `cmtpd journal export`.
     file: String,
-    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID")]
     pin: Option<PublicKey>,
-    /// Print everything, and wait for nobody.
+    /// Print every step without pausing.
     #[arg(long, conflicts_with = "json")]
     all: bool,
-    /// Write a page of HTML to this file instead; one that is there is replaced.
+    /// Write an HTML page to this file instead, replacing any existing file.
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     html: Option<PathBuf>,
-    /// Run the contract again, and compare answer and changes.
+    /// Run the contract again, and compare the response and the changes.
     #[arg(long, requires = "archive", conflicts_with_all = ["all", "html"])]
     execute: bool,
-    /// For --execute: what `cmtp audit export` wrote, or a node's data folder.
-    #[arg(long, value_name = "FOLDER", requires = "execute")]
+    /// Archive from `cmtp audit export`, or a node's data directory, for --execute.
+    #[arg(long, value_name = "DIR", requires = "execute")]
     archive: Option<PathBuf>,
-    /// The keys of the archive's records.
+    /// File with the keys of the archive's records.
     #[arg(long, value_name = "FILE", requires = "archive")]
     keys: Option<PathBuf>,
     #[command(flatten)]
@@ -69,7 +70,7 @@ impl Replay {
             verify::check_process(&replay).map_err(Failure::invalid)?;
             if replay.verdict != Verdict::Authentic {
                 let error = anyhow::anyhow!(
-                    "{} is of no node that you know; name it with --pin",
+                    "{} is not from a known node; pass the node's DID with --pin",
                     self.file
                 );
                 return Err(Failure::new(Exit::NotAuthentic, error));
@@ -100,7 +101,7 @@ impl Replay {
     }
 }
 
-/// Waits for the Enter key; `false` where the reader has seen enough.
+/// Waits for Enter. Returns `false` if the user quits.
 fn proceed() -> bool {
     eprint!("[Enter] ");
     let mut line = String::new();

@@ -29,58 +29,67 @@ use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::terminal;
 
-/// Check a log and a journal: has anything been changed, left out, put in, or promised and not kept?
+/// Verify that a node's log and journal are intact and match its receipts.
 ///
-/// Takes a node's data folder, an archive (`cmtp audit export`), or the URL of a log, which has no records. Every
-/// entry is compared with the log's tiles, and they with its checkpoint, which has to be signed by the log and to
-/// agree with those that were seen before (folder audited in CMTP_HOME; an archive, or the copy of a folder, may end
-/// earlier, which is said); every commit's signature is checked; every
-/// message is read from its records, with its hashes, signatures, steps and seal; so are writes without an outcome,
-/// erased messages without an entry that says so, and callers' receipts, which have to be in the log. With --policies
-/// what policies decided is judged again, each by the set that was in force. The first index that is wrong is named.
-/// The result is one of:
+/// Reads a data directory, an archive (`cmtp audit export`), or the URL of a log, which has no
+/// records. It reports the first bad index. It checks:
 ///
-///   sound       (exit 0)  all holds, and the node is one that you trust
-///   consistent  (exit 5)  all holds, and nothing ties it to a node that you trust
-///   invalid     (exit 4)  something does not hold; it is named
+///   - every entry against the log's tiles, and the tiles against the signed checkpoint
+///   - the checkpoint against those of earlier audits, in CMTP_HOME/audited; an archive or
+///     a copy may be shorter, which is reported
+///   - the signature of every commit
+///   - the hashes, signatures, steps and seal of every message
+///   - that every write has an outcome, and every erased message an entry that records it
+///   - that every --receipt is in the log
+///   - with --policies, every policy decision, against the set that was in force
+///
+/// The verdict is one of:
+///
+///   sound       (exit 0)  all checks pass, and you trust the node
+///   consistent  (exit 5)  all checks pass, but nothing ties the log to a trusted node
+///   invalid     (exit 4)  a check failed; the output names it
+///
+/// Examples:
 ///
 ///   cmtp audit verify ~/.local/share/cmtpd --pin did:key:z6Mk…
-///   cmtp audit verify archive --keys archive.keys --receipt answer.cmtp --report audit.txt
+///   cmtp audit verify archive --keys archive.keys --receipt response.cmtp --report audit.txt
 ///   cmtp audit verify http://127.0.0.1:8080/log/0 --key-list key-list --policy policy.txt
 ///   cmtp audit verify ~/.local/share/cmtpd --policies journal --decide --execute
 ///   cmtp audit verify archive --json | jq .first
 ///
-/// What can't be read ends with 2, a log that can't be reached with 3. Whether there are other nodes, or messages that
-/// this one never logged and gave no receipt for, no log can say: completeness is not checked.
+/// Exits 2 if the source is unreadable, and 3 if the log is unreachable. Completeness is not
+/// checked: no log can reveal other nodes, or messages that got neither an entry nor a receipt.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
-    /// A node's data folder, an archive, or the URL of a log.
+    /// A node's data directory, an archive, or the URL of a log.
     #[arg(value_name = "DATA-DIR|ARCHIVE|URL")]
     source: String,
-    /// The DID of the node to trust; without it all known nodes are (file known_nodes in CMTP_HOME).
+    /// DID of the node to trust [default: every node in CMTP_HOME/known_nodes]
     #[arg(long, value_name = "DID")]
     pin: Option<PublicKey>,
-    /// The keys of an archive's records; without them its messages are not read.
+    /// File with the keys of an archive's records; without it, messages are not read.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
-    /// The node's key list; an archive has it in its file key-list.
+    /// The node's key list, such as the file key-list in an archive.
     #[arg(long, value_name = "FILE")]
     key_list: Option<PathBuf>,
-    /// The key of the log, as NAME+ID+KEY, in place of a key list.
+    /// The log's key, as NAME+ID+KEY, instead of a key list.
     #[arg(long, value_name = "KEY", conflicts_with = "key_list")]
     vkey: Option<VerifierKey>,
-    /// Which witnesses have to have cosigned the checkpoint: a file of `witness`, `group` and `quorum` lines.
+    /// Witnesses that must have cosigned the checkpoint: a file of `witness`, `group` and `quorum`
+    /// lines.
     #[arg(long, value_name = "FILE")]
     policy: Option<String>,
-    /// Judge again what the node's policies decided, by those that its journal notes (the word journal), and those in DIR.
+    /// Re-evaluate policy decisions against the policies in the journal, and those in DIR.
     ///
-    /// DIR is a folder of .cedar files, as a node has one, or has such folders in it: one for each set that was ever in
-    /// force. What the node allowed and its policies deny, or the reverse, is named, and so is what was decided by policies
-    /// that nobody has.
+    /// Pass the word journal to use only the journal's. DIR holds .cedar files, as on a node, or
+    /// one subdirectory of them for each set that was ever in force. Reports decisions that differ
+    /// from the policies, and decisions made under policies that are unavailable.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
-    /// Decide each write to State, to a name and to a channel again, and compare: versions, conditions, lifetimes, owners, targets, numbers.
+    /// Re-evaluate each write to State, a name or a channel, and compare versions, conditions,
+    /// lifetimes, owners, targets and event numbers.
     #[arg(long, conflicts_with = "log_only")]
     decide: bool,
     /// Execute all contract writes again, in order, and report changes that no call made.
@@ -89,13 +98,13 @@ pub(crate) struct Verify {
     /// are held in memory.
     #[arg(long, conflicts_with = "log_only")]
     execute: bool,
-    /// Leave the records alone: check entries, log and checkpoint.
+    /// Check only entries, log and checkpoint; skip the records.
     #[arg(long)]
     log_only: bool,
-    /// Answers that callers saved; each has to be in the log. May be repeated.
+    /// Saved responses that must be in the log; may be repeated.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     receipt: Vec<String>,
-    /// Write the result to this file, signed with your identity: a note that anybody can verify.
+    /// Write the result to this file, as a note signed by your identity that anyone can verify.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     #[command(flatten)]
@@ -109,7 +118,8 @@ impl Verify {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
         if self.is_url() && (self.decide || self.execute || self.policies.is_some()) {
             return Err(Failure::usage(anyhow!(
-                "a served log has no records, which --decide, --execute and --policies need; name a data folder or an archive"
+                "a served log has no records, which --decide, --execute and --policies need; pass \
+                 a data directory or an archive"
             )));
         }
         if self.execute { with_stack(|| self.audit(color)) } else { self.audit(color) }
@@ -178,7 +188,7 @@ impl Verify {
             let source = if self.is_url() { without_password(&self.source) } else { self.source };
             return Err(Failure::invalid(anyhow!("{source}: {first}")));
         }
-        // What did not hold is no measure for the next audit, nor is what nobody vouches for.
+        // Only a sound checkpoint from a trusted node becomes the baseline of the next audit.
         if let (Some(home), Some(checkpoint), true) =
             (&options.home, &result.checkpoint, is_trusted)
         {
@@ -203,7 +213,11 @@ impl Verify {
         }
         if let Some(directory) = &self.policies {
             if !IS_BUILT_IN {
-                return Err(anyhow!("--policies: this cmtp was built without policies: build it with the feature `cedar`").into());
+                return Err(anyhow!(
+                    "--policies: this cmtp was built without policies; build it with the feature \
+                     `cedar`"
+                )
+                .into());
             }
             options.decisions = Some(match directory.to_str() {
                 Some("journal") => Decisions::of_journal(),
@@ -233,15 +247,15 @@ impl Verify {
     }
 }
 
-/// Signs reports with the identity that is kept.
+/// Loads the identity that signs the report.
 fn signer(persona: &PersonaArgs, home: Option<&Home>) -> Result<Identity, Failure> {
     let home = home.ok_or_else(|| anyhow!("--report: set CMTP_HOME to a directory of yours"))?;
     let identity = persona.load(home).map_err(Failure::usage)?;
-    let missing = "--report: it is signed with your identity; make one: cmtp id new";
+    let missing = "--report: a report is signed with your identity; create one: cmtp id new";
     identity.ok_or_else(|| anyhow!(missing).into())
 }
 
-/// What was found, as far as it is shown.
+/// The first [`FINDINGS_MAX`] findings, and a count of the rest.
 #[derive(Default)]
 struct Findings {
     shown: Vec<Finding>,
@@ -255,13 +269,13 @@ impl Findings {
         self.shown.extend(findings.into_iter().take(capacity));
     }
 
-    /// The one with the lowest index.
+    /// Returns the finding with the lowest index.
     fn first(&self) -> Option<&Finding> {
         self.shown.iter().min_by_key(|finding| finding.index.unwrap_or(u64::MAX))
     }
 }
 
-/// What an audit came to.
+/// The result of an audit.
 struct AuditReport {
     node: PublicKey,
     checkpoint: Option<SignedCheckpoint>,
@@ -270,7 +284,7 @@ struct AuditReport {
     found: Findings,
     skipped: Skipped,
     time: u64,
-    /// Whether what was audited holds what the node signs with.
+    /// Whether the audited directory contains the node's private keys.
     has_keys: bool,
 }
 
@@ -288,7 +302,7 @@ impl AuditReport {
         let mut out = format!("{}: {}\n", style.paint(paint, word), self.node);
         if self.exit == Exit::NotAuthentic {
             let hint =
-                "nothing ties it to a node that you trust; if you know it by this DID, say: --pin";
+                "nothing ties it to a node that you trust; if you trust this DID, pass: --pin";
             out.push_str(&format!("  {hint} {}\n", self.node));
         }
         for finding in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
@@ -304,22 +318,26 @@ impl AuditReport {
         let Summary { entries, known, lost, .. } = self.summary;
         if known > 0 {
             out.push_str(&format!(
-                "  a copy of before: it ends with {entries} entries, and {known} are known of the log; what there is was compared\n"
+                "  an older copy: it has {entries} of the log's {known} known entries; those were \
+                 compared\n"
             ));
         }
         if lost > 0 {
             out.push_str(&format!(
-                "  the node was restored from a backup: of the log before this one {lost} entries are known, and not all are here\n"
+                "  the node was restored from a backup: its previous log had {lost} known \
+                 entries, and some are missing here\n"
             ));
         }
         if self.has_keys {
             out.push_str(
-                "  this folder holds the node's private keys: whoever has it is the node; for auditors: cmtp audit export\n",
+                "  this directory contains the node's private keys, which let anyone act as the \
+                 node; give auditors an archive: cmtp audit export\n",
             );
         }
         if self.summary.receipts_pending > 0 {
             out.push_str(
-                "  of what receipts promise, not all is due here: ask for the log, or an archive, of a minute later or more\n",
+                "  some receipts are not due yet: audit a log or archive that is at least a \
+                 minute newer\n",
             );
         }
         for line in self.summary.to_string().lines() {
@@ -388,8 +406,8 @@ fn failure(error: AuditError) -> Failure {
     }
 }
 
-/// Findings that JSON has: a log that lost an entry differs from there on.
+/// Maximum number of findings in JSON. After a lost entry, every later entry is a finding.
 const FINDINGS_MAX: usize = 1000;
 const PRINTED_FINDINGS_MAX: usize = 20;
-/// Bytes of a policy: some hundred witnesses, also where their keys are post-quantum ones.
+/// Maximum size of a policy in bytes: a few hundred witnesses, even with post-quantum keys.
 const POLICY_MAX: u64 = 1 << 20;

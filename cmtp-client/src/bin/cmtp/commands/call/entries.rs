@@ -1,4 +1,4 @@
-//! Where to go on behind a stream of a node's entries that was cut: `cmtp-spec/spec/19-audit-stream.md`.
+//! The resume position of an audit stream that was cut. See `cmtp-spec/spec/19-audit-stream.md`.
 
 use std::mem;
 use std::str;
@@ -13,7 +13,7 @@ pub(super) struct Entries {
 impl Entries {
     pub(super) fn take(&mut self, data: &[u8]) {
         for part in data.split_inclusive(|&byte| byte == b'\n') {
-            // The index is at the line's beginning; the rest need not be kept.
+            // Only the index at the start of the line is needed.
             let capacity = INDEX_MAX.saturating_sub(self.line.len());
             self.line.extend_from_slice(&part[..part.len().min(capacity)]);
             if part.ends_with(b"\n") {
@@ -25,13 +25,13 @@ impl Entries {
         }
     }
 
-    /// The index behind the last whole line.
+    /// Returns the index after that of the last complete line.
     pub(super) const fn next(&self) -> Option<u64> {
         self.next
     }
 }
 
-/// Digits of the largest index, and the blank behind it.
+/// Digits of the largest index, plus a space.
 const INDEX_MAX: usize = 21;
 
 #[cfg(test)]

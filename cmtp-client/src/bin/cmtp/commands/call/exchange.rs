@@ -1,4 +1,4 @@
-//! What a call sends, and what is printed of its answer.
+//! Sends the request of `cmtp call` and prints its response.
 
 use std::io;
 use std::path::Path;
@@ -21,13 +21,13 @@ use crate::inclusion::{self, ReceiptLevel};
 use crate::rejection::{Rejection, failed, failed_write};
 use crate::terminal::{self, BodyOut, say};
 
-/// What the steps of one call share.
+/// State shared by the steps of one call.
 pub(super) struct CallContext<'a> {
     pub(super) channel: &'a Channel,
     pub(super) state_request: &'a state::StateRequest<'a>,
     pub(super) style: Style,
     pub(super) policy: Option<&'a Arc<Policy>>,
-    /// When an answer has to have begun, where the request is sent once.
+    /// Deadline for the start of the response, without `--retry`.
     pub(super) until: Instant,
 }
 
@@ -36,17 +36,17 @@ impl CallContext<'_> {
         self.until.saturating_duration_since(Instant::now())
     }
 
-    /// How the command ends that has no answer: of a write nobody knows then whether it had its effect.
+    /// Returns the conversion for a missing response. A write's outcome is then unknown.
     fn failed(&self) -> fn(cmtp_client::ChannelError) -> Failure {
         if self.state_request.target.is_write() { failed_write } else { failed }
     }
 }
 
-/// What came of a call.
+/// The result of a call that got a response.
 pub(super) enum CallResult {
     Complete,
     Rejected(Rejection),
-    /// A stream that ended early, and why.
+    /// The stream ended early, for this reason.
     Cut(String),
 }
 
@@ -57,7 +57,7 @@ impl CallResult {
 }
 
 impl Call {
-    /// Sends the request, as the options say, and prints its answer.
+    /// Sends the request and prints its response.
     pub(super) async fn exchange(
         &self,
         context: &CallContext<'_>,
@@ -93,7 +93,7 @@ impl Call {
         self.stream(context, streaming.begins_within(context.left())).await
     }
 
-    /// Sends a request whose bytes stand: once, or as often as `--retry` lets.
+    /// Sends a prepared request once, or repeatedly with `--retry`.
     async fn send(&self, context: &CallContext<'_>, request: &PreparedRequest) -> Outcome<Answer> {
         if self.retry.is_some() {
             return context.channel.send(request).await.map_err(context.failed());
@@ -103,7 +103,7 @@ impl Call {
         sent.map_err(context.failed())
     }
 
-    /// Reads an answer while it comes, and prints what is sealed of it.
+    /// Reads a streamed response, and prints each part once it is sealed.
     async fn stream(&self, context: &CallContext<'_>, streaming: Streaming) -> Outcome<CallResult> {
         let failed = |error: CallError, has_started: bool| {
             let failure = context.failed()(error.into());
@@ -122,7 +122,7 @@ impl Call {
             if chunk.is_sealed() && !self.json {
                 let is_read = out.write(&chunk.data)?;
                 if !is_read && !whole && !streaming.is_over() {
-                    // As after `| head`: the rest is for nobody.
+                    // The reader is gone, as after `| head`.
                     return Ok(CallResult::Complete);
                 }
                 entries.take(&chunk.data);
@@ -137,7 +137,7 @@ impl Call {
         };
         let is_cut = ending.is_cut() && context.state_request.target.target() == AUDIT;
         if let Some(next) = entries.next().filter(|_| is_cut) {
-            say!("cmtp: the next entry is {next}; go on with: cmtp call URL/{AUDIT} {next}");
+            say!("cmtp: the next entry is {next}; resume with: cmtp call URL/{AUDIT} {next}");
         }
         context.state_request.print_note(ending.status(), ending.fields());
         if let Some(response) = ending.into_answer() {
@@ -146,7 +146,7 @@ impl Call {
         Ok(result)
     }
 
-    /// Prints a whole answer.
+    /// Prints a buffered response.
     async fn show(&self, context: &CallContext<'_>, response: &Answer) -> Outcome<CallResult> {
         if let Some(body) = response.body().filter(|_| !self.json) {
             let mut out = BodyOut::new();
@@ -162,13 +162,14 @@ impl Call {
         })
     }
 
-    /// The tree, the file and the JSON, as far as they are asked for.
+    /// Waits for the receipt, then handles `--verbose`, `--save` and `--json`.
     async fn report(&self, context: &CallContext<'_>, response: &Answer) -> Outcome<()> {
         let CallContext { channel, policy, style, .. } = *context;
         let limit = Duration::from_secs(self.retry.unwrap_or(self.timeout));
         if self.receipt != ReceiptLevel::Promise && has_no_entry(response.replay()) {
             return Err(Failure::invalid(anyhow!(
-                "the node did not put this answer into its log, so that there is no proof of it; the answer is not saved"
+                "the node did not log this response, so there is no proof of it; the response is \
+                 not saved"
             )));
         }
         let receipted =
@@ -191,21 +192,21 @@ impl Call {
     pub(super) fn report_pending(&self) {
         if let Some(path) = &self.pending {
             let path = path.display();
-            say!("cmtp: the request is kept in {path}; the same command sends it again");
+            say!("cmtp: the request is stored in {path}; run the same command to send it again");
         }
     }
 }
 
-/// Whether a node answered and says that it keeps nothing of it. A refusal may have no entry, by rule or for want of room.
+/// Whether a successful response is unlogged. A rejection may be, by rule or for lack of capacity.
 fn has_no_entry(replay: &Replay) -> bool {
     replay.standing == LogInclusion::Unlogged && replay.message.status() < Status::BAD_REQUEST
 }
 
-/// Its lines say where a reader goes on: chapter 19.
+/// The audit stream, whose lines give a resume position (chapter 19).
 const AUDIT: &str = "0xE:audit";
-const INTERRUPTED: &str = "the answer broke off: what came before is not all of it";
+const INTERRUPTED: &str = "the response was interrupted: the output is incomplete";
 const UNKNOWN_CAUSE: &str =
-    "a token that runs out does that, or a node that stops; this one does not say";
+    "the node gave no reason; the token may have expired, or the node stopped";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,18 +1,18 @@
-//! Method and query, for services that speak HTTP: `cmtp-spec/spec/26-http.md`.
+//! Method and query for HTTP services. See `cmtp-spec/spec/26-http.md`.
 
 use anyhow::{bail, ensure};
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::binding;
 
-/// Reads a method as it is typed for curl.
+/// Parses a method, in any case.
 pub(super) fn method(typed: &str) -> anyhow::Result<String> {
     let is_word =
         (1..=20).contains(&typed.len()) && typed.bytes().all(|it| it.is_ascii_alphabetic());
-    ensure!(is_word, "expected such as PUT or DELETE");
+    ensure!(is_word, "expected a method such as PUT or DELETE");
     Ok(typed.to_ascii_uppercase())
 }
 
-/// Target and query of a URL's path. In arguments a `?` is a character like others, and one at the end belongs to the target.
+/// Splits a URL's path into target and query. A `?` in arguments or at the end starts no query.
 pub(super) fn split_query(path: &str) -> (&str, Option<&str>) {
     let target = path.split(":[").next().unwrap_or_default();
     let split = target.find('?').and_then(|at| Some((&path[..at], path.get(at + 1..)?)));
@@ -21,7 +21,7 @@ pub(super) fn split_query(path: &str) -> (&str, Option<&str>) {
         .map_or((path, None), |(path, query)| (path, Some(query)))
 }
 
-/// Refuses a method that the node would refuse, with the target that it needs.
+/// Rejects a method that does not match the target's form, and names the right target.
 pub(super) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
     // [HTP-2] `GET` and `HEAD` are reads; any other method is a write.
     let is_read = ["GET", "HEAD"].contains(&method);
@@ -35,7 +35,7 @@ pub(super) fn check_form(method: &str, target: &Fqmn) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// [HTP-1] The fields that say method and query.
+/// [HTP-1] Returns the fields that carry method and query.
 pub(super) fn fields(method: Option<&str>, query: Option<&str>) -> anyhow::Result<Vec<Field>> {
     let all = [(binding::HTTP_METHOD, method), (binding::HTTP_QUERY, query)];
     let present = all.into_iter().filter_map(|(name, value)| Some((name, value?)));
@@ -72,7 +72,7 @@ mod tests {
         for (method, target, expected) in [
             ("DELETE", "0xS:a:7", "DELETE writes: call 0xSW:a:7"),
             ("HEAD", "0xSW:a", "HEAD reads: call 0xS:a"),
-            ("G ET", "0xS:a", "expected such as PUT"),
+            ("G ET", "0xS:a", "expected a method such as PUT"),
         ] {
             assert_eq!(check(method, target).unwrap_err().to_string().find(expected), Some(0));
         }

@@ -1,4 +1,6 @@
-//! What a person is told of the node's State: it answers where no service does, and takes a write without a body for a removal.
+//! Guards and hints for calls that reach State.
+//!
+//! State serves every unrouted target, and treats a write without a body as a removal.
 
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::{FieldIndex, Opcode, Status, Step};
@@ -6,18 +8,19 @@ use cmtp_spec::{FieldIndex, Opcode, Status, Step};
 use crate::rejection::Rejection;
 use crate::terminal::say;
 
-/// What is asked of a target, which may be State's.
+/// A request that State may end up serving.
 pub(super) struct StateRequest<'a> {
     pub(super) target: &'a Fqmn,
     pub(super) has_body: bool,
-    /// Whether a removal is what is wanted.
+    /// Whether the user intends a removal.
     pub(super) deletes: bool,
 }
 
 impl StateRequest<'_> {
-    /// The condition under which State removes nothing, for a write that says neither what to keep nor that it removes.
+    /// Returns a condition that prevents a removal, for a write with neither body nor `--delete`.
     ///
-    /// The write may be for a service, which needs no body; State of every release goes by the condition.
+    /// The write may be for a service that needs no body. Every release of State honors the
+    /// condition.
     pub(super) fn guard(&self) -> Option<Field> {
         self.is_guarded().then(|| Field::number(FieldIndex::IF_STATE_VERSION, 0))
     }
@@ -26,25 +29,25 @@ impl StateRequest<'_> {
         self.target.opcode() == Opcode::SW && !self.has_body && !self.deletes
     }
 
-    /// What is said beside a refusal: a value may have been forgotten.
+    /// Returns a hint for a rejection that suggests a forgotten `--data`.
     pub(super) fn missing_body_hint(&self, rejection: &Rejection) -> Option<&'static str> {
         let is_missing = self.is_guarded() && rejection.is(Step::SERVE, Status::NOT_FOUND);
-        is_missing.then_some("the request had no body: to keep a value there, say --data VALUE")
+        is_missing.then_some("the request had no body; to store a value, pass --data VALUE")
     }
 
-    /// What is said in place of a refusal that comes from the guard.
+    /// Returns the message that replaces a rejection caused by [`Self::guard`].
     pub(super) fn guard_message(&self, rejection: &Rejection) -> Option<String> {
         let is_guard = self.is_guarded() && rejection.is(Step::SERVE, Status::VERSION_CONFLICT);
         is_guard.then(|| {
             format!(
-                "cmtp: nothing was changed: a write without a body removes what is kept at {}\n\
-                 what to do: to set a value, say --data VALUE; to remove it, --delete",
+                "cmtp: nothing was changed: a write without a body would remove the value at {}\n\
+                 what to do: to set a value, pass --data VALUE; to remove it, pass --delete",
                 self.target.target()
             )
         })
     }
 
-    /// Says what State did where that may not be what was meant; `fields` are those of the answer.
+    /// Warns if State may not have done what the user meant. `fields` are the response's.
     pub(super) fn print_note<'f>(&self, status: Status, fields: impl Iterator<Item = &'f Field>) {
         let is_version = |field: &Field| field.name.index() == Some(FieldIndex::STATE_VERSION);
         let mut fields = fields;
@@ -60,7 +63,7 @@ impl StateRequest<'_> {
         let target = self.target.target();
         let (opcode, resource) = target.split_once(':')?;
         if !self.target.is_write() {
-            // A body, or words, that nobody looked at.
+            // A read ignores its body and arguments.
             let has_ignored_input = self.has_body || self.target.args().is_some();
             if self.target.opcode() != Opcode::S {
                 return has_ignored_input
@@ -71,22 +74,22 @@ impl StateRequest<'_> {
             });
         }
         if !self.has_body {
-            return (!self.deletes).then(|| format!("what was kept at {target} was removed"));
+            return (!self.deletes).then(|| format!("the value at {target} was removed"));
         }
-        // Who wrote there before knows where it is.
+        // Warn only about a new key.
         if status != Status::CREATED {
             return None;
         }
         if let Some(without) = target.strip_suffix('/') {
             return Some(format!(
-                "kept at {target}: the slash at its end makes it another key than {without}"
+                "stored at {target}: the trailing slash makes it a different key from {without}"
             ));
         }
         cmtp_client::unrouted_warning(self.target)
     }
 }
 
-/// Whether a field says which version a write is for: who sets it knows State.
+/// Whether a field is `if-state-version`, which shows that the user means State.
 pub(super) fn is_version(field: &Field) -> bool {
     field.name.index() == Some(FieldIndex::IF_STATE_VERSION)
 }

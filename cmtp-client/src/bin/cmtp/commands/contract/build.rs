@@ -16,29 +16,30 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// Compile a contract to contract.wasm, and check it by the rules of a node.
+/// Compile a contract to contract.wasm, and check that a node would accept it.
 ///
-/// Where an instruction is refused, such as a SIMD instruction, the line is named that brought it in. The first build in
-/// AssemblyScript runs `npm install`. Rust needs `rustup target add wasm32-unknown-unknown`.
+/// For a forbidden instruction, such as SIMD, the error names the source line that caused it. The
+/// first AssemblyScript build runs `npm install`. Rust needs
+/// `rustup target add wasm32-unknown-unknown`.
 ///
 ///   cmtp contract build greeter
 ///
-/// Exit codes: 0; 1 where it does not compile, or a node would refuse it; 2 for usage.
+/// Exit codes: 0 success, 1 it does not compile or a node would reject it, 2 usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Build {
-    /// The contract's folder
+    /// The contract's directory
     #[arg(default_value = ".")]
     directory: PathBuf,
     #[command(flatten)]
     format: Format,
 }
 
-/// What a module is compiled for.
+/// The purpose of a build.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Node,
-    /// To find lines in.
+    /// With debug information, to locate source lines.
     Debug,
 }
 
@@ -53,7 +54,7 @@ impl Build {
     }
 }
 
-/// The module in a file, or that of a folder, which is built first.
+/// Reads the module in a file, or builds the one in a directory.
 pub(super) fn module(path: &Path) -> Outcome<Vec<u8>> {
     if path.is_dir() {
         return build(path);
@@ -66,10 +67,10 @@ pub(super) fn module(path: &Path) -> Outcome<Vec<u8>> {
 fn build(directory: &Path) -> Outcome<Vec<u8>> {
     let is_rust = directory.join("Cargo.toml").exists();
     if !is_rust && !directory.join("contract.ts").exists() {
-        let problem = "has neither contract.ts nor Cargo.toml; begin with cmtp contract new";
-        return Err(Failure::usage(anyhow!("the folder {} {problem}", directory.display())));
+        let problem = "has neither contract.ts nor Cargo.toml; start with cmtp contract new";
+        return Err(Failure::usage(anyhow!("the directory {} {problem}", directory.display())));
     }
-    let scratch = tempfile::tempdir().context("no temporary folder")?;
+    let scratch = tempfile::tempdir().context("can't create a temporary directory")?;
     let compile = |purpose| {
         let path = match is_rust {
             true => rust(directory, purpose)?,
@@ -86,7 +87,7 @@ fn build(directory: &Path) -> Outcome<Vec<u8>> {
         });
         let location = line.map_or(directory.to_owned(), |line| directory.join(line));
         return Err(rejected(anyhow!(
-            "{}: a node refuses this: {}",
+            "{}: a node would reject this: {}",
             location.display(),
             why.reason
         )));
@@ -114,7 +115,7 @@ fn assembly_script(directory: &Path, purpose: Purpose, out: PathBuf) -> Outcome<
 fn rust(directory: &Path, purpose: Purpose) -> Outcome<PathBuf> {
     let mut cargo = Command::new("cargo");
     cargo.args(["rustc", "--release", "--lib", "--target", "wasm32-unknown-unknown"]);
-    // What cosmwasm-std leaves undefined is imported from the host.
+    // The host provides the symbols that cosmwasm-std leaves undefined.
     cargo.args(["--message-format=json-render-diagnostics", "--", "-Clink-arg=--allow-undefined"]);
     match purpose {
         Purpose::Node => cargo.arg("-Cstrip=symbols"),
@@ -128,7 +129,7 @@ fn rust(directory: &Path, purpose: Purpose) -> Outcome<PathBuf> {
     Ok(modules.last().context("Cargo.toml needs crate-type = [\"cdylib\"] under [lib]")?)
 }
 
-/// Runs a tool, which says itself what is wrong.
+/// Runs a tool and returns its standard output. The tool prints its own errors.
 fn output(command: &mut Command, directory: &Path) -> Outcome<Vec<u8>> {
     let name = command.get_program().display().to_string();
     let output = command.current_dir(directory).stderr(Stdio::inherit()).output();

@@ -20,14 +20,17 @@ use crate::terminal::{self, BodyOut};
 
 #[derive(Args)]
 pub(crate) struct Call {
-    /// The contract at its node: cmtp://host:port/NAME, or …/~1.2:NAME for none but such a version
+    /// Contract: cmtp://HOST:PORT/NAME, or NAME with CMTP_URL; ~1.2:NAME requires a matching
+    /// version
     url: Endpoint,
-    /// A method; or a whole message, as JSON or @FILE
+    /// A method, or a whole message as JSON or @FILE
     message: String,
-    /// Of a method: `greet Ada` is the message {"greet":["Ada"]}. A single JSON object stands in place of the list
+    /// Arguments of the method: `greet Ada` sends {"greet":["Ada"]}. A single JSON object replaces
+    /// the list
     #[arg(allow_negative_numbers = true)]
     arguments: Vec<String>,
-    /// Keep the exchange in this file, even if the call fails, for `cmtp verify` and `cmtp audit replay`.
+    /// Save the exchange to this file, even if the call fails, for `cmtp verify` and
+    /// `cmtp audit replay`.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
     #[command(flatten)]
@@ -69,10 +72,13 @@ impl Call {
             ))
         };
         if self.message.trim_start().starts_with(['{', '[', '"', '@']) {
-            ensure!(self.arguments.is_empty(), "a message in JSON is one argument: put it in ' '");
+            ensure!(
+                self.arguments.is_empty(),
+                "a JSON message must be one argument; put it in single quotes"
+            );
             let message = message(&self.message)?;
             check_message(message.as_bytes())?;
-            // Only the node knows whether the contract still takes several members.
+            // Only the node knows whether the contract still accepts several members.
             let target = of(method_of(message.as_bytes()).as_deref().unwrap_or("_"))?;
             return Ok((target.clone(), Request::new(target).body(message)));
         }
@@ -99,7 +105,7 @@ fn print(response: &Answer, format: Format) -> anyhow::Result<()> {
     out.end()
 }
 
-/// JSON as it was typed, or that of `@FILE`.
+/// Returns a JSON message, given literally or as `@FILE`.
 pub(super) fn message(typed: &str) -> anyhow::Result<String> {
     let message = match typed.strip_prefix('@') {
         Some(path) => text::read(&text::path(Path::new(path))?, limits::CONTRACT_MESSAGE_MAX)?,

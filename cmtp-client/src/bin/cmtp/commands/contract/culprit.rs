@@ -1,6 +1,6 @@
-//! Which line of a contract's own source brought in an instruction that is refused.
+//! Finds the line in a contract's own source that caused a forbidden instruction.
 //!
-//! Mostly the instruction stands in a library: then it is the line that calls that.
+//! The instruction is usually in a library. The culprit is then the line that calls the library.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -9,7 +9,8 @@ use std::process::Command;
 use addr2line::gimli::{Dwarf, EndianSlice, LittleEndian};
 use wasmparser::{Operator, Parser, Payload, TypeRef};
 
-/// `FILE:LINE` by the source map of a module. Node.js is there, and reads those.
+/// Returns `FILE:LINE` from a module's source map. The build needs Node.js anyway, so it parses the
+/// map.
 pub(super) fn by_source_map(module: &[u8], map: &Path) -> Option<String> {
     const SCRIPT: &str = r#"
         const [path, ...offsets] = process.argv.slice(1);
@@ -21,7 +22,7 @@ pub(super) fn by_source_map(module: &[u8], map: &Path) -> Option<String> {
     String::from_utf8(output.stdout).ok().filter(|it| !it.is_empty())
 }
 
-/// `FILE:LINE` within `folder`, by the DWARF sections of a module.
+/// Returns `FILE:LINE` within `directory`, from a module's DWARF sections.
 pub(super) fn by_dwarf(module: &[u8], directory: &Path) -> Option<String> {
     let (directory, mut sections, mut code) = (directory.canonicalize().ok()?, HashMap::new(), 0);
     for payload in Parser::new(0).parse_all(module) {
@@ -47,7 +48,7 @@ pub(super) fn by_dwarf(module: &[u8], directory: &Path) -> Option<String> {
     })
 }
 
-/// Offsets of refused instructions, then of calls of the functions that have them, and so on.
+/// Returns the offsets of forbidden instructions, then of their callers, breadth first.
 fn suspects(module: &[u8]) -> Vec<usize> {
     let rejected = cmtp_contract::check(module).err().and_then(|it| it.offset);
     // Each is an offset, and the function that it is in.

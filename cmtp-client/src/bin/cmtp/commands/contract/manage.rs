@@ -1,4 +1,4 @@
-//! The commands of `cmtp contract` that stand under `0xA:code`.
+//! The `cmtp contract` commands that call targets under `0xA:code`.
 
 use std::path::PathBuf;
 
@@ -19,48 +19,51 @@ use crate::output::Format;
 use crate::remote::{Remote, check_write};
 use crate::terminal::{self, printable};
 
-/// Give a node a contract's code, and make a contract of it that is yours.
+/// Upload code to a node, and create a contract that you own.
 ///
-/// It takes a scope that names code: --write '0xA:code:**'. A name stays taken.
+/// This needs a scope that names code: --write '0xA:code:**'. A contract's name is never released.
 ///
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter greeter
 ///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable
 ///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' --reads 0xA:coin:balance
 ///
-/// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Deploy {
     #[command(flatten)]
     code: Code,
-    /// What callers may ask for.
+    /// Version of the contract, which callers can require.
     #[arg(long, default_value = "1.0.0")]
     version: Version,
-    /// Who may replace its code, for good: immutable, owner, or "owner after N days" from announcing it.
+    /// Permanent upgrade rule: immutable, owner, or "owner after N days" from an announcement.
     #[arg(long, value_name = "RULE", default_value = "owner")]
     upgrade: Rule,
-    /// Rows that it may keep, for good; up to 10,000,000 [default: 100,000]
+    /// Permanent row quota, up to 10,000,000 [default: 100,000]
     #[arg(long, value_name = "N", value_parser = cmtp_client::text::number)]
     rows: Option<u64>,
-    /// Bytes of them; up to 4 GiB [default: 64 MiB]
+    /// Storage quota in bytes, up to 4 GiB [default: 64 MiB]
     #[arg(long, value_name = "N", value_parser = cmtp_client::text::number)]
     bytes: Option<u64>,
 }
 
-/// Replace the code of a contract of yours. Its address and storage stay, and so do its declared reads unless you replace them.
+/// Replace the code of a contract that you own.
+///
+/// Its address and storage stay. So do its declared reads, unless you replace them.
 ///
 ///   cmtp contract upgrade cmtp://127.0.0.1/greeter greeter --version 1.1.0
 ///
-/// Exit codes: 0; 1 where the contract or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Upgrade {
     #[command(flatten)]
     code: Code,
-    /// The new version, later than the present one.
+    /// New version, which must be later than the current one.
     #[arg(long)]
     version: Version,
-    /// Only announce it, as the rule "owner after N days" wants. Then run the same command without this.
+    /// Only announce the upgrade, as "owner after N days" requires. Later, repeat the command
+    /// without this flag.
     #[arg(long)]
     announce: bool,
     /// Remove all declared reads.
@@ -68,11 +71,11 @@ pub(crate) struct Upgrade {
     no_reads: bool,
 }
 
-/// List the contracts of a node, a name on each line.
+/// List the names of a node's contracts.
 ///
 ///   cmtp contract list cmtp://127.0.0.1
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct List {
@@ -88,24 +91,25 @@ pub(crate) struct List {
 struct Code {
     #[command(flatten)]
     named: ContractArgs,
-    /// The contract's folder, which is built; or a .wasm file
+    /// Directory to build, or a .wasm file
     #[arg(default_value = ".")]
     contract: PathBuf,
-    /// For its entry point instantiate, or migrate at an upgrade: JSON or @FILE [default: {}]
+    /// Message for instantiate, or for migrate in an upgrade: JSON or @FILE [default: {}]
     #[arg(long, value_name = "JSON")]
     message: Option<String>,
-    /// State keys (0xS:…) or contract methods (0xA:NAME:METHOD) that it may read. You need access to all of them. Up to 64
+    /// State keys (0xS:…) or contract methods (0xA:NAME:METHOD) that it may read, up to 64. You
+    /// need access to all of them
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::parse)]
     reads: Vec<Pattern>,
 }
 
 #[derive(Args)]
 pub(crate) struct ContractArgs {
-    /// The contract at its node: cmtp://host:port/NAME
+    /// Contract: cmtp://HOST:PORT/NAME, or NAME with CMTP_URL
     url: Endpoint,
     #[command(flatten)]
     caller: CallerArgs,
-    /// Print the answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -177,7 +181,8 @@ impl Code {
 }
 
 impl ContractArgs {
-    /// Prints the contract that a verb answers with; where there are a module and settings, the module is deployed first.
+    /// Calls `verb` and prints the contract in the response. Uploads the `deployment` first, if
+    /// any.
     pub(super) fn request(&self, verb: &str, deployment: Option<Deployment>) -> Outcome {
         let name = self.url.path.trim_start_matches("0xAW:").trim_start_matches("0xA:");
         let (deploy, target) = (target("0xAW:code:deploy")?, target(&format!("{verb}:{name}"))?);
@@ -210,7 +215,8 @@ fn target(text: &str) -> anyhow::Result<Fqmn> {
 }
 
 fn read<T: serde::de::DeserializeOwned>(response: &Answer) -> anyhow::Result<T> {
-    serde_json::from_slice(&response.body().unwrap_or_default()).context("the node's answer")
+    serde_json::from_slice(&response.body().unwrap_or_default())
+        .context("the node's response is invalid")
 }
 
 fn shown(contract: &Value) -> String {

@@ -11,22 +11,22 @@ use crate::commands::contract::CALLS;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Make a folder with a contract that works, and its tests.
+/// Create a directory with an example contract and its tests.
 ///
 ///   cmtp contract new greeter
 ///   cmtp contract new coin --example token
 ///   cmtp contract new greeter --lang rust
 ///
-/// Exit codes: 0; 2 where the folder has files already.
+/// Exit codes: 0 success, 2 the directory is not empty.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct New {
-    /// A folder that is not there yet, or empty
+    /// Directory to create; it may exist if it is empty
     directory: PathBuf,
-    /// The language.
+    /// Source language.
     #[arg(long, value_enum, default_value_t = Language::As)]
     lang: Language,
-    /// What to start from.
+    /// Example to start from.
     #[arg(long, value_enum, default_value_t = Example::Greeter)]
     example: Example,
     #[command(flatten)]
@@ -47,7 +47,7 @@ enum Example {
     Greeter,
     /// A coin that its owners send to each other
     Token,
-    /// A register of what people consented to
+    /// A register of users' consents
     Consents,
 }
 
@@ -76,14 +76,14 @@ impl New {
                 ("Cargo.toml", template!("rust/Cargo.toml.in")),
             ],
             (Language::Rust, _) => {
-                return Err(Failure::usage(anyhow!("in Rust there is only --example greeter")));
+                return Err(Failure::usage(anyhow!("--lang rust supports only --example greeter")));
             }
         };
         files.extend([(CALLS, calls), (".gitignore", "/contract.wasm\n/node_modules\n/target\n")]);
         let directory = self.directory.display();
         if fs::read_dir(&self.directory).is_ok_and(|mut it| it.next().is_some()) {
             return Err(Failure::usage(anyhow!(
-                "{directory} has files already; name a new folder"
+                "{directory} is not empty; choose a new directory"
             )));
         }
         for (name, text) in &files {

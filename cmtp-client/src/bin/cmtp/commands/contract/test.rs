@@ -16,12 +16,12 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal::{self, printable};
 
-/// Build a contract, and run the calls in its calls.txt without a node, under a node's limits.
+/// Build a contract and run its calls.txt offline, under a node's limits.
 ///
 ///   cmtp contract test greeter
 ///   cmtp contract test cw20_base.wasm --calls coins.txt
 ///
-/// A line is one of these. Any word is a person, and "$ada" stands for the DID of ada.
+/// Each line has one of these forms. Any word names a user, and "$ada" expands to ada's DID.
 ///
 ///   ada instantiate {}
 ///   ada execute {"greet":["Ada"]} => Hello, Ada!
@@ -30,24 +30,25 @@ use crate::terminal::{self, printable};
 ///   wait 60
 ///   state 0x001:color blue
 ///
-/// With `forget` the operator erases her. `wait` takes seconds, and the clock begins at 1800000000. `state` says what the
-/// State of the node holds. The contract may read all of it, whereas on a node it needs `deploy --reads`. A line that begins with # is a comment.
+/// `forget` erases the user, as the operator would. `wait` advances the clock, which starts at
+/// 1800000000, by seconds. `state` sets a key in the node's State. The contract may read every key
+/// here, but on a node it needs `deploy --reads`. A line that starts with # is a comment.
 ///
-/// Exit codes: 0; 1 where a call does not come to what is expected; 2 for usage.
+/// Exit codes: 0 success, 1 a call had an unexpected result, 2 usage error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Test {
-    /// The contract's folder, or a .wasm file
+    /// The contract's directory, or a .wasm file
     #[arg(default_value = ".")]
     contract: PathBuf,
-    /// The file of calls [default: calls.txt beside the contract]
+    /// File of calls [default: calls.txt beside the contract]
     #[arg(long, value_name = "FILE")]
     calls: Option<PathBuf>,
     #[command(flatten)]
     format: Format,
 }
 
-/// What stands for a node.
+/// An in-memory substitute for a node.
 struct TestNode {
     world: Rc<Offline>,
     code: Digest,
@@ -104,7 +105,7 @@ impl TestNode {
         Ok(test_node)
     }
 
-    /// What a call comes to; `None` for a line that is none.
+    /// Runs one line. Returns the call's result, or `None` if the line is not a call.
     fn line(&mut self, line: &str) -> anyhow::Result<Option<Result<String, Stop>>> {
         let (user, rest) = word(line);
         let ((entry, message), caller) = (word(rest), user_did(user)?);
@@ -129,9 +130,9 @@ impl TestNode {
                 let body = format!(r#"{{"address":"{caller}"}}"#);
                 (self.context.node, "0xAW:code:forget:contract", body)
             }
-            _ => bail!("expected a person, and then instantiate, execute, query or forget"),
+            _ => bail!("expected a user, followed by instantiate, execute, query or forget"),
         };
-        // Else a typing error would pass for the failure that is expected.
+        // Otherwise a typo could pass as an expected failure.
         cmtp_contract::check_message(body.as_bytes()).map_err(|stop| anyhow!(stop.detail))?;
         self.send(caller, target, body.into()).map(Some)
     }
@@ -160,7 +161,7 @@ fn is_expected(result: &Result<String, Stop>, expected: Option<&str>) -> bool {
     }
 }
 
-/// Parts a line at the first `=>` that stands in no JSON string.
+/// Splits a line at the first `=>` outside a JSON string.
 fn split_expected(line: &str) -> (&str, Option<&str>) {
     let (mut is_quoted, mut is_escaped) = (false, false);
     for (at, letter) in line.char_indices() {

@@ -1,4 +1,4 @@
-//! The door's socket, and the connections on it.
+//! The door's Unix socket and its HTTP connections.
 
 use std::convert::Infallible;
 use std::fs::{self, DirBuilder};
@@ -17,23 +17,24 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
 
-/// A unix socket that its owner alone reaches; dropped, it is gone.
+/// A Unix socket that only its owner can reach. Dropping it removes the file.
 #[derive(Debug)]
 pub(crate) struct Socket(PathBuf);
 
 impl Socket {
-    /// Binds `path`, whose folder is made where it is not there.
+    /// Binds `path`, creating its directory if needed.
     pub(crate) fn bind(path: &Path) -> anyhow::Result<(Self, UnixListener)> {
         let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));
-        // Between bind and chmod a socket would be open to others: the folder keeps them out from the beginning.
+        // A private directory avoids the window between bind and chmod in which others could
+        // connect.
         let made = DirBuilder::new().recursive(true).mode(OWNER_ONLY).create(directory);
         made.with_context(|| format!("--socket: {}", directory.display()))?;
         let mode = fs::metadata(directory).context("--socket")?.permissions().mode() & 0o777;
         if mode & !OWNER_ONLY != 0 {
             bail!(
-                "--socket: others get into {} (mode {mode:03o}), and whoever reaches the socket calls as you; name a folder of \
-                 its own there, which is made: {}",
+                "--socket: other users can access {} (mode {mode:03o}), and anyone who reaches \
+                 the socket calls as you; use a new subdirectory, which the door creates: {}",
                 directory.display(),
                 directory.join("door").join(path.file_name().unwrap_or_default()).display()
             );
@@ -47,7 +48,7 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // The next door removes what is left.
+        // If this fails, the next door removes the stale socket.
         let _left = fs::remove_file(&self.0);
     }
 }
@@ -59,37 +60,37 @@ fn remove_stale(path: &Path) -> anyhow::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error).with_context(named),
         Ok(file) if !file.file_type().is_socket() => {
-            Err(anyhow!("there is a file already; name another")).with_context(named)
+            Err(anyhow!("a file already exists there; choose another path")).with_context(named)
         }
         Ok(_) if UnixStream::connect(path).is_ok() => {
-            Err(anyhow!("a door is open there already; end it, or name another"))
+            Err(anyhow!("a door is already listening there; stop it, or choose another path"))
                 .with_context(named)
         }
         Ok(_) => fs::remove_file(path).with_context(named),
     }
 }
 
-/// Answers requests until it is dropped.
+/// Serves requests until the future is dropped.
 pub(crate) async fn serve(mut listener: impl Listener, router: Router) -> Infallible {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        // Nobody closes it.
+        // The semaphore is never closed.
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (stream, _peer) = listener.accept().await;
         let router = TowerToHyperService::new(router.clone());
         tokio::spawn(async move {
             let _permit = permit;
             let mut http = http1::Builder::new();
-            // With a timer, who sends no head within 30 s is left.
+            // The timer enables hyper's 30 s timeout for reading a request head.
             http.timer(TokioTimer::new()).max_buf_size(HEAD_MAX).max_header_size(HEAD_MAX);
-            // Nobody is left who could be told how it ended.
+            // The peer is gone, so there is no one to report an error to.
             let _ended = http.serve_connection(TokioIo::new(stream), router).await;
         });
     }
 }
 
 const OWNER_ONLY: u32 = 0o700;
-/// Programs of one person; each may hold a body in memory.
+/// Enough for one user's programs. Each connection may hold a body in memory.
 const CONNECTIONS: usize = 64;
-/// Bytes of a request's head.
+/// Maximum size of a request head, in bytes.
 const HEAD_MAX: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! The page of `cmtp door --open`: what went through this door, and what there is at the node, for one person's browser.
+//! The browser page of `cmtp door --open`, which shows the door's calls and the node's contents.
 
 mod access;
 mod events;
@@ -35,20 +35,20 @@ use crate::commands::door::page::launcher::Launcher;
 use crate::rejection::Rejection;
 use crate::terminal;
 
-/// What the page is told of, once its browser showed that it is the one that was let in.
+/// The page's backend. It serves data only to a browser that [`Access`] has admitted.
 pub(super) struct Page {
     gateway: Arc<Gateway>,
     channel: Channel,
     caller: Arc<Caller>,
-    /// The node, as the command line names it.
+    /// The node's address.
     address: String,
-    /// Where the page is.
+    /// The page's URL.
     url: String,
     access: Access,
 }
 
 impl Page {
-    /// Serves the page on a free port of the loopback until the program ends, and opens a browser.
+    /// Serves the page on a free loopback port until the program exits, and opens a browser.
     pub(super) async fn open(
         gateway: &Arc<Gateway>,
         channel: &Channel,
@@ -66,7 +66,7 @@ impl Page {
         Launcher::open(socket, &link).context("--open")
     }
 
-    /// Shows a link that lets one browser in, once.
+    /// Prints and returns a single-use link.
     fn link(&self) -> anyhow::Result<String> {
         let link = format!("{}#{}", self.url, self.access.code()?);
         terminal::write_line(&format!("the page, for one browser: {link}"))?;
@@ -87,10 +87,11 @@ impl Page {
             .with_state(self)
     }
 
-    /// The node's verified answer to a read.
+    /// Sends a read to the node, and returns the verified response.
     async fn request(&self, target: Fqmn) -> Result<Answer, PageError> {
         let result = timeout(TIMEOUT, self.channel.call(Request::new(target))).await;
-        let late = "The node has not ended its answer yet. Ask again, or follow it with cmtp call.";
+        let late =
+            "The node has not finished its response. Try again, or stream it with cmtp call.";
         let result = result.map_err(|_elapsed| (StatusCode::GATEWAY_TIMEOUT, late.to_owned()))?;
         result.map_err(bad_gateway)
     }
@@ -98,7 +99,7 @@ impl Page {
 
 async fn access(State(page): State<Arc<Page>>, code: String) -> Result<String, StatusCode> {
     let secret = page.access.redeem(&code).ok_or(StatusCode::FORBIDDEN)?;
-    // A page that is loaded again has forgotten its secret, and needs another link.
+    // A reloaded page has lost its secret, and needs a new link.
     page.link().map_err(|_closed| StatusCode::INTERNAL_SERVER_ERROR)?;
     Ok(secret)
 }
@@ -111,7 +112,7 @@ async fn node(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Respo
     ))
 }
 
-/// The calls, and what is wrong with the node's log: the page asks for this again and again, whatever it shows.
+/// Returns the recent calls and any log alarm. Every view of the page polls this.
 async fn calls(State(page): State<Arc<Page>>, headers: HeaderMap) -> Result<Response, PageError> {
     page.access.check(&headers)?;
     let listed = page.gateway.recent().list().into_iter().map(|it| {
@@ -133,7 +134,7 @@ async fn call(
     Ok(page.stored(&id)?.into_response())
 }
 
-/// The same exchange with the proof that the node's log has it.
+/// Returns an exchange with its inclusion proof.
 async fn proved(
     State(page): State<Arc<Page>>,
     Path(id): Path<String>,
@@ -143,7 +144,7 @@ async fn proved(
     Ok(page.with_proof(&page.stored(&id)?).await?.into_response())
 }
 
-/// What the node answers to a read, as an exchange that the browser verifies like any other.
+/// Forwards a read. Returns the exchange, which the browser verifies like any other.
 async fn response(
     State(page): State<Arc<Page>>,
     Path(target): Path<String>,
@@ -177,8 +178,9 @@ impl Page {
     fn stored(&self, id: &str) -> Result<Bytes, PageError> {
         let exchange = Uuid::try_parse(id).ok().and_then(|id| self.gateway.recent().find(id));
         let stored = exchange.and_then(|it| it.stored.clone());
-        stored
-            .ok_or_else(|| (StatusCode::GONE, "This exchange made room for later ones.".to_owned()))
+        stored.ok_or_else(|| {
+            (StatusCode::GONE, "This exchange was dropped in favor of newer ones.".to_owned())
+        })
     }
 }
 
@@ -187,11 +189,11 @@ fn as_json(value: &Value) -> Response {
 }
 
 fn bad_gateway(error: impl std::fmt::Display) -> PageError {
-    (StatusCode::BAD_GATEWAY, format!("There is no answer from the node: {error}"))
+    (StatusCode::BAD_GATEWAY, format!("No response from the node: {error}"))
 }
 
-/// A status, and a sentence for the page's reader.
+/// An HTTP status, and a message to display.
 type PageError = (StatusCode, String);
 
-/// As long as a node gives a service.
+/// The deadline that a node gives a service.
 const TIMEOUT: Duration = Duration::from_secs(limits::SERVICE_DEADLINE);

@@ -13,41 +13,40 @@ use crate::commands::id::{self, CreateOptions};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Print the 24 words that bring back your root and all its personas.
+/// Print the 24 words that restore your root and its personas.
 ///
-/// Write them on paper. Whoever has them is you, without any passphrase. Names of personas and what
-/// was imported do not come back with them.
+/// Write them on paper. Anyone who has them can act as you, without a passphrase. They do not
+/// restore persona names or imported personas.
 ///
 ///   cmtp id backup
 ///   cmtp id backup --plain | age -p > words.age
 ///
-/// Exit codes: 0, or 2 where there is no root: an identity from before there were personas has none.
+/// Exit codes: 0 success, 2 the identity has no root, such as one that predates personas.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Backup {
-    /// Print them in one line, without numbers.
+    /// Print the words on one line, without numbers.
     #[arg(long, conflicts_with = "json")]
     plain: bool,
     #[command(flatten)]
     format: Format,
 }
 
-/// Make the file of identities anew from the 24 words that `cmtp id backup` printed.
+/// Restore an identity from the 24 words of `cmtp id backup`.
 ///
-/// The words are read from standard input, in any lines, with or without their numbers, which then tell
-/// their order. The personas
-/// are called main, persona-1, persona-2 and so on; their DIDs are the ones that they had, and are
-/// printed.
+/// Reads the words from standard input, on any number of lines. If they are numbered, the numbers
+/// give their order. The personas are named main, persona-1, persona-2 and so on. Their DIDs are
+/// unchanged, and are printed.
 ///
 ///   cmtp id restore --personas 3
 ///   age -d words.age | cmtp id restore --no-passphrase
 ///
-/// Exit codes: 0, or 2 where the words are none, there is an identity already, or CMTP_HOME can't be
-/// written.
+/// Exit codes: 0 success, 2 invalid words, an identity already exists, or CMTP_HOME is not
+/// writable.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Restore {
-    /// How many personas to bring back, 1 to 1000; `cmtp id persona add` derives further ones later.
+    /// Number of personas to restore, 1 to 1000; `cmtp id persona add` derives more later.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = RangedU64ValueParser::<u32>::new().range(1..=1000))]
     personas: u32,
     #[command(flatten)]
@@ -57,9 +56,7 @@ pub(crate) struct Restore {
 impl Backup {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         let words = id::load(home)?.words().map_err(Failure::usage)?;
-        eprintln!(
-            "Whoever has these words is you: show them to nobody, and keep no photo of them."
-        );
+        eprintln!("Anyone who has these words can act as you. Do not share or photograph them.");
         let list: Vec<_> = words.split(' ').collect();
         let lines: Vec<_> =
             list.iter().zip(1..).map(|(word, n)| format!("{n:2}. {word}")).collect();
@@ -79,12 +76,12 @@ impl Restore {
     }
 }
 
-/// Words from standard input, to its end; from a terminal until there are enough.
+/// Reads the words from standard input: to its end, or on a terminal until there are enough.
 fn read_words() -> anyhow::Result<String> {
     let mut typed = Vec::new();
     let mut input = io::stdin().lock().take(WORDS_MAX);
     if io::stdin().is_terminal() {
-        eprintln!("Type the 24 words, in one line or in many:");
+        eprintln!("Type the 24 words, on one or more lines:");
         while input.read_until(b'\n', &mut typed).context("standard input")? > 0 {
             if numbered(&String::from_utf8_lossy(&typed)).len() >= WORDS {
                 break;
@@ -101,7 +98,8 @@ fn read_words() -> anyhow::Result<String> {
     in_order(numbered(&text))
 }
 
-/// Each word with the number before it, whatever parts them: `1. word`, `1) word`, `1:word`, `#1 word`, `word,`.
+/// Splits text into words with optional numbers: `1. word`, `1) word`, `1:word`, `#1 word`,
+/// `word,`.
 fn numbered(text: &str) -> Vec<(Option<usize>, String)> {
     let (mut words, mut number) = (Vec::new(), None);
     for piece in text.split(|it: char| !it.is_alphanumeric()).filter(|it| !it.is_empty()) {
@@ -115,14 +113,14 @@ fn numbered(text: &str) -> Vec<(Option<usize>, String)> {
     words
 }
 
-/// The words in the order of their numbers, where they have some: many write them in two columns.
+/// Sorts the words by their numbers, if they have any. Users often write them in two columns.
 fn in_order(mut words: Vec<(Option<usize>, String)>) -> anyhow::Result<String> {
     if words.len() == WORDS && words.iter().any(|(number, _)| number.is_some()) {
         words.sort_by_key(|(number, _)| *number);
         let wrong = (1..).zip(&words).find(|(position, (number, _))| *number != Some(*position));
         if let Some((position, _)) = wrong {
             bail!(
-                "of the words one alone has to have number {position}; or leave all numbers away"
+                "exactly one word must have number {position}; fix the numbers, or omit them all"
             );
         }
     }
@@ -130,7 +128,7 @@ fn in_order(mut words: Vec<(Option<usize>, String)>) -> anyhow::Result<String> {
     Ok(words.join(" "))
 }
 
-/// The word that begins with these four letters, as steel plates have them: no two words of the list do.
+/// Expands a four-letter prefix, as used on steel backup plates. Such prefixes are unique.
 fn complete_word(word: String) -> String {
     if word.chars().count() != 4 {
         return word;
@@ -140,10 +138,10 @@ fn complete_word(word: String) -> String {
     found.unwrap_or(word)
 }
 
-/// 24 words of 8 letters and their numbers, and much white space.
+/// Enough bytes for 24 numbered words of 8 letters, with plenty of whitespace.
 const WORDS_MAX: u64 = 4096;
 const WORDS: usize = 24;
-/// How a file begins that `age` encrypted.
+/// The start of an armored `age` file.
 const AGE_HEADER: &str = "-----BEGIN AGE";
 
 #[cfg(test)]

@@ -14,28 +14,28 @@ use crate::{terminal, unlocked};
 ///   cmtp id show work --json
 ///   cmtpd grant --to "$(cmtp id show)" --scope '0xS:**'
 ///
-/// Exit codes: 0, or 2 where there is no identity or persona, or others may read the file.
+/// Exit codes: 0 success, 2 no such identity or persona, or other users can read the file.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Show {
-    /// Which persona; without it the default.
+    /// Persona to show, instead of the default one.
     #[arg(env = "CMTP_PERSONA")]
     name: Option<String>,
-    /// Print all that others may know of it as JSON.
+    /// Print the persona's public details as JSON.
     #[arg(long)]
     json: bool,
 }
 
-/// List the personas: name, DID, where its key comes from, and which one calls where none is named.
+/// List your personas with their DIDs and origins, and mark the default.
 ///
 ///   cmtp id list
 ///   cmtp id list --json | jq -r '.[].did'
 ///
-/// Exit codes: 0, or 2 where there is no identity.
+/// Exit codes: 0 success, 2 there is no identity.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct List {
-    /// Print them as JSON.
+    /// Print the list as JSON.
     #[arg(long)]
     json: bool,
 }

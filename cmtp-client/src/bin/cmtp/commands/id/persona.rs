@@ -7,7 +7,7 @@ use crate::commands::id;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// Add a persona, or choose the one that calls.
+/// Add a persona, or set the default one.
 ///
 ///   cmtp id persona add work
 ///   cmtp id persona default work
@@ -19,22 +19,24 @@ pub(crate) enum Persona {
     ///   cmtp id persona add work
     ///   cmtp call --as work cmtp://127.0.0.1:4433/0xS:echo
     ///
-    /// Exit codes: 0, or 2 where there is no root, or the name is taken.
+    /// Exit codes: 0 success, 2 the identity has no root or the name is taken.
     #[command(verbatim_doc_comment)]
     Add {
-        /// What you call it; no node sees it. 1 to 64 characters of a-z, 0-9, '.', '_' and '-'.
+        /// Local name, which no node sees: 1 to 64 characters of a-z, 0-9, '.', '_' and '-'.
         name: PersonaName,
         #[command(flatten)]
         format: Format,
     },
-    /// Choose the persona that calls where none is named.
+    /// Set the default persona.
     ///
     ///   cmtp id persona default work
     ///
-    /// --as and CMTP_PERSONA go before it. Exit codes: 0, or 2 where there is no such persona.
+    /// --as and CMTP_PERSONA override it.
+    ///
+    /// Exit codes: 0 success, 2 no such persona.
     #[command(verbatim_doc_comment)]
     Default {
-        /// Which persona.
+        /// Name of the persona.
         name: String,
         #[command(flatten)]
         format: Format,

@@ -17,28 +17,30 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::terminal;
 
-/// State, signed by its recovery key, that a persona's key is in another's hands: a node that is
-/// shown it refuses the persona for good, and that can't be undone.
+/// Permanently revoke a persona whose key is compromised.
 ///
-/// The statement is a file of JSON, which anybody may carry to a node; it holds no secret.
+/// Signs a revocation with the persona's recovery key. A node that receives it rejects the persona
+/// from then on, and this can't be undone. The revocation is a JSON file without secrets, so anyone
+/// can deliver it.
 ///
 ///   cmtp id revoke work --file work.revocation
 ///   cmtp id revoke work --at cmtp://node.example --at cmtp://127.0.0.1
 ///
-/// A node takes it where the persona said, at its first login there, which recovery key is its own.
-/// Each --at is tried, whatever became of those before it.
+/// A node accepts it only if the persona registered its recovery key at its first login there.
+/// Every --at is tried, even if an earlier one fails. CMTP_URL is not used.
 ///
-/// Exit codes: 0; 1 where a node refuses; 2 where there is no such persona, its root is on another
-/// device, or the file can't be written; 3 where there is no node. Of several nodes the highest.
+/// Exit codes: 0 success, 1 rejected by a node, 2 no such persona, its root is on another device,
+/// or the file can't be written, 3 connection or trust error. With several nodes, the highest
+/// applies.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Revoke {
-    /// Which persona.
+    /// Name of the persona.
     name: String,
-    /// The file to write; one that is there is replaced.
+    /// Write the revocation to this file, replacing any existing file.
     #[arg(long, value_name = "FILE", required_unless_present = "at")]
     file: Option<PathBuf>,
-    /// Show it to this node, for good; may be repeated.
+    /// Send the revocation to this node; may be repeated.
     #[arg(long, value_name = "URL", value_parser = Endpoint::of_node)]
     at: Vec<Endpoint>,
     #[command(flatten)]
@@ -56,9 +58,9 @@ impl Revoke {
             let text = format!("{}\n", statement.to_json());
             write_whole(file, text.as_bytes(), Existing::Replace)
                 .with_context(|| format!("--file {}", file.display()))?;
-            eprintln!("show {} to each node that knows {}", file.display(), statement.persona);
+            eprintln!("send {} to each node that knows {}", file.display(), statement.persona);
         }
-        // Who shows it is nobody's business.
+        // The node need not learn who delivers the revocation.
         let caller = Caller::anonymous(home)?;
         let (mut worst, mut nodes) = (Exit::Success, Vec::new());
         for url in &self.at {
@@ -68,10 +70,10 @@ impl Revoke {
                 let result = connection.revoke(&statement).await;
                 result.map_err(|error| login::failed(error).about(address()))?;
                 let node = connection.node();
-                eprintln!("{node} at {} refuses {} for good", address(), statement.persona);
+                eprintln!("{node} at {} has permanently revoked {}", address(), statement.persona);
                 Ok(Exit::Success)
             });
-            // Whoever has the key goes to the other nodes, too.
+            // Continue after a failure: the stolen key works at the other nodes too.
             let exit = outcome.unwrap_or_else(|failure| {
                 failure.print();
                 failure.exit()

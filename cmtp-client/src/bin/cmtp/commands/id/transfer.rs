@@ -13,47 +13,46 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::{passphrase, terminal, unlocked};
 
-/// Write one persona's secret to a file, for another device of yours.
+/// Export one persona's secret to a file, for use on another device.
 ///
-/// The root stays here, and so do the other personas. On a terminal a passphrase for the file is
-/// asked for (Enter: none); else it is CMTP_PASSPHRASE.
+/// The root and the other personas are not exported. The file is encrypted with CMTP_PASSPHRASE, or
+/// else with a passphrase that you enter on a terminal (press Enter for none).
 ///
 ///   cmtp id export work -o work.persona
+///   cmtp id import work.persona            # on the other device
 ///
-/// and there:  cmtp id import work.persona
-///
-/// Exit codes: 0, or 2 where there is no such persona, or the file is there already, can't be
-/// written or is -, standard output.
+/// Exit codes: 0 success, 2 no such persona, or the file exists, can't be written or is - (standard
+/// output).
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Export {
-    /// Which persona.
+    /// Name of the persona.
     name: String,
-    /// The file to write.
+    /// File to create.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// Ask for no passphrase, and don't encrypt the file.
+    /// Do not prompt for a passphrase or encrypt the file.
     #[arg(long)]
     no_passphrase: bool,
     #[command(flatten)]
     format: Format,
 }
 
-/// Take in a persona from a file that `cmtp id export` wrote, and print its DID.
+/// Import a persona from `cmtp id export`, and print its DID.
 ///
-/// An identity from before there were personas is taken in, too. Where there is no identity yet, the
-/// persona is the only one, and there is no root.
+/// An identity file that predates personas is accepted too. If you have no identity yet, this
+/// creates one with only that persona and no root.
 ///
 ///   cmtp id import work.persona
 ///   cmtp id import work.persona --as work-2
 ///
-/// Exit codes: 0, or 2 where the file is none, the name is taken, or the persona is here already.
+/// Exit codes: 0 success, 2 invalid file, the name is taken, or the persona already exists.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Import {
-    /// The file.
+    /// File to import.
     file: PathBuf,
-    /// What to call it here; without it, as it was called there.
+    /// Name for the persona, instead of its exported name.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<PersonaName>,
     #[command(flatten)]
@@ -64,7 +63,8 @@ impl Export {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         if self.output == Path::new("-") {
             return Err(Failure::usage(anyhow!(
-                "--output -: a secret is not written to standard output; name a file (./- is one that is called -)"
+                "--output -: a secret is not written to standard output; pass a file name (./- \
+                 for a file called -)"
             )));
         }
         let keyring = id::load(home)?;
@@ -76,13 +76,13 @@ impl Export {
         match write_whole(&self.output, &bytes, Existing::Keep) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 return Err(Failure::usage(anyhow!(
-                    "--output {path}: the file is there already; choose another name"
+                    "--output {path}: the file already exists; choose another name"
                 )));
             }
             written => written.with_context(|| format!("--output {path}"))?,
         }
         let protection = if passphrase.is_some() { "encrypted" } else { "not encrypted" };
-        eprintln!("whoever has {path} is {}; it is {protection}", self.name);
+        eprintln!("anyone who can open {path} can act as {}; it is {protection}", self.name);
         let result = json!({ "name": self.name, "file": path.to_string(), "encrypted": passphrase.is_some() });
         self.format.print_if_json(&result)?;
         Ok(Exit::Success)

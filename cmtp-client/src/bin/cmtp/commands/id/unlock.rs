@@ -9,36 +9,36 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::unlocked;
 
-/// Open your identity, so that calls don't ask for its passphrase for a while.
+/// Unlock your identity, so that calls do not prompt for its passphrase.
 ///
-/// A passphrase that is typed for a call does the same. On Linux the personas' keys then lie in the
-/// kernel's memory until they were not used for a time: 15 minutes, or what --for or CMTP_UNLOCKED_FOR
-/// says. Meanwhile every program and login of this user can call as you, also after you logged out;
-/// `cmtp id lock` ends it. For other users, and so with sudo, the passphrase is asked for.
+/// Entering the passphrase for a call has the same effect. On Linux, the personas' keys stay in
+/// kernel memory until they are unused for 15 minutes, or for --for or CMTP_UNLOCKED_FOR. Until
+/// then, every program and login of this user can call as you, even after you log out.
+/// `cmtp id lock` removes the keys. Other users, including root through sudo, still get a prompt.
 ///
-/// Neither the passphrase nor the root lies there: what changes the identity or needs its secrets
-/// (backup, persona, passphrase, export, import, revoke) asks each time.
+/// The passphrase and the root are never cached. Commands that change the identity or need its
+/// secrets (backup, persona, passphrase, export, import, revoke) always prompt.
 ///
 ///   cmtp id unlock
 ///   cmtp id unlock --for 8h
 ///   CMTP_PASSPHRASE=$(pass show cmtp) cmtp id unlock      # in a script
 ///
-/// Exit codes: 0, or 2 where the passphrase is wrong, or the system has no such keyring.
+/// Exit codes: 0 success, 2 wrong passphrase or no kernel keyring.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Unlock {
-    /// For how long without a use, such as 30s, 15m or 8h; 720h at most.
+    /// Idle time before it locks, such as 30s, 15m or 8h; at most 720h.
     #[arg(long = "for", value_name = "TIME", value_parser = unlocked::parse_timeout)]
     time: Option<u32>,
     #[command(flatten)]
     format: Format,
 }
 
-/// Have the passphrase of your identity asked for again, at once.
+/// Lock your identity now, so that its passphrase is needed again.
 ///
 ///   cmtp id lock
 ///
-/// Exit codes: 0, also where it was not unlocked.
+/// Exits 0 even if it was not unlocked.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Lock {

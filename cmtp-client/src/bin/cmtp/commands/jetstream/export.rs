@@ -1,7 +1,8 @@
-//! `cmtp jetstream export`: the subject's last message says where to go on.
+//! `cmtp jetstream export`, which resumes from the subject's last message.
 //!
-//! One message is in flight at a time, and it names the subject's last sequence. `Nats-Expected-Last-Msg-Id` would allow more, but it
-//! refers to the whole stream, and a replicated stream takes a mismatch for a write error and stops for all of its publishers.
+//! One message is in flight at a time, and it names the subject's last sequence.
+//! `Nats-Expected-Last-Msg-Id` would allow more, but it refers to the whole stream. A replicated
+//! stream also treats a mismatch as a write error, and stops for all of its publishers.
 
 use std::time::SystemTime;
 
@@ -22,17 +23,18 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, Stopped};
 use crate::terminal::{printable, say};
 
-/// Copy the events of a channel, or the changes of what a node keeps, to JetStream: each once, in their order.
+/// Copy a channel's events or State's changes to JetStream, exactly once and in order.
 ///
-/// It runs until it is stopped, and resumes after the subject's last message, whichever side was down. Nobody else may
-/// publish on that subject. What is erased at the node later stays in the stream. It reports events that expired before
-/// they were copied, and exits if a restore of the node has lost events that it copied.
+/// Runs until it is stopped. After an outage on either side, it resumes after the subject's last
+/// message, so nothing else may publish on that subject. Data that the node erases later stays in
+/// the stream. It reports events that expired before they were copied, and exits if a restore of
+/// the node has lost events that it copied.
 ///
 ///   cmtp jetstream export cmtp://127.0.0.1/orders --bus nats://127.0.0.1:4222 --subject orders.placed
 ///   cmtp jetstream export cmtp://127.0.0.1/0xS:0x001 --bus nats://127.0.0.1:4222 --subject changes
 ///
-/// Exit codes: 1 if the node rejects the request or was restored; 2 for usage, or a subject that it can't resume; 3 if
-/// there is no node or no NATS server; 130 for Ctrl-C, 143 for SIGTERM.
+/// Exit codes: 1 rejected by the node or the node was restored, 2 usage error or the subject can't
+/// be resumed, 3 the node or NATS is unreachable, 130 Ctrl-C, 143 SIGTERM.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Export {
@@ -54,7 +56,7 @@ struct Exporter<'a> {
     context: Context,
     /// The prefix of its message ids, which identifies node, channel and subject.
     source: String,
-    /// Kept for when the stream discards the subject's last message.
+    /// Fallback for when the stream discards the subject's last message.
     position: Option<ExportPosition>,
     /// The stream's last sequence when the export began. Later messages of the subject are from this run.
     floor: u64,
@@ -62,7 +64,7 @@ struct Exporter<'a> {
     is_repeat: bool,
 }
 
-/// Where the export continues in the channel.
+/// The resume position in the channel.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ExportPosition {
     /// At this event.
@@ -237,7 +239,7 @@ impl Exporter<'_> {
     }
 }
 
-/// What was published, with the rest in headers; of a change its JSON.
+/// Builds the NATS message: the event's data or a change's JSON, with metadata in headers.
 fn message(event: &Event) -> PublishMessage {
     let json = event.json();
     let is_change = json["from"].is_null() && !event.is_erased();

@@ -1,6 +1,8 @@
-//! `cmtp jetstream import`: a message that is delivered again makes the same request, which the node does once (IDM-2).
+//! `cmtp jetstream import`.
 //!
-//! Its id is made of stream, sequence and a time that the durable consumer keeps in its metadata.
+//! A redelivered message produces the same request, which the node executes once (IDM-2). The
+//! request id is derived from the stream, the sequence, and a time in the durable consumer's
+//! metadata.
 
 mod consumer;
 mod gaps;
@@ -29,17 +31,18 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::remote::{Remote, Stopped, check_write};
 use crate::terminal::printable;
 
-/// Publish the messages of a JetStream subject as events of a channel: each once, in their order.
+/// Publish a JetStream subject's messages to a channel, exactly once and in order.
 ///
-/// It runs until it is stopped, and goes on where a durable consumer is, which it makes. The subject may have * and >;
-/// that of each message is the event's key. Where it stood still for more than 45 minutes, what was under way may come
-/// twice, and it says so. It reports messages that the stream discarded before they were copied, and exits if the node
-/// was restored from a backup.
+/// Runs until it is stopped. It creates a durable consumer and resumes from it. The subject may
+/// contain * and >; each message's subject becomes the event's key. After a pause of more than 45
+/// minutes, messages that were in flight may be published twice, with a warning. It reports
+/// messages that the stream discarded before they were copied, and exits if the node was restored
+/// from a backup.
 ///
 ///   cmtp jetstream import cmtp://127.0.0.1/payments --bus nats://127.0.0.1:4222 --subject 'payments.>'
 ///
-/// Exit codes: 1 if the node rejects a request or was restored; 2 for usage; 3 if there is no node or no NATS server;
-/// 130 for Ctrl-C, 143 for SIGTERM.
+/// Exit codes: 1 rejected by the node or the node was restored, 2 usage error, 3 the node or NATS
+/// is unreachable, 130 Ctrl-C, 143 SIGTERM.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Import {
@@ -51,7 +54,7 @@ pub(crate) struct Import {
     /// Skip the messages before this stream sequence. It applies only when the consumer is created.
     #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
-    /// How many messages are under way at once, 1 to 256. More than one is faster, and the events may get another order.
+    /// Number of messages in flight, 1 to 256. More than one is faster, but may reorder events.
     #[arg(long, alias = "at-once", value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
 }
@@ -125,7 +128,7 @@ impl Importer<'_> {
     async fn run(&self, durable: &mut Durable<'_>) -> Result<(), Stopped> {
         let label = format!("stream {}", durable.stream());
         let ended = retry(&label, async || self.copy(durable).await).await;
-        // If this fails, the next start has an older position and may report a gap that is none.
+        // If this fails, the next start has an older position and may report a false gap.
         let _best_effort = timeout(GRACE, durable.save(&self.history)).await;
         ended
     }
@@ -186,7 +189,7 @@ impl Importer<'_> {
     }
 }
 
-/// The error after a restore, with the steps to continue.
+/// Returns the error after a restore, with the steps to continue.
 fn restored(durable: &Durable<'_>) -> Stopped {
     let (stream, name) = (printable(durable.stream()), durable.name());
     let error = anyhow!(
@@ -199,8 +202,9 @@ fn restored(durable: &Durable<'_>) -> Stopped {
 }
 
 fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Request> {
-    let info = message.info().map_err(|error| anyhow!("a message is not of JetStream: {error}"))?;
-    // With its own time: a server that lost its last messages gives their numbers to others.
+    let info =
+        message.info().map_err(|error| anyhow!("a message is not from JetStream: {error}"))?;
+    // Include the publish time: a server that lost its last messages reuses their sequences.
     let origin = format!(
         "{} {}:{} {}",
         info.consumer,
@@ -225,7 +229,7 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
 }
 
 const CONTENT_TYPE: &str = "Content-Type";
-/// Ten minutes are left for clocks that differ.
+/// Leaves ten minutes for clock skew.
 const VALID: Duration = Duration::from_secs(limits::ID_WINDOW - 600);
-/// How long a stop waits for the messages in flight. `docker stop` kills after ten seconds.
+/// Time that a shutdown waits for messages in flight. `docker stop` kills after ten seconds.
 const GRACE: Duration = Duration::from_secs(8);

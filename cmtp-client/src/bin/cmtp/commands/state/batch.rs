@@ -21,10 +21,10 @@ use crate::output::Format;
 use crate::remote::{Remote, parse_target};
 use crate::terminal::{self, say};
 
-/// Write several keys at once: all of them, or none; prints their new versions.
+/// Write several keys atomically, and print their new versions.
 ///
-/// Each line says what `cmtp put` or `cmtp del` does with a key, with the same options. Words are quoted as in a
-/// shell, and what follows a # is skipped:
+/// Each line is a `put` or `del`, with the same options as those commands. Words are quoted as in a
+/// shell, and # starts a comment:
 ///
 ///   put color blue --if-version 3
 ///   put title "Blue, mostly"
@@ -38,20 +38,21 @@ use crate::terminal::{self, say};
 ///   {"key": "order", "value": {"qty": 5}}
 ///   {"key": "size", "delete": true}
 ///
-/// Where one of them can't be done, such as for another version, nothing is written, and the message names it.
+/// If any line fails, such as on a version conflict, nothing is written and the error names it.
 ///
 ///   cmtp batch cmtp://127.0.0.1/0x001 changes.txt
 ///   printf 'put color blue\ndel size\n' | cmtp batch cmtp://127.0.0.1/0x001
 ///
-/// You have to be allowed to write to the address, as you name it here, and to each key.
+/// You need write access to each key, and to the address as you name it here.
 ///
-/// Exit codes: 0; 1 where a condition does not hold, or the node refuses; 2 for usage; 3 where there is no node.
+/// Exit codes: 0 success, 1 condition failed or rejected, 2 usage error, 3 connection or trust
+/// error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Batch {
-    /// What the keys stand below: cmtp://host:port/ADDRESS, such as cmtp://127.0.0.1/0x001
+    /// Parent of the keys, such as cmtp://127.0.0.1/0x001, or 0x001 with CMTP_URL
     url: Endpoint,
-    /// The lines, up to 1,000: a file in UTF-8 or UTF-16, or - for standard input.
+    /// File of up to 1,000 lines in UTF-8 or UTF-16, or - for standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     lines: String,
     #[command(flatten)]
@@ -93,7 +94,9 @@ struct JsonLine {
 impl Batch {
     pub(crate) fn run(self) -> Outcome {
         let target = parse_target(&self.url, "0xSW")
-            .with_context(|| format!("{} is no address, such as 0x001", self.url.path))
+            .with_context(|| {
+                format!("invalid address {}: expected one such as 0x001", self.url.path)
+            })
             .map_err(Failure::usage)?;
         let lines = match &*self.lines {
             "-" => terminal::read_in(limits::BODY_CEILING)?,
@@ -135,7 +138,7 @@ impl JsonLine {
     }
 }
 
-/// What the lines say of each key.
+/// Parses a file into keys and their changes.
 fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
     let (mut lines, mut changes) = (LineReader::new(file, usize::MAX), Vec::new());
     while let Some(line) = lines.read_line()? {
@@ -154,12 +157,12 @@ fn changes(file: &[u8]) -> anyhow::Result<Vec<(String, Change)>> {
         changes.push(change);
     }
     if changes.is_empty() {
-        return Err(anyhow!("there is nothing to write; a line is, say: put color blue"));
+        return Err(anyhow!("there is nothing to write; expected lines such as: put color blue"));
     }
     Ok(changes)
 }
 
-/// What a line says; nothing where it is empty, or a comment.
+/// Parses one line. Returns `None` for a blank line or a comment.
 fn change(line: &str) -> anyhow::Result<Option<(String, Change)>> {
     let words = shlex::split(line).context(
         "a quotation mark is not closed; put double quotes around a value with an apostrophe",
@@ -169,7 +172,7 @@ fn change(line: &str) -> anyhow::Result<Option<(String, Change)>> {
     }
     Ok(Some(match BatchLine::try_parse_from(words).map_err(|error| explain(&error, line))? {
         BatchLine::Put { new, .. } if new.value == "@-" => {
-            return Err(anyhow!("a batch takes no value from standard input; name a file"));
+            return Err(anyhow!("a batch can't read a value from standard input; use @FILE"));
         }
         BatchLine::Put { key, new } => (key, new.change()?),
         BatchLine::Del { key, if_version } => (key, conditional(Change::remove(), if_version)),

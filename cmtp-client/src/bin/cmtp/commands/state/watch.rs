@@ -12,24 +12,26 @@ use crate::output::until_closed;
 use crate::remote::Stopped;
 use crate::terminal;
 
-/// Print a key and those below it, then the line caught-up, then each change.
+/// Watch a key and the keys below it.
 ///
-/// No change is missed or repeated, even if the connection is lost. A key that is erased, or whose ttl ends, is printed as a
-/// delete with (erased) or (expired). The command exits 1 if the node is restored from a backup, and 0 when its output is closed.
+/// Prints the current values, then the line caught-up, then each change. No change is missed or
+/// repeated, even if the connection is lost. An erased or expired key is printed as a delete with
+/// (erased) or (expired). The command exits 1 if the node is restored from a backup, and 0 when its
+/// output is closed.
 ///
 ///   cmtp watch cmtp://127.0.0.1/0x001
 ///   cmtp watch cmtp://127.0.0.1/0x001:color --count 1 --json
 ///
-/// Exit codes: 0; 1 where the node refuses; 2 for usage; 3 where there is no node; 130 for Ctrl-C.
+/// Exit codes: 0 success, 1 rejected, 2 usage error, 3 connection or trust error, 130 Ctrl-C.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Watch {
     #[command(flatten)]
     key: KeyArgs,
-    /// End after so many changes.
+    /// Exit after this many changes.
     #[arg(long, value_name = "NUMBER")]
     count: Option<u64>,
-    /// Leave the values out. Each changed or large value takes a request.
+    /// Omit the values. Each changed or large value otherwise costs a request.
     #[arg(long)]
     keys_only: bool,
     /// Print each line as JSON.
@@ -42,7 +44,7 @@ impl Watch {
         self.key.act("0xS", async |state, key| until_closed(self.follow(&state, key)).await)
     }
 
-    /// Prints updates until enough came. Returns whether standard output is still open.
+    /// Prints updates until `--count` is reached. Returns whether standard output is still open.
     async fn follow(&self, state: &State, key: &str) -> Result<bool, Stopped> {
         let mut watch = match self.keys_only {
             true => state.watch(key).await?,

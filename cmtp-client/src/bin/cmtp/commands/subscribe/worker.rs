@@ -20,13 +20,13 @@ use crate::rejection::failed;
 use crate::remote::Stopped;
 use crate::terminal::{printable, say};
 
-/// How a member processes events.
+/// The options for processing a group's events.
 #[derive(Args)]
 pub(crate) struct WorkerArgs {
     /// Run this shell command for each event, with the event on standard input and its number in CMTP_EVENT.
     #[arg(long, value_name = "COMMAND", requires = "group")]
     run: Option<String>,
-    /// How many events to process at once, 1 to 1000.
+    /// Number of events to process at once, 1 to 1000.
     #[arg(long, alias = "at-once", value_name = "NUMBER", requires = "group", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     concurrency: u16,
     /// Make an event a dead letter after this many tries. A try that kills the member counts too.
@@ -57,11 +57,11 @@ pub(crate) struct Worker<'a> {
     member: Member,
     /// The events that are not yet in a report. After a seek the node delivers them again.
     unreported: HashSet<u64>,
-    /// Whether the last job that began must run alone.
+    /// Whether the most recently started job must run alone.
     is_isolated: bool,
-    /// How many more events `--count` allows.
+    /// Number of events that `--count` still allows.
     left: Option<u64>,
-    /// Why the member takes no more events.
+    /// The reason that the member accepts no more events.
     stop: Option<Stopped>,
 }
 
@@ -99,7 +99,9 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Processes events until `--count` is reached or something stops the member. Begun events are finished and reported first.
+    /// Processes events until `--count` is reached or the member is stopped.
+    ///
+    /// Running jobs are finished and reported first.
     pub(crate) async fn run(mut self, shutdown: &mut Shutdown) -> Result<(), Stopped> {
         loop {
             self.start_queued();
@@ -220,7 +222,7 @@ impl<'a> Worker<'a> {
         let input = if self.json { format!("{}\n", event.json()).into() } else { event.data() };
         let job = async move {
             if let Some(group) = announce {
-                // Older nodes reject the verb. The job then runs all the same.
+                // Older nodes reject the verb. The job then runs anyway.
                 group.start(&[sequence]).await.map_err(|error| Stopped::Failed(failed(error)))?;
             }
             let failure = job::run(command, sequence, input).await?;
@@ -252,8 +254,8 @@ impl<'a> Worker<'a> {
 impl WorkerArgs {
     /// Whether this is the last try of an event that may have killed a member.
     ///
-    /// A lost delivery proves little: the member may have died of another event, or never begun this one. So the last try runs
-    /// alone, after the node has been told.
+    /// A lost delivery proves little: the member may have died of another event, or never started
+    /// this one. So the last try runs alone, after the node has been told.
     fn is_suspect(&self, event: &Event) -> bool {
         event.lost() > 0 && event.tries().saturating_add(event.lost()) >= self.tries
     }
@@ -264,7 +266,7 @@ impl WorkerArgs {
     }
 }
 
-/// Tells the node what became of events.
+/// Reports the results of events to the node.
 async fn report(group: Group, finished: Vec<Finished>) -> Result<(), Stopped> {
     let done = finished.iter().filter(|it| matches!(it.verdict, Verdict::Done));
     for done in done.map(|it| it.sequence).collect::<Vec<_>>().chunks(EVENTS_MAX) {
@@ -291,7 +293,7 @@ fn output_closed(event: u64) -> anyhow::Error {
     )
 }
 
-/// Before an event is tried again: longer each time.
+/// Returns the exponential backoff before the next try.
 fn pause(tries: u64) -> Duration {
     let seconds = 1_u64 << tries.saturating_sub(1).min(8);
     Duration::from_secs(seconds)
@@ -299,5 +301,5 @@ fn pause(tries: u64) -> Duration {
 
 /// The reason of a dead letter whose job never ended.
 const FATAL: &str = "its member was killed or disconnected while the job ran";
-/// Events that one write may name.
+/// Maximum number of events in one write.
 const EVENTS_MAX: usize = 1000;

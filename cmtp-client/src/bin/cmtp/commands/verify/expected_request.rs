@@ -1,4 +1,4 @@
-//! Whether an exchange answers the question that somebody has.
+//! `cmtp verify --asked`: checks that an exchange belongs to the request that the user expects.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +11,28 @@ use uuid::Uuid;
 
 use crate::{header, terminal, unlocked};
 
-/// The question, as far as it is known.
+/// The options that describe the expected request.
 #[derive(Args)]
 pub(super) struct ExpectedRequest {
     /// The target that you called, such as 0xS:echo. A response to any other request exits 4.
     #[arg(long, value_name = "TARGET", value_parser = Fqmn::from_sugar)]
     asked: Option<Fqmn>,
-    /// The body that you sent: text, @file, or @- for standard input; without this there was none.
+    /// The body that you sent: text, @FILE, or @- for standard input [default: no body]
     #[arg(short, long, value_name = "TEXT", requires = "asked", allow_hyphen_values = true)]
     data: Option<String>,
-    /// The request's message id, or Idempotency-Key: an older answer to the same question ends with 4.
+    /// The request's message id or Idempotency-Key. An older response to the same request exits 4.
     #[arg(long, value_name = "UUID", requires = "asked")]
     id: Option<Uuid>,
     /// A field of the request, such as 'http-query: page=2'; may be repeated. Name every field except accept, journal,
     /// trace-parent, the default http-method (GET or POST) and the content-type that curl -d adds.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", requires = "asked", value_parser = header::field)]
     fields: Vec<Field>,
-    /// The DID of who asked; without this it has to be one of your personas, where you have any.
+    /// The caller's DID [default: any of your personas, if you have an identity]
     #[arg(long, value_name = "DID", requires = "asked", value_parser = text::did)]
     by: Option<PublicKey>,
 }
 
-/// A question that was read, to judge any number of exchanges by.
+/// An [`ExpectedRequest`] with its files loaded, which can check any number of exchanges.
 pub(super) struct RequestMatcher<'a> {
     expected: &'a ExpectedRequest,
     target: &'a Fqmn,
@@ -41,7 +41,7 @@ pub(super) struct RequestMatcher<'a> {
 }
 
 impl ExpectedRequest {
-    /// `None` where nothing was asked.
+    /// Returns `None` without `--asked`.
     pub(super) fn read(&self) -> anyhow::Result<Option<RequestMatcher<'_>>> {
         let Some(target) = &self.asked else { return Ok(None) };
         let body = self.data.as_deref().map(|data| match data.strip_prefix('@') {
@@ -58,13 +58,13 @@ impl ExpectedRequest {
 }
 
 impl RequestMatcher<'_> {
-    /// Fails with what the exchange was for instead; it has to be verified.
+    /// Compares a verified exchange with the expected request. The error names the difference.
     pub(super) fn check(&self, replay: &Replay) -> anyhow::Result<()> {
         let origin = replay.message.links.first().and_then(Link::layer);
-        let origin = origin.ok_or_else(|| anyhow!("the file does not show what was asked"))?;
+        let origin = origin.ok_or_else(|| anyhow!("the file withholds the request"))?;
         let shown = |text: &str| terminal::printable(text);
         let target = origin.text(FieldIndex::TARGET).unwrap_or_default();
-        ensure!(target == self.target.target(), "it was asked for {}", shown(target));
+        ensure!(target == self.target.target(), "the request was for {}", shown(target));
         // A withheld field has no name, so it could be any field.
         let is_withheld = origin.private.iter().any(|it| matches!(it, Private::Withheld(_)));
         ensure!(!is_withheld, "the file withholds a field of the request");
@@ -74,10 +74,10 @@ impl RequestMatcher<'_> {
             bail!("its arguments were {}", args.as_deref().unwrap_or("none"));
         }
         match (&origin.body, &self.body) {
-            (Body::Withheld(_), _) => bail!("the file does not show the body that was sent"),
+            (Body::Withheld(_), _) => bail!("the file withholds the request's body"),
             (Body::Present { data, .. }, Some(body)) if data[..] == body[..] => {}
             (Body::Absent, None) => {}
-            (Body::Absent, Some(_)) => bail!("it was asked without a body"),
+            (Body::Absent, Some(_)) => bail!("the request had no body"),
             (Body::Present { data, .. }, _) => {
                 bail!("another body was sent, of {} bytes", data.len())
             }
@@ -85,11 +85,11 @@ impl RequestMatcher<'_> {
         self.check_fields(origin)?;
         let id = Uuid::from_bytes(origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default());
         if self.expected.id.is_some_and(|asked| asked != id) {
-            bail!("it is an answer of another time, to the request {id}");
+            bail!("it responds to a different request, with the id {id}");
         }
         ensure!(
             self.callers.is_empty() || self.callers.contains(&origin.actor),
-            "{} asked; if that is who you mean, say: --by {0}",
+            "the caller was {}; if that is expected, pass: --by {0}",
             origin.actor
         );
         Ok(())
@@ -100,7 +100,7 @@ impl RequestMatcher<'_> {
         let (named, sent) = (by_name(&self.expected.fields), by_name(origin.fields()));
         if let Some((name, _)) = named.iter().find(|(name, fields)| sent.get(*name) != Some(fields))
         {
-            bail!("the field {name} was another");
+            bail!("the field {name} differs");
         }
         let unnamed = sent.iter().filter(|(name, _)| !named.contains_key(*name));
         let unnamed = unnamed.flat_map(|(_, fields)| fields).filter(|it| !self.is_implied(it));
@@ -142,7 +142,8 @@ fn own_personas() -> anyhow::Result<Vec<PublicKey>> {
     Ok(keys.iter().flat_map(|keys| keys.personas()).map(|persona| persona.did()).collect())
 }
 
-/// Fields that do not change what is asked, or that [`RequestMatcher::check`] compares by itself.
+/// Fields that do not affect the request's meaning, or that [`RequestMatcher::check`] compares
+/// separately.
 const IMPLIED: [FieldIndex; 8] = [
     FieldIndex::TARGET,
     FieldIndex::ARGS,
@@ -153,5 +154,5 @@ const IMPLIED: [FieldIndex; 8] = [
     FieldIndex::ACCEPT,
     FieldIndex::TRACE_PARENT,
 ];
-/// The type that `curl --data` gives a body unless it is told another.
+/// The default content type of `curl --data`.
 const CURL_DATA: &str = "application/x-www-form-urlencoded";

@@ -1,4 +1,4 @@
-//! Who may read the page's data: the browser that brought a code which only the terminal showed.
+//! Access control for the page: a browser must present a code from the terminal.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use cmtp_client::entropy;
 use data_encoding::HEXLOWER;
 
-/// A code stands in a link and is worth nothing after its first use; it is traded for a secret, which never stands in one.
+/// A single-use code that appears in a link, and the secret that it buys, which never does.
 pub(super) struct Access {
     secret: String,
     code: Mutex<Option<String>>,
@@ -18,20 +18,20 @@ impl Access {
         Ok(Self { secret: random()?, code: Mutex::new(None) })
     }
 
-    /// A new code, in place of the one before.
+    /// Generates a code, and invalidates the previous one.
     pub(super) fn code(&self) -> anyhow::Result<String> {
         let code = random()?;
         *self.code.lock().unwrap_or_else(PoisonError::into_inner) = Some(code.clone());
         Ok(code)
     }
 
-    /// The secret, for the code.
+    /// Exchanges a valid code for the secret.
     pub(super) fn redeem(&self, code: &str) -> Option<String> {
         let mut expected = self.code.lock().unwrap_or_else(PoisonError::into_inner);
         expected.take_if(|it| is_same(it, code)).map(|_used| self.secret.clone())
     }
 
-    /// Whether the request has the secret.
+    /// Checks that the request carries the secret.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
         let presented = headers.get(header::AUTHORIZATION).and_then(|it| it.to_str().ok());
         let secret = presented.and_then(|it| it.strip_prefix("Bearer "));

@@ -11,7 +11,7 @@ export async function take(listed) {
     if (listed.some(call => call.id === id)) continue;
     calls.delete(id);
     one(`#calls [href="#/calls/${id}"]`).parentElement.remove();
-    one("#calls > p").textContent = "Older calls made room for these.";
+    one("#calls > p").textContent = "Older calls were dropped.";
     one("#calls > p").hidden = false;
   }
   for (const call of listed.reverse()) {
@@ -33,13 +33,13 @@ async function judged(call) {
   });
   if (!exchange) return call;
   if (exchange.verdict === "invalid") return { ...call, ...exchange };
-  return exchange.id === call.id ? exchange : { ...call, verdict: "invalid", fault: "It is another exchange than the one that was listed." };
+  return exchange.id === call.id ? exchange : { ...call, verdict: "invalid", fault: "This is not the exchange that was listed." };
 }
 
 const marks = { authentic: ["✓", "authentic"], consistent: ["?", "not proved"], invalid: ["✗", "not authentic"] };
 
 function row(id, call) {
-  const [mark, word] = marks[call.verdict] ?? ["–", "too long to be kept, not verified"];
+  const [mark, word] = marks[call.verdict] ?? ["–", "too large to store, not verified"];
   const time = make("time", {}, new Date(call.time / 1000).toLocaleTimeString());
   const status = call.html ? `${call.status} ${call.status_name}, ${word}` : word;
   return make("li", {}, make("a", { href: `#/calls/${id}` },
@@ -66,21 +66,21 @@ function told(call) {
   }
   if (call.fault) {
     return [
-      make("header", {}, make("p", { className: "bad" }, "Not authentic: do not rely on this answer.")),
-      make("h1", {}, `What came for ${call.target} is not what the node sealed.`),
+      make("header", {}, make("p", { className: "bad" }, "Not authentic: do not rely on this response.")),
+      make("h1", {}, `The response for ${call.target} is not what the node sealed.`),
       make("p", {}, call.fault),
     ];
   }
-  return [make("h1", {}, `${call.method} ${call.target}`), make("p", {}, "This exchange was too long to be kept, so there is nothing to verify.")];
+  return [make("h1", {}, `${call.method} ${call.target}`), make("p", {}, "This exchange was too large to store, so there is nothing to verify.")];
 }
 
 // The node proves that its log has the exchange: the tree says so then, and the saved file, too.
 async function prove(id, call) {
   const note = one("#proof");
-  note.textContent = "Asking the node for the proof from its log …";
+  note.textContent = "Requesting the inclusion proof from the node …";
   try {
     const proved = await load(`calls/${id}/proved`);
-    if (proved.verdict !== "authentic" || proved.id !== id) throw Error(`The node's proof does not hold: ${proved.fault ?? "it is of another exchange"}`);
+    if (proved.verdict !== "authentic" || proved.id !== id) throw Error(`The node's proof is invalid: ${proved.fault ?? "it belongs to another exchange"}`);
     calls.set(id, { ...proved, isProved: true });
     // Somebody may read another one by now.
     if (!note.isConnected) return;

@@ -8,15 +8,15 @@ export async function channels(channel, signal) {
   if (channel) return followed(channel, signal);
   const open = await part(list("0xI:session:targets"), ({ targets }) => {
     const listed = targets.filter(it => it.target.startsWith("0xE:"));
-    return [listed.length ? table(["Channel", "What it is"], listed.map(it => [lead(it.target), it.about])) : make("p", {}, "None: the node's operator has to permit it.")];
+    return [listed.length ? table(["Channel", "Description"], listed.map(it => [lead(it.target), it.about])) : make("p", {}, "None. Ask the node's operator for access.")];
   });
   return [
     make("h1", {}, "Channels"),
-    quiet("What is published on a channel is an event. You see each as it comes."),
+    quiet("A channel carries events. Each appears here as it is published."),
     question("Follow a channel", "alarms:kitchen", "Follow", "", name => { location.hash = `#/channels/${encodeURIComponent(name.replace(/^0xE:/, ""))}`; }),
-    make("h2", {}, "What you may follow"),
+    make("h2", {}, "Channels you may follow"),
     ...open,
-    quiet("A node lists no single channels: ** stands for all whose names begin so."),
+    quiet("A node lists patterns, not single channels: ** matches every name with that prefix."),
   ];
 }
 

@@ -7,7 +7,7 @@ export let node;
 
 export async function enter(code) {
   const access = await fetch("access", { method: "POST", body: code });
-  if (!access.ok) throw Error("This link was used already, or the page was loaded again. The terminal of cmtp door shows a new link.");
+  if (!access.ok) throw Error("This link was already used, or the page was reloaded. The terminal of cmtp door shows a new link.");
   // It stays in memory.
   secret = await access.text();
   verifier = await WebAssembly.compileStreaming(fetch("verifier.wasm"));
@@ -16,7 +16,7 @@ export async function enter(code) {
 
 export async function ask(path, signal) {
   const answer = await fetch(path, { headers: { authorization: `Bearer ${secret}` }, signal }).catch(error => {
-    throw signal?.aborted ? error : Error("The door is closed. Start cmtp door again to go on.");
+    throw signal?.aborted ? error : Error("The door is closed. Restart cmtp door to continue.");
   });
   if (!answer.ok) throw Object.assign(Error(await answer.text()), { status: answer.status });
   return answer;
@@ -43,7 +43,7 @@ async function verify(file) {
 export async function read(target) {
   const answer = await load(`answers/${encodeURIComponent(target)}`);
   if (answer.verdict !== "authentic" || answer.target !== target.split(":[")[0]) {
-    throw Error(`What came for ${target} is not authentic: ${answer.fault ?? "nothing ties it to the node, or to this question"}`);
+    throw Error(`The response for ${target} is not authentic: ${answer.fault ?? "nothing ties it to the node, or to this request"}`);
   }
   return answer;
 }

@@ -1,4 +1,4 @@
-//! A channel of the node, followed for the page: `cmtp-spec/spec/29-events.md`.
+//! Streams a channel's events to the page. See `cmtp-spec/spec/29-events.md`.
 
 use std::io;
 use std::sync::Arc;
@@ -17,15 +17,17 @@ use crate::channels::printable_event;
 use crate::commands::door::page::{Page, PageError, bad_gateway};
 use crate::rejection::Rejection;
 
-/// A stream on its way to the browser.
+/// A subscription that is forwarded to the browser.
 struct EventStream {
     page: Arc<Page>,
     target: Fqmn,
     lines: Lines,
 }
 
-/// Events from a number on, or with 0 those that come from now on: each as a line of JSON, once the node signed for it. Where the
-/// node refuses, the last line says so.
+/// Streams events as JSON lines, starting at the number `from`, or with new events if it is 0.
+///
+/// An event is sent once the node has signed it. If the node rejects the request, the last line
+/// says so.
 pub(super) async fn follow(
     State(page): State<Arc<Page>>,
     Path((channel, from)): Path<(String, u64)>,
@@ -34,7 +36,7 @@ pub(super) async fn follow(
     page.access.check(&headers)?;
     let target = Fqmn::parse_target(&format!("0xE:{channel}"));
     let target = target.map_err(|error| {
-        (StatusCode::BAD_REQUEST, format!("{channel} is no name of a channel: {error}"))
+        (StatusCode::BAD_REQUEST, format!("{channel} is not a valid channel name: {error}"))
     })?;
     let mut request = Request::new(target.clone());
     if from > 0 {
@@ -66,7 +68,7 @@ impl EventStream {
     }
 }
 
-/// An event as the page shows it: a line, too.
+/// Returns an event as a JSON line, with its text truncated for display.
 fn shortened(line: &[u8]) -> io::Result<Bytes> {
     let event: Value = serde_json::from_slice(line)?;
     let (text, mut shown) = (printable_event(&event), String::new());
@@ -78,5 +80,5 @@ fn shortened(line: &[u8]) -> io::Result<Bytes> {
     Ok(format!("{line}\n").into())
 }
 
-/// Characters of an event that are shown: a page of text.
+/// Maximum number of characters displayed per event: about a page of text.
 const SHOWN: usize = 2_000;

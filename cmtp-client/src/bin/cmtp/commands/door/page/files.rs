@@ -1,4 +1,4 @@
-//! The files of the page, which stand in the program.
+//! The page's static files, embedded in the binary.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use axum::routing::get;
 
 use crate::commands::door::page::Page;
 
-/// A route for each.
+/// Returns a route for each file.
 pub(super) fn routes() -> Router<Arc<Page>> {
-    // Only what stands here runs, whatever a message holds. The guard's own policy is for what services answer.
+    // Only these scripts may run, whatever a message contains. The guard's policy covers services.
     let page =
         || async { ([(header::CONTENT_SECURITY_POLICY, POLICY)], Html(PAGE)).into_response() };
     FILES.iter().fold(Router::new().route("/", get(page)), |router, &(path, media_type, file)| {
@@ -33,7 +33,7 @@ const FILES: [(&str, &str, &[u8]); 9] = [
     ("/node.js", SCRIPT, include_bytes!("node.js")),
     ("/names.js", SCRIPT, include_bytes!("names.js")),
     ("/channels.js", SCRIPT, include_bytes!("channels.js")),
-    // `cmtp-client/browser`; CONTRIBUTING.md says how it is made.
+    // Built from `cmtp-client/browser`; see CONTRIBUTING.md.
     ("/verifier.wasm", "application/wasm", include_bytes!("verifier.wasm")),
 ];
 const SCRIPT: &str = "text/javascript; charset=utf-8";

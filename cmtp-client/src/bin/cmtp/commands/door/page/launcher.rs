@@ -36,7 +36,7 @@ impl Launcher {
 
 impl Drop for Launcher {
     fn drop(&mut self) {
-        // The code in a file that stays is useless once the door has ended.
+        // A leftover file is harmless: its code is useless once the door has exited.
         let _left = fs::remove_file(&self.0);
     }
 }

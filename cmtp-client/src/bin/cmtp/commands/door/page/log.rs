@@ -1,4 +1,4 @@
-//! What the node's log is, as far as this persona can tell: `cmtp-spec/spec/18-log.md`.
+//! The page's view of the node's log. See `cmtp-spec/spec/18-log.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::inclusion;
 use crate::rejection::Rejection;
 
 impl Page {
-    /// What is wrong with the node's log, where anything was since the door was opened.
+    /// Returns a warning if the log has been inconsistent at any time since the door started.
     pub(super) async fn alarm(&self) -> Option<String> {
         let node = self.channel.node().await;
         self.gateway.broken_log().map(|broken| {
-            format!("{}, and start this door again", inclusion::contradiction(broken, node))
+            format!("{}, and restart this door", inclusion::contradiction(broken, node))
         })
     }
 
-    /// Asks for the newest checkpoint, and has it compared with what this persona saw before.
+    /// Fetches the newest checkpoint, and compares it with the last one that this persona saw.
     pub(super) async fn newest_checkpoint(&self) -> Result<Value, PageError> {
         if let Some(alarm) = self.alarm().await {
             return Ok(json!({ "state": "bad", "text": alarm }));
@@ -39,7 +39,7 @@ impl Page {
         let last = logs.last(&node).map_err(bad_gateway)?;
         let known = last.as_ref().map_or(0, |it| it.untrusted().size);
         let shown = match self.growth(known).await? {
-            // A log that lost entries has nothing to prove from there; its checkpoint says how many it has.
+            // A log that lost entries has no proof from that size. Its checkpoint gives its size.
             None => self.growth(0).await?,
             shown => shown,
         };
@@ -48,7 +48,7 @@ impl Page {
         let seen = spawn_blocking(move || logs.take(&keys, last.as_ref(), &shown)).await;
         let (state, text) = match seen.map_err(bad_gateway)? {
             LogSeen::Broken(broken) => {
-                // [QUI-28] As where the node shows it by itself.
+                // [QUI-28] Same handling as for a checkpoint that the node sends unprompted.
                 connection.close();
                 self.gateway.distrust(broken);
                 return Ok(json!({ "state": "bad", "text": self.alarm().await }));
@@ -73,7 +73,8 @@ impl Page {
         )
     }
 
-    /// The newest checkpoint, with the proof from this size; `None` where the log has no such size.
+    /// Fetches the newest checkpoint with a consistency proof, or `None` if `from` exceeds its
+    /// size.
     async fn growth(&self, from: u64) -> Result<Option<Growth>, PageError> {
         let target = Fqmn::parse(&format!("{}:[{from}]", binding::LOG_CHECKPOINT));
         let target = target.map_err(bad_gateway)?;
@@ -92,7 +93,7 @@ impl Page {
         }
     }
 
-    /// A stored exchange with the proof that the node's log has it.
+    /// Adds an inclusion proof to a stored exchange.
     pub(super) async fn with_proof(&self, stored: &Bytes) -> Result<Bytes, PageError> {
         let saved = verify::replay(stored, self.channel.node().await, None).map_err(bad_gateway)?;
         if saved.standing == LogInclusion::Unlogged {
@@ -105,13 +106,14 @@ impl Page {
 
 fn restored(before: &Checkpoint) -> String {
     format!(
-        "This is a new log: the node was restored from a backup, says its operator. What it did since then may be lost; its log \
-         had {} entries when you saw it last.",
+        "This is a new log: the node was restored from a backup, according to its operator. \
+         Changes since the backup may be lost. The previous log had {} entries when you last saw \
+         it.",
         before.size
     )
 }
 
-/// Who signed a checkpoint beside the log, when, and whether the signature holds.
+/// Lists a checkpoint's cosigners, with the time and validity of each signature.
 fn witnesses(checkpoint: &SignedCheckpoint) -> Vec<Value> {
     let log = &checkpoint.untrusted().origin;
     let lines =
@@ -125,17 +127,18 @@ fn witnesses(checkpoint: &SignedCheckpoint) -> Vec<Value> {
     names.into_iter().map(witness).collect()
 }
 
-/// The key of a witness that has it for a name, as `cmtpd witness` has by default. Keys of others are a person's to know.
+/// Returns the key embedded in a default `cmtpd witness` name. Other witnesses' keys are unknown
+/// here.
 fn key_of(name: &str) -> Option<VerifierKey> {
     let key = PublicKey::from_multibase(name.strip_prefix("cmtp-witness/")?).ok()?;
     VerifierKey::new(name, NoteKind::Cosignature, key).ok()
 }
 
 const NO_LOG: &str =
-    "This node keeps no public log: nothing but its signatures speaks for what it answered.";
-const NO_CHECKPOINT: &str = "The node has signed nothing of its log yet. Look again in a moment.";
+    "This node has no public log. Its signatures are the only evidence of its responses.";
+const NO_CHECKPOINT: &str = "The node has not signed a checkpoint yet. Try again in a moment.";
 const FIRST: &str =
-    "You see this log for the first time. From now on it is compared with what you saw.";
+    "This is the first time that you see this log. Later checkpoints are compared with this one.";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -157,7 +160,7 @@ mod tests {
         let good = signer("cmtp-witness/~", NoteKind::Cosignature, 2);
         let named = signer("witness.example", NoteKind::Cosignature, 3);
         let forged = signer("cmtp-witness/~", NoteKind::Cosignature, 4);
-        // Its line is of another time than the one that was signed.
+        // The line's timestamp differs from the signed one.
         let line = forged.cosign(&signed, 9);
         let other = forged.cosign(&signed, 8);
         let (head, tail) = (&line[..line.len() - 20], &other[other.len() - 20..]);

@@ -6,11 +6,11 @@ import { facts, make, markup, moment, part, question, quiet, save, table } from 
 export async function targets() {
   const listed = (await list("0xI:session:targets")).targets;
   return [
-    make("h1", {}, "What you may call"),
-    quiet("A * stands for one word, ** for all that may follow. What only reads opens here; writes are for programs."),
+    make("h1", {}, "Targets you may call"),
+    quiet("A * matches one element, and ** all remaining ones. You can open reads here; writes are for programs."),
     listed.length
-      ? table(["Target", "Does", "What it is"], listed.map(it => [lead(it.target), it.does ?? "", it.about ?? ""]), 1_000)
-      : make("p", {}, "Nothing: the node's operator has to permit it."),
+      ? table(["Target", "Does", "Description"], listed.map(it => [lead(it.target), it.does ?? "", it.about ?? ""]), 1_000)
+      : make("p", {}, "Nothing. Ask the node's operator for access."),
   ];
 }
 
@@ -38,18 +38,18 @@ export async function names(wanted) {
   ]);
   return [
     make("h1", {}, "Names"),
-    quiet("A name stands for something that can be called, as long as its owner keeps it."),
-    question("Who has a name?", "hello.mcom", "Look it up", wanted, name => { location.hash = `#/names/${encodeURIComponent(name)}`; }),
+    quiet("A name maps to a target for as long as its owner renews it."),
+    question("Look up a name", "hello.mcom", "Look it up", wanted, name => { location.hash = `#/names/${encodeURIComponent(name)}`; }),
     ...found,
     make("h2", {}, "Yours"), ...own,
-    make("h2", {}, "Given by the node's operator"), ...given,
+    make("h2", {}, "Configured by the node's operator"), ...given,
   ];
 }
 
 // As it is in the DNS: small letters, and xn--… for others.
 function ascii(name) {
   const host = URL.canParse(`http://${name}`) ? new URL(`http://${name}`).hostname : "";
-  if (!/^[a-z0-9-]+(\.[a-z0-9-]+)+$/.test(host)) throw Error(`${name} is no name: it has words with a dot between them, such as hello.mcom.`);
+  if (!/^[a-z0-9-]+(\.[a-z0-9-]+)+$/.test(host)) throw Error(`${name} is not a valid name: expected dot-separated words, such as hello.mcom.`);
   return host;
 }
 
@@ -63,7 +63,7 @@ async function owned(wanted) {
 
 function whois(it) {
   if (!it.target) {
-    return [make("p", { id: "found" }, `${it.name} is free. To have it: `, make("code", {}, `cmtp name register cmtp://${node.address}/${it.name} TARGET`))];
+    return [make("p", { id: "found" }, `${it.name} is free. To register it: `, make("code", {}, `cmtp name register cmtp://${node.address}/${it.name} TARGET`))];
   }
   const owner = it.owner === node.you ? `${it.owner} (you)` : it.owner;
   const rows = facts([["Name", it.name], ["Stands for", lead(it.target)], ["Owner", owner], ["Until", moment(it.until)]]);
@@ -75,10 +75,10 @@ function registered(names) {
   if (names.length) {
     return [table(["Name", "Stands for", "Until"], names.map(it => [it.name, lead(it.target), moment(it.until)]), 10_000)];
   }
-  return [make("p", {}, "None. To have one: ", make("code", {}, `cmtp name register cmtp://${node.address}/hello.mcom 0xS:echo`))];
+  return [make("p", {}, "None. To register one: ", make("code", {}, `cmtp name register cmtp://${node.address}/hello.mcom 0xS:echo`))];
 }
 
 function configured(targets) {
   const names = targets.filter(it => it.target.startsWith("0xR:") && it.about.startsWith("stands for "));
-  return [names.length ? table(["Name", "What it is"], names.map(it => [lead(it.target), it.about])) : make("p", {}, "None that you may call.")];
+  return [names.length ? table(["Name", "Description"], names.map(it => [lead(it.target), it.about])) : make("p", {}, "None that you may call.")];
 }

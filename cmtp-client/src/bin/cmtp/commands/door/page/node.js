@@ -31,10 +31,10 @@ export async function about() {
       : make("p", {}, "None.")]),
   ]);
   return [
-    make("h1", {}, "The node behind this door"),
+    make("h1", {}, "This door's node"),
     facts([["Address", node.address], ["Its key", node.did], ["You", node.you]]),
     make("h2", {}, "Its log"),
-    quiet("The node enters each answer into a public log, which may only grow. So it can't take back what it answered."),
+    quiet("The node records its responses in a public, append-only log, so it can't retract them."),
     ...log,
     make("h2", {}, "Your sessions"), ...sessions,
   ];
@@ -46,12 +46,12 @@ function shown({ state, text, name, size, witnesses }) {
   const times = witnesses.filter(it => it.time).map(it => it.time * 1000);
   const age = times.length
     ? `Signed ${ago(Math.min(...times))}, by the first witness's clock.`
-    : "The newest that the node had just now. It bears no time: witnesses would add one.";
+    : "The node's newest checkpoint. It has no timestamp, because only witnesses add one.";
   return [
     verdict,
     facts([
       ["Name", name],
-      ["Checkpoint", `${size.toLocaleString()} entries: what the node signed of its log last.`],
+      ["Checkpoint", `${size.toLocaleString()} entries in the log, as last signed by the node.`],
       ["Age", age],
     ]),
     quiet("This was compared by cmtp, not by this page."),
@@ -62,16 +62,16 @@ function shown({ state, text, name, size, witnesses }) {
 
 function watched(witnesses) {
   if (!witnesses.length) {
-    return [make("p", { className: "open" }, "None. Only the node says that others are shown the same log as you. Its operator can have somebody else witness it.")];
+    return [make("p", { className: "open" }, "None. You have only the node's word that others see the same log. Its operator can add witnesses.")];
   }
   const means = {
     good: it => `Signed the same checkpoint, ${moment(it.time * 1000)}`,
-    bad: () => "The signature in its name is not by it",
+    bad: () => "Invalid signature",
     open: () => "Not checked: its key is not known here",
   };
   return [
-    quiet("Others who sign a checkpoint only if the log did nothing but grow. With one that you trust, all are shown the same log."),
-    table(["Witness", "What it did"], witnesses.map(it => [make("code", {}, it.name), make("span", { className: it.state }, means[it.state](it))])),
+    quiet("A witness signs a checkpoint only if the log has only grown. A witness that you trust ensures that everyone sees the same log."),
+    table(["Witness", "Status"], witnesses.map(it => [make("code", {}, it.name), make("span", { className: it.state }, means[it.state](it))])),
   ];
 }
 

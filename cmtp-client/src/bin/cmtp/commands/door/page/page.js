@@ -54,7 +54,7 @@ async function show() {
     if (!isReading) before?.focus();
     return;
   }
-  one("#view").replaceChildren(quiet("Asking the node …"));
+  one("#view").replaceChildren(quiet("Loading …"));
   const shown = await part((async () => view(decodeURIComponent(rest), signal))(), it => it);
   if (signal.aborted) return;
   one("#view").replaceChildren(...shown);

@@ -27,9 +27,9 @@ pub(super) struct Durable<'a> {
     progress: Option<Progress>,
 }
 
-/// How far the import is. It outlives a consumer that the server removes.
+/// The import's progress. It outlives a consumer that the server removes.
 struct Progress {
-    /// Tells the stream from a later one with the same name.
+    /// Distinguishes the stream from a later one with the same name.
     stream_created: DateTime,
     /// The stream sequence up to which no message is left to import.
     position: u64,
@@ -213,7 +213,7 @@ impl<'a> Durable<'a> {
     ) -> Result<Progress, Halt> {
         let Config { metadata, inactive_threshold, deliver_policy, .. } = &info.config;
         let id_time = number(metadata, ID_TIME)
-            .context("the consumer keeps no metadata: it takes nats-server 2.10 or later")?;
+            .context("the consumer has no metadata; nats-server 2.10 or later is required")?;
         history.read(metadata);
         let (label, name) = (printable(&self.stream), &self.name);
         if !inactive_threshold.is_zero() {
@@ -262,13 +262,14 @@ fn renew(stored: u64, pending: usize) -> u64 {
     let time = id_time(stored, now(), pending);
     if time != stored && pending > 0 {
         say!(
-            "cmtp: {pending} messages were under way too long ago for the node to know them, and may come twice"
+            "cmtp: {pending} pending messages are too old for the node to deduplicate, and may be \
+             published twice"
         );
     }
     time
 }
 
-/// The time stays while messages may be delivered again, for as long as the node takes it.
+/// Keeps the stored time while redelivery is possible and the node still accepts it.
 fn id_time(stored: u64, now: u64, pending: usize) -> u64 {
     let lasts = if pending > 0 && stored <= now { VALID - 5 * RENEWED } else { RENEWED };
     if Duration::from_millis(now.abs_diff(stored)) > lasts { now } else { stored }
@@ -282,9 +283,9 @@ fn now() -> u64 {
 const ID_TIME: &str = "cmtp-id-time";
 const POSITION: &str = "cmtp-position";
 const RENEWED: Duration = Duration::from_secs(60);
-/// Until a message is delivered again; where the node is only slow, that does no harm.
+/// Time before a redelivery, which is harmless if the node is only slow.
 const ACK_WAIT: Duration = Duration::from_secs(5);
-/// Of one pull.
+/// Maximum number of messages in one pull.
 const BATCH: usize = 10_000;
 const WAIT: Duration = Duration::from_secs(2);
 
@@ -294,7 +295,7 @@ mod tests {
 
     #[test]
     fn id_time_is_stable_while_redelivery_is_possible() {
-        // Seconds since it was kept, and messages that are not acknowledged.
+        // Seconds since the time was stored, and unacknowledged messages.
         for (later, pending, stays) in
             [(59, 0, true), (61, 0, false), (2_699, 1, true), (2_701, 1, false)]
         {

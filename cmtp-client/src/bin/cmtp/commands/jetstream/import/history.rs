@@ -1,7 +1,7 @@
 //! Detects that the node was restored from a backup, and so may have lost events whose messages are acknowledged.
 //!
-//! A restored node begins a new log. One that was not told of the restore gives itself away by reusing event numbers. Neither check
-//! needs the right to read the channel.
+//! A restored node starts a new log. A node that was not told of the restore is detected because it
+//! reuses event numbers. Neither check needs permission to read the channel.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -17,7 +17,7 @@ use crate::commands::jetstream::import::consumer::number;
 use crate::rejection::{Rejection, failed};
 use crate::remote::Stopped;
 
-/// What the import knows of the node's history. Concurrent writes share it.
+/// The import's record of the node's history. Concurrent writes share it.
 #[derive(Default)]
 pub(super) struct RestoreDetector {
     /// The number of the node's log.
@@ -48,7 +48,7 @@ impl RestoreDetector {
         if self.checked.get() == Some(connection) {
             return Ok(());
         }
-        // [LOG-10] Every caller with a token may ask, and a node without a log responds with 501.
+        // [LOG-10] Every caller with a token may request this. A node without a log returns 501.
         let target = Fqmn::parse(binding::LOG_CHECKPOINT).context("the target is invalid")?;
         let request = Request::new(target).valid_for(VALID);
         let response = channel.call(request).await.map_err(unreachable)?;
@@ -98,7 +98,7 @@ impl RestoreDetector {
     }
 }
 
-/// The number of the log in a response to `0xI:log:checkpoint`, which the node has signed as a whole.
+/// Returns the log number in a response to `0xI:log:checkpoint`, which the node signs as a whole.
 fn log_of(response: &Answer) -> Option<u64> {
     let growth = Growth::parse(str::from_utf8(&response.body()?).ok()?).ok()?;
     parse_log_origin(&growth.checkpoint.untrusted().origin).map(|(_node, log)| log.into())

@@ -24,7 +24,7 @@ pub(super) async fn run(
     let mut shell = shell.spawn().context("can't start sh")?;
     let (mut stdin, pipe) =
         shell.stdin.take().zip(shell.stderr.take()).context("sh has no pipes")?;
-    // The command need not read all of it.
+    // The command need not read all of its input.
     tokio::spawn(async move { stdin.write_all(&input).await });
     let mut stderr = Stderr { pipe, line: Vec::new(), last: None };
     let status = tokio::select! {
@@ -149,5 +149,5 @@ const FILES_PER_JOB: u64 = 5;
 const CHUNK: usize = 8 << 10;
 /// Bytes after which a line is split.
 const LINE_MAX: usize = 1 << 20;
-/// Characters of a reason.
+/// Maximum length of a failure reason, in characters.
 const REASON: usize = 500;
