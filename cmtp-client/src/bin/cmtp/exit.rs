@@ -32,7 +32,8 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    /// The exit for a stop signal. Names the signal on standard error, unless the user pressed Ctrl-C.
+    /// The exit for a stop signal. Names the signal on standard error, unless the user pressed
+    /// Ctrl-C.
     pub(crate) fn stopped_by(signal: StopSignal) -> Self {
         let exit = match signal {
             StopSignal::Interrupt => return Self::Interrupted,

@@ -94,19 +94,25 @@ pub(crate) async fn proof(
              be proved"
         )));
     };
-    request_proof(channel, message, Some((index, size))).await
+    request_proof(channel, message, Some(MarkedEntry { index, size })).await
 }
 
-/// Requests the proof of a message. `marked` is its entry's index and the tree size of a mark.
+/// A log entry, and the tree size of the mark that it is to be proved under.
+struct MarkedEntry {
+    index: u64,
+    size: u64,
+}
+
+/// Requests the inclusion proof of a message.
 async fn request_proof(
     channel: &Channel,
     message: &Message,
-    marked: Option<(u64, u64)>,
+    marked: Option<MarkedEntry>,
 ) -> Outcome<String> {
     let seal = HEXLOWER.encode(&message.seal.hash.0);
     let index = message.seal.receipt.as_ref().and_then(cmtp_codec::Receipt::index);
     let position = match marked {
-        Some((index, size)) => format!(",{index},{size}"),
+        Some(MarkedEntry { index, size }) => format!(",{index},{size}"),
         None => index.map(|index| format!(",{index}")).unwrap_or_default(),
     };
     let target =

@@ -35,10 +35,11 @@ impl Format {
     }
 }
 
-/// Runs `work` until it ends, or until standard output is closed. Says so in that case, and returns `Ok`.
+/// Runs `work` until it ends, or until standard output is closed. A closed output is reported, but
+/// is not an error.
 ///
-/// `work` returns whether its last write succeeded, as [`write_on`](crate::terminal::write_on) tells it. A closed pipe is noticed
-/// even while `work` has nothing to write.
+/// `work` returns whether its last write succeeded, as [`terminal::write_on`] does. A closed pipe
+/// is noticed even while `work` has nothing to write.
 pub(crate) async fn until_closed<E>(work: impl Future<Output = Result<bool, E>>) -> Result<(), E> {
     let is_open = tokio::select! {
         biased;
@@ -59,7 +60,8 @@ pub(crate) async fn is_closed() -> bool {
 
 /// Waits until the other end of standard output is closed.
 async fn closed() {
-    // The checked constructor would make standard output non-blocking. This one fails only for a file, which has no reader.
+    // The checked constructor would make standard output non-blocking. This one fails only for a
+    // file, which has no reader.
     let out = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
     if let Ok(out) = out {
         while let Ok(ready) = out.ready(Interest::WRITABLE).await {

@@ -37,7 +37,8 @@ pub(crate) fn fitted(stream: &impl AsFd, tree: String) -> String {
 
 /// Formats a peer's text as one line of standard output.
 ///
-/// A terminal gets it [`printable`]. A pipe or a file gets it unchanged, except that line ends become `\n` and `\r`.
+/// A terminal gets it [`printable`]. A pipe or a file gets it unchanged, except that line ends
+/// become `\n` and `\r`.
 pub(crate) fn one_line(text: &str) -> String {
     static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
     if *IS_TERMINAL { printable(text) } else { text.replace('\n', "\\n").replace('\r', "\\r") }
@@ -77,7 +78,8 @@ pub(crate) fn write_error(line: fmt::Arguments<'_>) {
 
 /// Writes a body to standard output, in one or more parts.
 ///
-/// A terminal gets only text, ended by a newline. Other bytes could control the terminal, so it gets a notice instead.
+/// A terminal gets only text, ended by a newline. Other bytes could control the terminal, so it
+/// gets a notice instead.
 pub(crate) struct BodyOut {
     is_terminal: bool,
     ends_line: bool,
@@ -121,7 +123,8 @@ impl BodyOut {
     }
 }
 
-/// Splits `bytes` into text and an incomplete last character. Returns `None` for invalid UTF-8 or a control character.
+/// Splits `bytes` into text and an incomplete last character. Returns `None` for invalid UTF-8 or a
+/// control character.
 fn split_text(bytes: &[u8]) -> Option<(&str, &[u8])> {
     let complete = match str::from_utf8(bytes) {
         Ok(text) => text.len(),

@@ -21,7 +21,8 @@ use crate::exit::Outcome;
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter
 ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada
 ///
-/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
+/// error.
 #[derive(Subcommand)]
 #[command(verbatim_doc_comment)]
 pub(crate) enum Contract {
@@ -34,17 +35,20 @@ pub(crate) enum Contract {
     ///   cmtp contract call cmtp://127.0.0.1/greeter greet Ada --save greeted.cmtp
     ///   cmtp contract call cmtp://127.0.0.1/coin '{"burn":{"amount":"40"}}'
     ///
-    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
+    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
+    /// error.
     #[command(verbatim_doc_comment)]
     Call(call::Call),
     /// Query a contract without changing it.
     ///
     ///   cmtp contract query cmtp://127.0.0.1/greeter count
     ///
-    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
+    /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
+    /// error.
     #[command(verbatim_doc_comment)]
     Query(call::Call),
-    /// Show a contract's address, owner, code, version, storage and declared reads, and any announced upgrade.
+    /// Show a contract's address, owner, code, version, storage and declared reads, and any
+    /// announced upgrade.
     ///
     ///   cmtp contract info cmtp://127.0.0.1/greeter
     ///

@@ -37,7 +37,8 @@ use crate::terminal::{self, say};
 pub(crate) enum Group {
     /// List the groups of a channel, with their unfinished events and dead letters.
     ///
-    /// "expired" counts the events that retention removed before the group had finished them. A seek resets it.
+    /// "expired" counts the events that retention removed before the group had finished them. A
+    /// seek resets it.
     ///
     ///   cmtp group list cmtp://127.0.0.1/orders --json | jq '.groups[].left'
     ///
@@ -112,7 +113,8 @@ pub(crate) enum Group {
     },
     /// Remove a group, with its position and its dead letters.
     ///
-    /// Stop its members first. The channel keeps its events, and a member that joins later starts from the first of them.
+    /// Stop its members first. The channel keeps its events, and a member that joins later starts
+    /// from the first of them.
     ///
     ///   cmtp group remove cmtp://127.0.0.1/orders billing
     ///
@@ -282,7 +284,8 @@ impl SelectedGroup<'_> {
         loop {
             let response =
                 self.channel.call(request).await.map_err(|it| Stopped::Failed(failed(it)))?;
-            // The caller may have the right to the group, but not to the list. The command's own request decides.
+            // The caller may have the right to the group, but not to the list. The command's own
+            // request decides.
             let Some(page) = json_of(&response) else { return Ok(true) };
             if page["groups"].as_array().into_iter().flatten().any(|it| it["group"] == self.name) {
                 return Ok(true);

@@ -32,7 +32,8 @@ pub(crate) struct Pub {
     /// Event data: text, @FILE, or @- for standard input.
     #[arg(allow_hyphen_values = true, required_unless_present = "lines")]
     event: Option<String>,
-    /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines are skipped.
+    /// Publish each line of standard input (UTF-8 or UTF-16), without its line ending. Blank lines
+    /// are skipped.
     #[arg(long, conflicts_with = "event")]
     lines: bool,
     /// Number of lines in flight, 1 to 256. More than one is faster, but may reorder events.

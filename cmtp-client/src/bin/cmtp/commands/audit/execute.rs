@@ -1,4 +1,5 @@
-//! `cmtp audit replay --execute`: executes one contract write and compares the result. `cmtp-spec/spec/30-contracts.md`.
+//! `cmtp audit replay --execute`: executes one contract write and compares the result.
+//! `cmtp-spec/spec/30-contracts.md`.
 
 use std::collections::BTreeSet;
 
@@ -82,7 +83,8 @@ fn find(journal: Journal, named: &str, message: Digest) -> Outcome<(u64, Changes
     Ok((index, changes.ok_or_else(other)?))
 }
 
-/// Replays the entries before `end`. It keeps only the storage and code of the contracts that `changes` touches.
+/// Replays the entries before `end`. It keeps only the storage and code of the contracts that
+/// `changes` touches.
 fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<ContractHistory> {
     let written = changes.written.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
     let records = changes.read.iter().chain(written);
@@ -95,7 +97,8 @@ fn history(journal: Journal, end: u64, changes: &Changes) -> Outcome<ContractHis
             return true;
         }
         let is_needed = |key: &[u8]| match rows::of_code(key) {
-            // Later entries count, too: if code was deployed twice, the first entry may have expired.
+            // Later entries count, too: if code was deployed twice, the first entry may have
+            // expired.
             Some(digest) => records.contains(&digest.to_string()),
             None => index < end && rows::of_storage(key).is_none_or(|it| addresses.contains(it)),
         };

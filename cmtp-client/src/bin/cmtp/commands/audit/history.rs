@@ -21,8 +21,9 @@ pub(super) struct ContractHistory(Rc<Tables>);
 
 /// The result of executing a recorded call.
 pub(super) enum Execution {
+    /// The result matches the record.
     Same,
-    /// The same, but on rows that only the node attests, because an earlier entry is gone.
+    /// It matches, but on rows that only the node attests, because an earlier entry is gone.
     SameAfterGap,
     /// The first difference, safe to print.
     Differs(String),
@@ -35,7 +36,8 @@ pub(super) enum Execution {
 #[derive(Default)]
 struct Tables {
     rows: RefCell<BTreeMap<Vec<u8>, Bytes>>,
-    /// After a gap, the rows that are known to be absent. Any other row that `rows` lacks is unknown.
+    /// After a gap, the rows that are known to be absent. Any other row that `rows` lacks is
+    /// unknown.
     removed: RefCell<Option<HashSet<Vec<u8>>>>,
     /// Whether the running call depends on an unknown row.
     has_assumed: Cell<bool>,
@@ -90,7 +92,8 @@ impl ContractHistory {
             let text = "block-time is not between the times of the admit and assemble layers";
             return Execution::Differs(text.to_owned());
         }
-        // [CON-17] A call that was rejected stays in the journal with its signature, and must not be usable later.
+        // [CON-17] A call that was rejected stays in the journal with its signature, and must not
+        // be usable later.
         let origin = links.first().and_then(Link::layer);
         let not_after = origin.and_then(|it| it.number(FieldIndex::NOT_AFTER)).unwrap_or_default();
         let latest_start = not_after.saturating_add(limits::CLOCK_SKEW_MAX * 1_000_000);

@@ -94,8 +94,8 @@ pub(crate) struct Verify {
     decide: bool,
     /// Execute all contract writes again, in order, and report changes that no call made.
     ///
-    /// Writes that can't be executed, such as erased ones, are counted and listed. The code and storage of all contracts
-    /// are held in memory.
+    /// Writes that can't be executed, such as erased ones, are counted and listed. The code and
+    /// storage of all contracts are held in memory.
     #[arg(long, conflicts_with = "log_only")]
     execute: bool,
     /// Check only entries, log and checkpoint; skip the records.

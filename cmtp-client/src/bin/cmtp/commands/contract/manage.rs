@@ -27,7 +27,8 @@ use crate::terminal::{self, printable};
 ///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable
 ///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' --reads 0xA:coin:balance
 ///
-/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
+/// error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Deploy {
@@ -53,7 +54,8 @@ pub(crate) struct Deploy {
 ///
 ///   cmtp contract upgrade cmtp://127.0.0.1/greeter greeter --version 1.1.0
 ///
-/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust error.
+/// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
+/// error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Upgrade {

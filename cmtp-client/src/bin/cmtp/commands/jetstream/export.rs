@@ -42,8 +42,8 @@ pub(crate) struct Export {
     bridge: BridgeArgs,
     /// Skip the events before this number.
     ///
-    /// Use it for one start only. If it stays in a service's command, every start that finds the subject empty exports
-    /// these events again.
+    /// Use it for one start only. If it stays in a service's command, every start that finds the
+    /// subject empty exports these events again.
     #[arg(long, value_name = "NUMBER")]
     from: Option<u64>,
 }
@@ -58,9 +58,11 @@ struct Exporter<'a> {
     source: String,
     /// Fallback for when the stream discards the subject's last message.
     position: Option<ExportPosition>,
-    /// The stream's last sequence when the export began. Later messages of the subject are from this run.
+    /// The stream's last sequence when the export began. Later messages of the subject are from
+    /// this run.
     floor: u64,
-    /// Whether ids end with `floor`, because the server remembers the plain ids of an earlier run whose messages are gone.
+    /// Whether ids end with `floor`, because the server remembers the plain ids of an earlier run
+    /// whose messages are gone.
     is_repeat: bool,
 }
 
@@ -69,7 +71,8 @@ struct Exporter<'a> {
 enum ExportPosition {
     /// At this event.
     At(u64),
-    /// After an event that was copied. With its time, the node detects that a restore has reused the number.
+    /// After an event that was copied. With its time, the node detects that a restore has reused
+    /// the number.
     After { event: u64, time: Option<SystemTime> },
 }
 
@@ -215,7 +218,8 @@ impl Exporter<'_> {
                 .expected_last_subject_sequence(end.sequence);
             let sent = self.context.send_publish(self.export.bridge.subject.clone(), message).await;
             match async { sent?.await }.await {
-                // The server remembers an id for its duplicate window, even after a purge, and has stored nothing.
+                // The server remembers an id for its duplicate window, even after a purge, and has
+                // stored nothing.
                 Ok(ack) if ack.duplicate && ack.sequence <= self.floor => {
                     if self.is_repeat {
                         return Err(Halt::nats("the server took a new message for a duplicate"));

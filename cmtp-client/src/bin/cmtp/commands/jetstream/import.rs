@@ -48,7 +48,8 @@ use crate::terminal::printable;
 pub(crate) struct Import {
     #[command(flatten)]
     bridge: BridgeArgs,
-    /// The stream to read. Needed for a mirror, for a stream with sources only, and if several streams match the subject.
+    /// The stream to read. Needed for a mirror, for a stream with sources only, and if several
+    /// streams match the subject.
     #[arg(long, value_name = "NAME")]
     stream: Option<String>,
     /// Skip the messages before this stream sequence. It applies only when the consumer is created.
@@ -105,7 +106,8 @@ impl Import {
         Ok(Durable::new(self, context, stream, name, format!("to {target}")))
     }
 
-    /// Checks that a stream can have messages of the subject. The server would accept a consumer that never gets any.
+    /// Checks that a stream can have messages of the subject. The server would accept a consumer
+    /// that never gets any.
     async fn check_stream(&self, context: &Context, name: &str) -> Result<(), Stopped> {
         if self.bridge.streams(context).await?.iter().any(|found| found == name) {
             return Ok(());
@@ -134,7 +136,8 @@ impl Importer<'_> {
     }
 
     async fn copy(&self, durable: &mut Durable<'_>) -> Result<(), Halt> {
-        // An idle import checks the node too: events that a restore has lost are missing either way.
+        // An idle import checks the node too: events that a restore has lost are missing either
+        // way.
         while let Some(checked) =
             self.stop.run_until_cancelled(self.history.check(self.channel)).await
         {
@@ -214,7 +217,8 @@ fn request(message: &Message, target: &Fqmn, time: u64) -> anyhow::Result<Reques
     );
     let random = Digest::of(origin.as_bytes()).0.first_chunk().copied().unwrap_or_default();
     let id = Builder::from_unix_timestamp_millis(time, &random).into_uuid();
-    // NATS keeps the case of header names. The usual spelling wins, so that a redelivery makes the same request.
+    // NATS keeps the case of header names. The usual spelling wins, so that a redelivery makes the
+    // same request.
     let headers = message.headers.iter().flat_map(HeaderMap::iter);
     let content_type = headers
         .map(|(name, values)| (name.to_string(), values))

@@ -32,8 +32,9 @@ use crate::terminal::{self, say};
 ///   put leader me --if-absent --ttl 30
 ///   del size
 ///
-/// Put single quotes around a value that has spaces, quotes, backslashes or a #. A line may also be a JSON object with
-/// key, one of value, base64 and delete, and optionally if_state_version, ttl (seconds) and content_type:
+/// Put single quotes around a value that has spaces, quotes, backslashes or a #. A line may also be
+/// a JSON object with key, one of value, base64 and delete, and optionally if_state_version, ttl
+/// (seconds) and content_type:
 ///
 ///   {"key": "order", "value": {"qty": 5}}
 ///   {"key": "size", "delete": true}
@@ -205,7 +206,8 @@ fn explain(error: &clap::Error, line: &str) -> anyhow::Error {
     }
 }
 
-/// Describes what shell syntax removes from a line if that looks unintended, as in `{"qty":5}`, `C:\temp` and `Order #7`.
+/// Describes what shell syntax removes from a line if that looks unintended, as in `{"qty":5}`,
+/// `C:\temp` and `Order #7`.
 fn surprise(line: &str) -> Option<String> {
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {

@@ -10,7 +10,8 @@ use serde_json::json;
 use crate::remote::Stopped;
 use crate::terminal;
 
-/// Prints each page as it arrives, as a table or as part of one JSON array. Stops early if standard output is closed.
+/// Prints each page as it arrives, as a table or as part of one JSON array. Stops early if standard
+/// output is closed.
 pub(super) async fn print(
     pages: impl Stream<Item = Result<Vec<KeptRow>, StateError>>,
     json: bool,

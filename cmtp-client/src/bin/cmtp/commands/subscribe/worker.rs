@@ -23,7 +23,8 @@ use crate::terminal::{printable, say};
 /// The options for processing a group's events.
 #[derive(Args)]
 pub(crate) struct WorkerArgs {
-    /// Run this shell command for each event, with the event on standard input and its number in CMTP_EVENT.
+    /// Run this shell command for each event, with the event on standard input and its number in
+    /// CMTP_EVENT.
     #[arg(long, value_name = "COMMAND", requires = "group")]
     run: Option<String>,
     /// Number of events to process at once, 1 to 1000.
@@ -52,7 +53,8 @@ pub(crate) struct Worker<'a> {
     /// Dropping a job kills its processes.
     jobs: FuturesUnordered<LocalBoxFuture<'a, Result<Finished, Stopped>>>,
     finished: Vec<Finished>,
-    /// The writes in flight. They run beside the stream, which must be read to notice that claims are lost.
+    /// The writes in flight. They run beside the stream, which must be read to notice that claims
+    /// are lost.
     report: Option<LocalBoxFuture<'static, Result<(), Stopped>>>,
     member: Member,
     /// The events that are not yet in a report. After a seek the node delivers them again.
@@ -239,7 +241,8 @@ impl<'a> Worker<'a> {
                 self.stop.get_or_insert_with(|| output_closed(sequence).into());
                 return;
             }
-            // A service manager may have sent its stop signal to the job too, so a member that stops buries nothing.
+            // A service manager may have sent its stop signal to the job too, so a member that
+            // stops buries nothing.
             Verdict::Failed { tries, reason }
                 if tries >= self.args.tries && self.stop.is_none() =>
             {

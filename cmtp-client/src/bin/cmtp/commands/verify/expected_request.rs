@@ -23,8 +23,9 @@ pub(super) struct ExpectedRequest {
     /// The request's message id or Idempotency-Key. An older response to the same request exits 4.
     #[arg(long, value_name = "UUID", requires = "asked")]
     id: Option<Uuid>,
-    /// A field of the request, such as 'http-query: page=2'; may be repeated. Name every field except accept, journal,
-    /// trace-parent, the default http-method (GET or POST) and the content-type that curl -d adds.
+    /// A field of the request, such as 'http-query: page=2'; may be repeated. Name every field
+    /// except accept, journal, trace-parent, the default http-method (GET or POST) and the
+    /// content-type that curl -d adds.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", requires = "asked", value_parser = header::field)]
     fields: Vec<Field>,
     /// The caller's DID [default: any of your personas, if you have an identity]

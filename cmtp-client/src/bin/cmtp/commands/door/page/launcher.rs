@@ -1,4 +1,5 @@
-//! Starts the browser without putting the page's link on a command line, where other users could read it.
+//! Starts the browser without putting the page's link on a command line, where other users could
+//! read it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

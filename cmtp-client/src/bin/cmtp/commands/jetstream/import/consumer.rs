@@ -179,7 +179,8 @@ impl<'a> Durable<'a> {
         Ok(info)
     }
 
-    /// Updates the progress from the server's state, reports gaps, and returns the configuration with current metadata.
+    /// Updates the progress from the server's state, reports gaps, and returns the configuration
+    /// with current metadata.
     fn review(
         &mut self,
         stream: &stream::Info,
@@ -227,7 +228,8 @@ impl<'a> Durable<'a> {
         if self.import.from.is_some_and(|from| !is_start(from)) {
             say!("cmtp: stream {label}: --from is ignored, because consumer {name} exists");
         }
-        // The server moves the ack floor past discarded messages, so below the stream's first message it proves nothing.
+        // The server moves the ack floor past discarded messages, so below the stream's first
+        // message it proves nothing.
         let floor = info.ack_floor.stream_sequence;
         let is_reliable = floor >= stream.state.first_sequence
             || stream.config.retention != RetentionPolicy::Limits;
@@ -242,7 +244,8 @@ impl<'a> Durable<'a> {
 }
 
 impl Pull {
-    /// Sends a pull request within the consumer's limits, which the server or an operator may have set.
+    /// Sends a pull request within the consumer's limits, which the server or an operator may have
+    /// set.
     pub(super) async fn messages(&self) -> Result<pull::Batch, Halt> {
         let Config { max_batch, max_expires, .. } = self.consumer.cached_info().config;
         let size = usize::try_from(max_batch).ok().filter(|&max| max > 0).unwrap_or(BATCH);
@@ -257,7 +260,8 @@ pub(super) fn number(metadata: &HashMap<String, String>, key: &str) -> Option<u6
     metadata.get(key)?.parse().ok()
 }
 
-/// Returns the id time to use now, and warns if `pending` messages lose their protection against duplicates.
+/// Returns the id time to use now, and warns if `pending` messages lose their protection against
+/// duplicates.
 fn renew(stored: u64, pending: usize) -> u64 {
     let time = id_time(stored, now(), pending);
     if time != stored && pending > 0 {

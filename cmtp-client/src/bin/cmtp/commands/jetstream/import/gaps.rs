@@ -1,7 +1,7 @@
 //! Detects messages that a stream discarded before the import read them.
 //!
-//! A consumer skips the sequences of other subjects too. A skipped sequence counts as lost only if it is before the stream's first
-//! message, or if the stream has no other subjects.
+//! A consumer skips the sequences of other subjects too. A skipped sequence counts as lost only if
+//! it is before the stream's first message, or if the stream has no other subjects.
 
 use std::ops::Range;
 use std::{fmt, mem};
@@ -40,7 +40,8 @@ impl Gaps {
         self.newest = self.newest.max(sequence);
     }
 
-    /// Returns what was lost since the last check. `is_idle` means that the consumer had nothing left after `stream` was read.
+    /// Returns what was lost since the last check. `is_idle` means that the consumer had nothing
+    /// left after `stream` was read.
     pub(super) fn check(&mut self, stream: &Info, is_idle: bool) -> Option<Gap> {
         let Info { config, state, .. } = stream;
         let is_shared = !covers_stream(&self.filter, config);

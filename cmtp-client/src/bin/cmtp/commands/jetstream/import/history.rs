@@ -1,4 +1,5 @@
-//! Detects that the node was restored from a backup, and so may have lost events whose messages are acknowledged.
+//! Detects that the node was restored from a backup, and so may have lost events whose messages are
+//! acknowledged.
 //!
 //! A restored node starts a new log. A node that was not told of the restore is detected because it
 //! reuses event numbers. Neither check needs permission to read the channel.
@@ -40,7 +41,8 @@ impl RestoreDetector {
 
     /// Waits for a connection, and checks the node's log once for each.
     ///
-    /// A write that is in flight during a restore can't bypass this: it expires before the restored node accepts writes.
+    /// A write that is in flight during a restore can't bypass this: it expires before the restored
+    /// node accepts writes.
     pub(super) async fn check(&self, channel: &Channel) -> Result<(), Stopped> {
         let unreachable = |error| Stopped::Failed(failed(error));
         channel.connect_within(VALID).await.map_err(unreachable)?;
@@ -61,7 +63,8 @@ impl RestoreDetector {
         Ok(())
     }
 
-    /// Checks the number that a write got. `before` is [`RestoreDetector::last_event`] from before it was sent.
+    /// Checks the number that a write got. `before` is [`RestoreDetector::last_event`] from before
+    /// it was sent.
     pub(super) fn published(&self, before: u64, response: &Answer) {
         let Some(event) = response.number(FieldIndex::SEQUENCE) else { return };
         if event <= before && !response.is_recorded() {

@@ -9,7 +9,8 @@ use tokio::process::{Child, ChildStderr, Command};
 
 use crate::terminal::{printable, say};
 
-/// Runs `command` with `input`. If it fails, returns the reason: its last line on standard error, or else its exit status.
+/// Runs `command` with `input`. If it fails, returns the reason: its last line on standard error,
+/// or else its exit status.
 ///
 /// All of its processes are killed if it fails, if the future is dropped, or if this process dies.
 pub(super) async fn run(
@@ -36,7 +37,8 @@ pub(super) async fn run(
     if !status.success() {
         return Ok(Some(stderr.last.unwrap_or_else(|| status.to_string())));
     }
-    // The event is done, so a process that the command left in the background competes with no other job.
+    // The event is done, so a process that the command left in the background competes with no
+    // other job.
     group.release();
     tokio::spawn(async move { stderr.forward().await });
     Ok(None)
@@ -54,8 +56,8 @@ pub(super) fn reserve_files(jobs: u16) {
 
 /// A process group that is killed on drop.
 ///
-/// Its leader is a watchdog that reads a pipe from this process, and kills the group when the pipe closes. That covers `kill -9`.
-/// The leader also keeps the group's id from being reused.
+/// Its leader is a watchdog that reads a pipe from this process, and kills the group when the pipe
+/// closes. That covers `kill -9`. The leader also keeps the group's id from being reused.
 struct ProcessGroup {
     id: Pid,
     watchdog: Child,
