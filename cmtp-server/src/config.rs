@@ -655,7 +655,7 @@ mod tests {
             assert!(message.contains("node.toml: ") && message.contains(expected), "{message}");
         }
         let message = Config::from_file(folder.path()).unwrap_err().to_string();
-        assert!(message.contains("it is a folder"), "{message}");
+        assert!(message.contains("it is a directory"), "{message}");
     }
 
     #[test]

@@ -484,7 +484,8 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
 pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
 
 /// What the tester may have set for `cmtp`.
-const OWN: [&str; 4] = ["CMTP_TOKEN", "CMTP_PERSONA", "CMTP_PASSPHRASE", "CMTP_UNLOCKED_FOR"];
+const OWN: [&str; 5] =
+    ["CMTP_URL", "CMTP_TOKEN", "CMTP_PERSONA", "CMTP_PASSPHRASE", "CMTP_UNLOCKED_FOR"];
 
 /// The Python of the tests' virtual environment, with what `tests/requirements.txt` names.
 pub fn python() -> Command {

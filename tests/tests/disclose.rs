@@ -176,7 +176,10 @@ fn layers_bodies_and_wrong_names() {
         ),
         (&["--field", "target"], "--field target: no private field"),
         (&["--field", SHOWN.0, "--layer", "1"], "there are: none"),
-        (&["--layer", "77"], "--layer 77: there are layers 0 to 2"),
+        (
+            &["--layer", "77"],
+            "--layer 77: no such layer, or it is withheld; there are layers 0 to 2",
+        ),
     ] {
         let (output, _) = scene.disclose(arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");

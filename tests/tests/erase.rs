@@ -522,7 +522,7 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
         let erased = node.cmtpd(&["erase", "--forget", "--of", subject, "--yes"]);
         assert!(erased.status.success(), "{}", err(&erased));
         let again = node.cmtpd(&["erase", "--forget", "--of", subject, "--yes"]);
-        assert!(err(&again).contains("no message tells of"), "{}", err(&again));
+        assert!(err(&again).contains("no message matches"), "{}", err(&again));
     }
     node.restart();
     for word in [&did.0[..], did.multibase().as_bytes(), b"0x001:color\""] {

@@ -84,7 +84,7 @@ fn a_caller_without_what_it_takes() {
             "a token that is none",
             vec!["call", &url, "--token", "abc"],
             1,
-            vec!["401", "is no token", &read],
+            vec!["401", "is not a token", &read],
         ),
         (
             "a token file that is not there",
@@ -126,13 +126,19 @@ fn a_caller_without_what_it_takes() {
             "a target that is not there",
             vec!["call", &unrouted, "--token", &wide],
             1,
-            vec!["404 not-found: this node has no route for 0xS:nowhere", "check how the target"],
+            vec![
+                "404 not-found: this node has no route for 0xS:nowhere",
+                "check the target's spelling",
+            ],
         ),
         (
             "a name that is not there",
             vec!["call", &unknown, "--token", &wide],
             1,
-            vec!["404 not-found: this node knows no name nowhere.mcom", "check how the target"],
+            vec![
+                "404 not-found: this node knows no name nowhere.mcom",
+                "check the target's spelling",
+            ],
         ),
         (
             "arguments that the service does not take",
@@ -140,12 +146,12 @@ fn a_caller_without_what_it_takes() {
             1,
             vec!["400 bad-request: argument 1: expected a number"],
         ),
-        ("a second identity", vec!["id", "new"], 2, vec!["holds an identity already", "--force"]),
+        ("a second identity", vec!["id", "new"], 2, vec!["already holds an identity", "--force"]),
         (
             "a persona that there is not",
             vec!["call", &url, "--as", "nobody"],
             2,
-            vec!["no persona is called nobody", "cmtp id list"],
+            vec!["no persona named nobody", "cmtp id list"],
         ),
     ];
     check(rows, |arguments| home.cmtp(arguments));
@@ -166,7 +172,7 @@ fn a_caller_without_what_it_takes() {
     fs::set_permissions(&identity, permissions).unwrap();
     let chmod = format!("chmod 600 {}", identity.display());
     let row: Row<'_> =
-        ("a readable secret", vec!["id", "show"], 2, vec!["others may read", &chmod]);
+        ("a readable secret", vec!["id", "show"], 2, vec!["accessible to other users", &chmod]);
     check(vec![row], |arguments| home.cmtp(arguments));
 }
 
@@ -187,19 +193,19 @@ fn a_person_with_personas() {
             "a name that is taken",
             vec!["id", "persona", "add", "main"],
             2,
-            vec!["called main already", "another name"],
+            vec!["named main already exists", "another name"],
         ),
         (
             "no such persona",
             vec!["id", "show", "nobody"],
             2,
-            vec!["no persona is called nobody", "cmtp id list"],
+            vec!["no persona named nobody", "cmtp id list"],
         ),
         (
             "an identity in the way",
             vec!["id", "restore"],
             2,
-            vec!["holds an identity already", "--force"],
+            vec!["already holds an identity", "--force"],
         ),
         (
             "no words",
@@ -217,20 +223,15 @@ fn a_person_with_personas() {
             "a file in the way",
             vec!["id", "export", "main", "-o", &letter],
             2,
-            vec![&letter, "there already", "another name"],
+            vec![&letter, "already exists", "another name"],
         ),
         (
             "nowhere to export to",
             vec!["id", "export", "main", "-o", "/nowhere/main"],
             2,
-            vec!["--output /nowhere/main", "no directory /nowhere; make it first"],
+            vec!["--output /nowhere/main", "no directory /nowhere; create it first"],
         ),
-        (
-            "no file to import",
-            vec!["id", "import", "/nowhere"],
-            2,
-            vec!["/nowhere: there is no such file"],
-        ),
+        ("no file to import", vec!["id", "import", "/nowhere"], 2, vec!["/nowhere: no such file"]),
         (
             "a file of another kind",
             vec!["id", "import", &letter],
@@ -241,13 +242,13 @@ fn a_person_with_personas() {
             "nowhere for a statement",
             vec!["id", "revoke", "main", "--file", "/nowhere/main"],
             2,
-            vec!["--file /nowhere/main", "no directory /nowhere; make it first"],
+            vec!["--file /nowhere/main", "no directory /nowhere; create it first"],
         ),
         (
             "a secret for everybody's eyes",
             vec!["id", "export", "main", "-o", "-"],
             2,
-            vec!["--output -", "name a file"],
+            vec!["--output -", "pass a file name"],
         ),
         (
             "no new passphrase",
@@ -268,7 +269,7 @@ fn a_person_with_personas() {
             "no recovery key",
             vec!["id", "revoke", "default", "--file", &file],
             2,
-            vec!["default was imported", "do it there"],
+            vec!["default was imported", "use the device that has its root"],
         ),
     ];
     check(rows, |arguments| old.cmtp(arguments));
@@ -285,7 +286,7 @@ fn a_person_with_personas() {
         ("nobody to ask on a call", call, 2, unopened),
     ];
     check(rows, |arguments| locked.cmtp(arguments));
-    let wrong = vec![&*identity, "does not open", "CMTP_PASSPHRASE"];
+    let wrong = vec![&*identity, "wrong passphrase", "CMTP_PASSPHRASE"];
     let row: Row<'_> = ("another passphrase", vec!["id", "show"], 2, wrong);
     check(vec![row], |arguments| as_locked("barley", arguments));
     fs::write(&identity, "cmtp-identity-v9\n").unwrap();
@@ -327,7 +328,7 @@ fn a_node_that_is_not_the_one_meant() {
             "nobody at that port",
             vec!["call", &silent_url],
             3,
-            vec![&silent, "is the node running there?", "`cmtpd serve` starts one", "4433"],
+            vec![&silent, "is the node running there?", "`cmtpd serve` starts a node", "4433"],
         ),
         (
             "a host that there is not",
@@ -339,15 +340,19 @@ fn a_node_that_is_not_the_one_meant() {
             "a statement for nobody, and for a node that refuses it",
             vec!["id", "revoke", "main", "--at", &nobody, "--at", &here],
             3,
-            vec![&silent, &node.address, "the node refuses: 401"],
+            vec![&silent, &node.address, "the node rejected the request: 401"],
         ),
     ];
     check(rows, |arguments| home.cmtp(arguments));
 
     assert!(home.cmtp(["login", &here, "--yes"]).status.success());
     drop(node);
-    let row: Row<'_> =
-        ("a session at nobody's", vec!["logout", &here], 3, vec!["forgotten here", &here[7..]]);
+    let row: Row<'_> = (
+        "a session at nobody's",
+        vec!["logout", &here],
+        3,
+        vec!["removed the local session", &here[7..]],
+    );
     check(vec![row], |arguments| home.cmtp(arguments));
     assert!(home.cmtp(["sessions"]).stdout.is_empty());
 }
@@ -366,8 +371,12 @@ fn a_home_that_is_not_one() {
         let mut command = Command::new(binary("cmtp"));
         command.args(arguments).env("CMTP_HOME", known).stdin(Stdio::null()).output().unwrap()
     });
-    let row: Row<'_> =
-        ("a filter that is none", vec!["serve"], 1, vec!["RUST_LOG=a=b=c", "such as"]);
+    let row: Row<'_> = (
+        "a filter that is none",
+        vec!["serve"],
+        1,
+        vec!["RUST_LOG=a=b=c", "example: cmtp_server=debug"],
+    );
     check(vec![row], |arguments| {
         let mut command = Command::new(binary("cmtpd"));
         command.args(arguments).env("RUST_LOG", "a=b=c").stdin(Stdio::null()).output().unwrap()
@@ -389,9 +398,9 @@ fn a_command_line_that_says_nothing_sensible() {
             "another scheme",
             vec!["call", "http://127.0.0.1/0xS:echo"],
             2,
-            vec!["http://127.0.0.1/0xS:echo", "begins with cmtp://"],
+            vec!["http://127.0.0.1/0xS:echo", "starts with cmtp://"],
         ),
-        ("no target", vec!["call", host], 2, vec!["names no target", "such as /0xS:echo"]),
+        ("no target", vec!["call", host], 2, vec!["has no target", "such as /0xS:echo"]),
         ("no such port", vec!["call", "cmtp://a:99999/0xS:x"], 2, vec!["port", "1 to 65535"]),
         ("no such opcode", vec!["call", &opcode], 2, vec!["0xZ:echo: byte 0", "such as 0xS"]),
         ("broken arguments", vec!["call", &args], 2, vec!["byte 9", "JSON"]),
@@ -408,7 +417,7 @@ fn a_command_line_that_says_nothing_sensible() {
             "nowhere to save",
             vec!["call", &echo, "--save", "/nowhere/a.cmtp"],
             2,
-            vec!["--save /nowhere/a.cmtp", "no directory /nowhere; make it first"],
+            vec!["--save /nowhere/a.cmtp", "no directory /nowhere; create it first"],
         ),
         ("a misspelt command", vec!["cal"], 2, vec!["'cal'", "'call'"]),
         ("a misspelt option", vec!["call", "--dat"], 2, vec!["'--dat'", "'--data'"]),
@@ -437,13 +446,13 @@ fn an_operator_who_grants() {
             "no pattern",
             grant(&["--scope", "echo"]),
             1,
-            vec!["--scope echo is no pattern", "such as 0xS:echo"],
+            vec!["invalid pattern in --scope echo", "examples: 0xS:echo"],
         ),
         (
             "half an element",
             grant(&["--write", "0xS:a**"]),
             1,
-            vec!["--write 0xS:a** is no pattern", "'0xS:**'"],
+            vec!["invalid pattern in --write 0xS:a**", "'0xS:**'"],
         ),
         ("too long", grant(&["--scope", "0xS:**", "--ttl", "16m"]), 2, vec!["--ttl", "1s to 15m"]),
         ("no time", grant(&["--scope", "0xS:**", "--ttl", "0"]), 2, vec!["--ttl", "1s to 15m"]),
@@ -471,7 +480,7 @@ fn an_operator_who_grants() {
             "a node that was not there",
             grant(&["--write", "0xSW:x:*"]),
             0,
-            vec!["there was no node in", "--data"],
+            vec!["found no node in", "--data"],
         ),
     ];
     check(rows, |arguments| cmtpd(arguments, data.path()));
@@ -582,7 +591,7 @@ fn a_node_that_can_not_start() {
             "keys that are none",
             vec!["issuer", "check", "corp", "--config", &empty],
             1,
-            vec!["issuer \"corp\"", "no key that can be used"],
+            vec!["issuer \"corp\"", "no usable key"],
         ),
         (
             "no such issuer",
@@ -607,7 +616,7 @@ fn a_node_that_can_not_start() {
             "half a certificate for the bus",
             with("--bus", "nats://127.0.0.1:1?cert=x"),
             1,
-            vec!["--bus", "cert=FILE and key=FILE belong together"],
+            vec!["--bus", "needs both cert=FILE and key=FILE"],
         ),
         ("a port that there is not", vec!["serve", "--listen", "[::1]:99999"], 2, vec!["99999"]),
         ("no address", vec!["serve", "--listen", "here"], 2, vec!["'here'", "--listen"]),
@@ -615,13 +624,13 @@ fn a_node_that_can_not_start() {
             "a port in use",
             vec!["serve", "--listen", &udp_taken],
             1,
-            vec![&udp_taken, "in use", "choose another with --listen"],
+            vec![&udp_taken, "in use", "choose another address with --listen"],
         ),
         (
             "an HTTP port in use",
             with("--http", &tcp_taken),
             1,
-            vec![&tcp_taken, "in use", "choose another with --http"],
+            vec![&tcp_taken, "in use", "choose another address with --http"],
         ),
         (
             "a data directory that is a file",
@@ -640,7 +649,7 @@ fn a_node_that_can_not_start() {
             "another node's data",
             with("--data", used),
             1,
-            vec![used, "another cmtpd uses it", "choose another --data"],
+            vec![used, "in use by another cmtpd", "choose another --data"],
         ),
         (
             "no journal",
@@ -658,7 +667,7 @@ fn a_node_that_can_not_start() {
             "a demonstration without its bus",
             vec!["demo", "--nats", "nats://127.0.0.1:1"],
             1,
-            vec!["nats://127.0.0.1:1", "is a nats-server running there?"],
+            vec!["nats://127.0.0.1:1", "check that a nats-server is running there"],
         ),
     ];
     check(rows, |arguments| {
@@ -687,7 +696,12 @@ fn policies_that_are_none() {
     };
     let named = vec![bad.as_str(), "x.cedar, line 2", "policy x#0", "raed", "did you mean"];
     let rows: Vec<Row<'_>> = vec![
-        ("no policies", vec!["policy", "check", &missing], 1, vec![&missing, "at its first start"]),
+        (
+            "no policies",
+            vec!["policy", "check", &missing],
+            1,
+            vec![&missing, "start the node once"],
+        ),
         ("bad policies", vec!["policy", "check", &bad], 1, named.clone()),
         ("bad policies to ask", explain(&[]), 1, named.clone()),
         (
@@ -806,7 +820,7 @@ fn keys_that_can_not_be_replaced() {
             "the log's key",
             vec!["keys", "rotate", "--use", "log"],
             1,
-            vec!["the log's key is not replaced", "leave out --use log"],
+            vec!["the log key cannot be replaced", "omit --use log"],
         ),
         (
             "nobody to ask for a passphrase",
@@ -818,13 +832,13 @@ fn keys_that_can_not_be_replaced() {
             "a file that is there",
             vec!["keys", "export-root", &strange, "--no-passphrase"],
             1,
-            vec![&strange, "there already", "another name"],
+            vec![&strange, "already exists", "another name"],
         ),
         (
             "no such file",
             vec!["keys", "rotate", "--root", &missing],
             1,
-            vec![&missing, "there is none", "--root FILE"],
+            vec![&missing, "file not found", "--root FILE"],
         ),
         (
             "a file of something else",
@@ -873,7 +887,7 @@ fn keys_that_can_not_be_replaced() {
         "a wrong passphrase",
         vec!["keys", "rotate", "--root", &locked],
         1,
-        vec![&locked, "does not open", "is the passphrase right?"],
+        vec![&locked, "cannot unlock it", "check the passphrase"],
     )];
     check(rows, wrong);
     // The root key is elsewhere, and the file without which no node is there is gone.

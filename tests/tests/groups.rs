@@ -109,7 +109,7 @@ fn a_command_works_off_what_a_group_gets() {
     for (arguments, says) in [
         (&["seek", "billing", "9"][..], "has 4 events"),
         (&["drop", "billing", "5"], "is not published yet"),
-        (&["drop", "no group", "1"], "is no name of a group"),
+        (&["drop", "no group", "1"], "invalid group name"),
     ] {
         let output = scene.run(&format!("group {}", arguments[0]), &arguments[1..]);
         assert!(text(&output.stderr).contains(says), "{arguments:?}: {}", text(&output.stderr));

@@ -167,18 +167,18 @@ fn a_passphrase_is_asked_for_on_a_terminal_and_never_shown() {
     // A slip of the finger writes nothing.
     let slip = on_a_terminal(&home, &["sesame", "sesane"], &["id", "new"]);
     assert_eq!(slip.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&slip.stdout).contains("not the same twice"));
+    assert!(String::from_utf8_lossy(&slip.stdout).contains("do not match"));
     assert!(!file.exists());
 
     let shown = said(&on_a_terminal(&home, &["sesame", "sesame"], &["id", "new"]));
-    assert!(shown.contains("encrypted under the passphrase") && shown.contains("did:key:z6Mk"));
+    assert!(shown.contains("encrypted with the passphrase") && shown.contains("did:key:z6Mk"));
     assert!(!shown.contains("sesame"), "{shown}");
     assert!(is_encrypted(&file));
     let shown = said(&on_a_terminal(&home, &["sesame"], &["id", "show"]));
     assert!(shown.contains("Passphrase of") && !shown.contains("sesame"), "{shown}");
     let wrong = on_a_terminal(&home, &["barley"], &["id", "show"]);
     assert_eq!(wrong.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&wrong.stdout).contains("does not open"));
+    assert!(String::from_utf8_lossy(&wrong.stdout).contains("wrong passphrase"));
 
     said(&on_a_terminal(&home, &["sesame", "", ""], &["id", "passphrase"]));
     assert!(!is_encrypted(&file), "Enter means none");

@@ -120,25 +120,20 @@ fn an_operator_sees_keys_and_what_becomes_of_a_token() {
     };
     let good = token("x", json!(1));
     let said = text("", &["--persona", PERSONA], 0);
-    for part in
-        ["2 keys", "key \"k1\" OKP Ed25519", "\"k2\" oct is passed over: it holds its secret"]
-    {
+    for part in ["2 keys", "key \"k1\" OKP Ed25519", "\"k2\" oct is skipped: it holds its secret"] {
         assert!(said.contains(part), "{part}: {said}");
     }
     assert!(
-        said.contains(&format!("nonce to ask for: {}", outside_nonce(&PERSONA.parse().unwrap())))
+        said.contains(&format!("nonce to request: {}", outside_nonce(&PERSONA.parse().unwrap())))
     );
     let said = text(&format!("\n{good}\n"), &["--token", "-"], 0);
-    for part in [
-        "the token is good",
-        "nonce was not looked at",
-        "group corp/admins",
-        "department = \"R&D\"",
-    ] {
+    for part in
+        ["the token is valid", "nonce was not checked", "group corp/admins", "department = \"R&D\""]
+    {
         assert!(said.contains(part), "{part}: {said}");
     }
     let said = text(&good, &["--token", "-", "--persona", PERSONA], 0);
-    assert!(!said.contains("not looked at"), "{said}");
+    assert!(!said.contains("not checked"), "{said}");
     for (token, says) in [
         (
             token("aud", json!("other")),
@@ -150,7 +145,7 @@ fn an_operator_sees_keys_and_what_becomes_of_a_token() {
         ("x".repeat(100_000), "too long: 32768 bytes, 16384 at most"),
     ] {
         let said = text(&token, &["--token", "-", "--persona", PERSONA], 1);
-        assert!(said.contains("the token is refused") && said.contains(says), "{says}: {said}");
+        assert!(said.contains("the token is rejected") && said.contains(says), "{says}: {said}");
     }
 
     let json = |token: &str| -> Value {
@@ -269,6 +264,6 @@ fn who_is_in_too_many_groups_to_name_them_does_not_escape_a_policy() {
     {
         let (is_in, is_served, said) = called(claim, value);
         assert!(!is_in && !is_served, "{claim}: {said}");
-        assert!(said.contains("if that is about the outside token, who runs the node sees why"));
+        assert!(said.contains("provider's token is at fault, the node's operator can see why"));
     }
 }

@@ -347,7 +347,7 @@ fn a_node_that_was_set_back_is_refused_by_who_knows_better() {
     let refused = call(&restored, "promise");
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(4), "{said}");
-    assert!(said.contains("not what it was") && said.contains("evidence"), "{said}");
+    assert!(said.contains("log is inconsistent") && said.contains("evidence"), "{said}");
     let evidence = std::fs::read_dir(home.file("evidence")).unwrap().count();
     assert_eq!(evidence, 1, "both checkpoints are kept");
 }

@@ -215,7 +215,7 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     add("requests.txt", "7;0xS:echo");
     assert_eq!(scene.run(&["--complete", "--at-once", "1"]).0, Some(0));
     assert_eq!(scene.mined(), "1 2 3 4 5 6 7");
-    assert!(scene.drain().contains("0 requests answered"));
+    assert!(scene.drain().contains("0 requests succeeded"));
 }
 
 #[tokio::test]

@@ -116,7 +116,7 @@ async fn a_node_that_is_not_there_or_hangs_is_told_by_the_exit_code() {
     let hung = node.cmtpd(&["status"]);
     node.signal("CONT");
     assert_eq!(said(&hung, 1), "");
-    assert!(String::from_utf8_lossy(&hung.stderr).contains("has not answered"));
+    assert!(String::from_utf8_lossy(&hung.stderr).contains("did not respond"));
     until("it answers again", async || node.cmtpd(&["status"]).status.success()).await;
     // It leaves the file behind that says where it listens.
     node.kill();

@@ -119,7 +119,7 @@ fn a_terminal_gets_what_fits_it() {
     let data = format!("@{}", picture.display());
     let call = ["call", &url, "--token", &token, "-d", &data];
     let shown = on_a_narrow_one(&call);
-    assert!(String::from_utf8(shown).unwrap().contains("9 bytes that are no text"));
+    assert!(String::from_utf8(shown).unwrap().contains("9 bytes of binary data"));
     assert_eq!(scene.home.cmtp(call).stdout, fs::read(&picture).unwrap());
 }
 
@@ -139,7 +139,7 @@ fn control_characters_of_others_do_not_reach_the_terminal() {
         String::from_utf8(output.stdout).unwrap()
     };
     shown(&format!("put ~0x001:raw @{}", raw.display()));
-    assert!(shown("get ~0x001:raw").contains("3 bytes that are no text"));
+    assert!(shown("get ~0x001:raw").contains("3 bytes of binary data"));
     shown("pub ~news \u{9b}2J");
     shown("put ~0x001:\u{9b}2J \u{9b}2J");
     for line in [

@@ -201,7 +201,7 @@ fn more_personas_than_the_keyring_takes_are_asked_for_each_time() {
     assert!(shown.contains(&root.did) && !shown.contains("unlocked"), "{shown}");
     let unlock = typed(&home, &["sesame"], &["id", "unlock"]);
     let shown = String::from_utf8_lossy(&unlock.stdout);
-    assert!(shown.contains("no room for so many personas"), "{shown}");
+    assert!(shown.contains("too full for this many personas"), "{shown}");
     assert!(unlock.status.code() == Some(2) && !is_open(&home));
 }
 
@@ -220,7 +220,7 @@ fn without_a_keyring_it_asks_each_time_and_says_why_to_who_wants_to_unlock() {
     let shown = String::from_utf8_lossy(&unlock.stdout);
     assert_eq!(unlock.status.code(), Some(2), "{shown}");
     assert!(
-        shown.contains("can't stay unlocked here") && shown.contains("CMTP_PASSPHRASE"),
+        shown.contains("needs the Linux kernel keyring") && shown.contains("CMTP_PASSPHRASE"),
         "{shown}"
     );
     said(&forbidden(&[], &["id", "lock"]));

@@ -237,7 +237,7 @@ fn a_witness_that_lost_its_memory_does_not_begin_anew() {
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains(says), "{text}");
     };
-    refused("another cmtpd witness uses it");
+    refused("in use by another cmtpd witness");
     let name = HEXLOWER.encode(&Digest::of(log.origin().as_bytes()).0);
     let file = folder.join(name).join("checkpoint");
     let note = std::fs::read_to_string(&file).unwrap();
@@ -445,7 +445,7 @@ async fn of_two_copies_of_a_node_one_is_cosigned() {
     witness.restart();
     let says = |site: &Site| {
         let log = std::fs::read_to_string(file(site)).unwrap();
-        log.contains("the copy of one that went on").then_some(())
+        log.contains("another copy of this node may have extended").then_some(())
     };
     let (lost, won) = until("one of them is refused", || {
         says(&one).map(|()| (&one, &two)).or_else(|| says(&two).map(|()| (&two, &one)))

@@ -253,7 +253,7 @@ pub enum NotText {
     Utf16,
     /// Another encoding.
     #[error(
-        "line {line}: it is not UTF-8; if it is text (in Latin-1 or Windows-1252, say), save it as UTF-8"
+        "line {line}: it is not UTF-8; if it is Latin-1 or Windows-1252 text, save it as UTF-8"
     )]
     Encoding {
         /// The line number, starting at 1.
@@ -276,7 +276,7 @@ impl NotText {
             return Some(Self::Utf16);
         }
         if bytes.windows(COLOUR.len()).any(|it| it == COLOUR) {
-            return Some(Self::Document { what: "copied from a terminal, with its colours" });
+            return Some(Self::Document { what: "terminal output with colour codes" });
         }
         let document = DOCUMENTS.iter().find(|(magic, _)| starts(magic));
         document.map(|&(_, what)| Self::Document { what })
@@ -357,11 +357,11 @@ const COLOUR: &[u8] = b"\x1b[";
 const DOCUMENTS: [(&[u8], &str); 7] = [
     (b"{\\rtf", "a rich-text file"),
     (b"PK\x03\x04", "a document or an archive (.docx, .odt, .zip)"),
-    (b"\xd0\xcf\x11\xe0", "a document of Word (.doc)"),
+    (b"\xd0\xcf\x11\xe0", "a Word document (.doc)"),
     (b"%PDF-", "a PDF"),
     (b"\x1f\x8b", "a compressed file (.gz)"),
-    (b"<!DOCTYPE html", "a web page, and not the file that it shows"),
-    (b"<html", "a web page, and not the file that it shows"),
+    (b"<!DOCTYPE html", "a web page, not the raw file"),
+    (b"<html", "a web page, not the raw file"),
 ];
 
 #[cfg(test)]
@@ -401,7 +401,7 @@ mod tests {
             (b"{\\rtf1 a}".to_vec(), "a rich-text file"),
             (b"PK\x03\x04..".to_vec(), ".docx"),
             (b"<!DOCTYPE html>".to_vec(), "a web page"),
-            (b"\x1b[32mquorum\x1b[0m none".to_vec(), "with its colours"),
+            (b"\x1b[32mquorum\x1b[0m none".to_vec(), "with colour codes"),
         ] {
             let message = decode(&bytes).unwrap_err().to_string();
             assert!(message.contains(expected) && message.contains("save it as"), "{message}");

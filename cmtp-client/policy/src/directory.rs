@@ -83,7 +83,7 @@ fn read(folder: &Path) -> Result<PolicyFiles, PolicyError> {
 fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     // Check before opening, because opening a pipe blocks until it has a writer.
     if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no file; move it away"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file; remove it"));
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(limits::POLICY_BYTES_MAX + 1).read_to_end(&mut bytes)?;

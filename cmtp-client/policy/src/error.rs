@@ -20,7 +20,7 @@ pub enum PolicyError {
         source: Box<PolicyError>,
     },
     /// The directory can't be read.
-    #[error("can't read the folder: {source}; make it, or name another")]
+    #[error("can't read the directory: {source}; create it, or specify another")]
     Folder {
         /// The I/O error.
         source: io::Error,
@@ -46,7 +46,7 @@ pub enum PolicyError {
     },
     /// A syntax error.
     #[error(
-        "{file}, line {line}, {shown:?}: {message}; a policy is such as: permit (principal, action == Action::\"read\", resource in Fqmn::\"0xS:0x001\");"
+        "{file}, line {line}, {shown:?}: {message}; expected a policy such as: permit (principal, action == Action::\"read\", resource in Fqmn::\"0xS:0x001\");"
     )]
     Syntax {
         /// The file.
@@ -60,7 +60,7 @@ pub enum PolicyError {
     },
     /// A policy fails validation, because of an unknown name or a type mismatch.
     #[error(
-        "{file}, line {line}, policy {id}: {message}; `cmtpd policy --help` shows what a policy may name"
+        "{file}, line {line}, policy {id}: {message}; `cmtpd policy --help` lists the valid names"
     )]
     Invalid {
         /// The file.
@@ -77,7 +77,7 @@ pub enum PolicyError {
     Misspelled(#[from] Box<Misspelling>),
     /// A policy is a template.
     #[error(
-        "{file}: a policy with ?principal or ?resource is a template, and nobody fills it in; write who and what is meant"
+        "{file}: policy templates are not supported; replace ?principal and ?resource with entities"
     )]
     Template {
         /// The file.
@@ -85,7 +85,7 @@ pub enum PolicyError {
     },
     /// An invalid policy id.
     #[error(
-        "{file}, policy {id:?}: an id has 1 to {} letters, digits and . _ # -; give it another: @id(\"…\") before the policy",
+        "{file}, policy {id:?}: an id must have 1 to {} letters, digits or . _ # -; set one with @id(\"…\") before the policy",
         limits::POLICY_ID_MAX
     )]
     Id {
@@ -96,7 +96,7 @@ pub enum PolicyError {
     },
     /// A duplicate policy id.
     #[error(
-        "{file}, policy {id}: another policy has that id; give one of them another: @id(\"…\") before the policy"
+        "{file}, policy {id}: another policy has that id; set a unique one with @id(\"…\") before the policy"
     )]
     SameId {
         /// The file with the second occurrence.
@@ -105,14 +105,14 @@ pub enum PolicyError {
         id: String,
     },
     /// Too many policies.
-    #[error("{file}: more than {} policies in all; put some together", limits::POLICIES_MAX)]
+    #[error("{file}: more than {} policies in total; combine some", limits::POLICIES_MAX)]
     TooMany {
         /// The file in which the limit was exceeded.
         file: String,
     },
     /// The program was built without the `cedar` feature.
     #[error(
-        "this program was built without policies, so it can't obey these files: build it with the feature `cedar`, or move them away, and the scope of tokens alone decides"
+        "this program was built without policies and can't enforce these files; rebuild it with the `cedar` feature, or remove the files to authorize by token scope alone"
     )]
     NotBuilt,
     /// An unexpected error from the Cedar library.

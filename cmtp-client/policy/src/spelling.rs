@@ -12,16 +12,16 @@ pub(crate) fn entity_fix(kind: &str, id: &str) -> Option<String> {
     match kind {
         "Fqmn" if !is_name(id) => Some(match intended_name(id) {
             Some(name) => {
-                format!("write Fqmn::{name:?}, which with `in` is all behind it, too")
+                format!("write Fqmn::{name:?}; with `in` it also matches every target below")
             }
-            None => "a target is spelled such as Fqmn::\"0xS:0x001:color\"".to_owned(),
+            None => "use a target such as Fqmn::\"0xS:0x001:color\"".to_owned(),
         }),
         "Persona" if !is_did(id) => Some(match intended_did(id) {
             Some(did) => format!("write Persona::\"{did}\""),
-            None => "a persona has its whole DID, as `cmtp id show` prints it".to_owned(),
+            None => "use the persona's whole DID, as printed by `cmtp id show`".to_owned(),
         }),
         "Group" if !(1..=limits::ATTRIBUTE_MAX).contains(&(id.len() as u64)) => {
-            Some(format!("a group's name has 1 to {} bytes", limits::ATTRIBUTE_MAX))
+            Some(format!("a group name must have 1 to {} bytes", limits::ATTRIBUTE_MAX))
         }
         _ => None,
     }
@@ -51,8 +51,10 @@ fn visit(value: &Value, found: &mut Vec<(String, String)>) {
 fn compare(side: &Value, other: &Value, found: &mut Vec<(String, String)>) {
     let attribute = &side["."];
     let (is_granted, fix) = match (attribute["left"]["Var"].as_str(), attribute["attr"].as_str()) {
-        (Some("context"), Some("granted")) => (true, "it is \"operator\" or \"session\""),
-        (Some("resource"), Some("opcode")) => (false, "it is such as \"0xS\", for a write, too"),
+        (Some("context"), Some("granted")) => (true, "use \"operator\" or \"session\""),
+        (Some("resource"), Some("opcode")) => {
+            (false, "use an opcode such as \"0xS\", also for writes")
+        }
         _ => return,
     };
     let mut texts = Vec::new();

@@ -248,7 +248,7 @@ fn only_policy_files_are_loaded() {
         std::fs::remove_file(folder).unwrap();
     }
     std::fs::create_dir(folder.path().join("d.cedar")).unwrap();
-    assert!(Policies::load(folder.path()).unwrap_err().to_string().contains("it is no file"));
+    assert!(Policies::load(folder.path()).unwrap_err().to_string().contains("not a regular file"));
 }
 
 #[test]

@@ -61,5 +61,5 @@ fn the_rust_template_builds_and_a_rejected_instruction_is_named_by_its_line() {
     has(&workshop.run("test rust"), "0: 6 passed, 0 failed");
     let simd = "+ 1; std::hint::black_box(std::arch::wasm32::u64x2_splat(count))";
     let line = workshop.edit("rust/src/lib.rs", "+ 1", simd);
-    has(&workshop.run("build rust"), &format!("{line}: a node refuses this: "));
+    has(&workshop.run("build rust"), &format!("{line}: a node would reject this: "));
 }

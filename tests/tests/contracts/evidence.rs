@@ -104,7 +104,7 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     shell.ok("cmtp contract call $NODE/consents give old-purpose");
     let erased = shell.ok("cmtpd erase --forget --of $ME --yes");
     has(&erased, "every contract is asked to remove this person's rows");
-    has(&erased, "the contract consents was asked to forget, and agreed");
+    has(&erased, "the contract consents accepted the request to forget");
     has(&erased, "the contract probe keeps its rows");
     assert_eq!(shell.ok("cmtp contract query $NODE/consents of $ME"), "{}");
     shell.ok("cmtp contract call $NODE/consents give news");
@@ -121,7 +121,8 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
     assert_eq!(does(&shell, r#"["scan","","","1"]"#, "new"), "a=1 n=1");
     assert_eq!(does(&shell, r#"["get","a"]"#, "newer"), "1");
     stop(&mut shell.node);
-    for (file, expected) in [("old", "has expired"), ("kept", "0: "), ("new", "by the node's word")]
+    for (file, expected) in
+        [("old", "has expired"), ("kept", "0: "), ("new", "as the node reports them")]
     {
         has(
             &shell.run(&format!("cmtp audit replay {file} --execute --archive $CMTPD_DATA")),

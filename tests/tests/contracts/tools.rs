@@ -81,10 +81,10 @@ fn each_example_is_built_tested_deployed_upgraded_audited_and_executed_again() {
         shell.run(&format!("cmtp audit replay {file} --execute --archive archive --keys keys"))
     };
     for file in examples.iter().flat_map(|it| [1, 2].map(|version| format!("{}.{version}", it.0))) {
-        has(&again(&file), "0: executed again: the same answer and the same changes");
+        has(&again(&file), "0: executed again: the same response and the same changes");
         has(&again(&file), "earlier entries were trusted");
     }
-    has(&again("asked"), "it changed nothing");
+    has(&again("asked"), "the call changed nothing");
 }
 
 #[test]
@@ -103,15 +103,15 @@ fn a_call_that_fails_is_saved() {
 fn a_test_that_fails_and_a_rejected_instruction_are_named_by_their_lines() {
     let workshop = Workshop::new();
     has(&workshop.run("new as"), "0: made");
-    has(&workshop.run("new as"), "has files already");
+    has(&workshop.run("new as"), "is not empty");
     let modules = std::env::var("NODE_PATH").unwrap();
     std::os::unix::fs::symlink(modules, workshop.file("as/node_modules")).unwrap();
     let line = workshop.edit("as/calls.txt", "=> 2", "=> 3");
-    has(&workshop.run("test as"), &format!("1: {line}\n  expected  3\n  came      2"));
+    has(&workshop.run("test as"), &format!("1: {line}\n  expected  3\n  actual    2"));
     workshop.edit("as/asconfig.json", r#""runtime""#, r#""enable": ["simd"], "runtime""#);
     let simd = "v128.store(64, i32x4.splat(name.length)); return reply(`";
     let line = workshop.edit("as/contract.ts", "return reply(`", simd);
-    has(&workshop.run("build as"), &format!("{line}: a node refuses this: "));
+    has(&workshop.run("build as"), &format!("{line}: a node would reject this: "));
 }
 
 #[test]

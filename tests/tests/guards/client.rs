@@ -150,7 +150,7 @@ async fn a_service_that_speaks_of_tokens_is_not_taken_for_the_node() {
         assert_eq!(asked.load(Ordering::SeqCst), 1, "{code}: it was sent again");
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.starts_with(code) && said.contains("who are you?"), "{said}");
-        assert!(said.contains("the service refuses"), "{said}");
+        assert!(said.contains("the service rejected it"), "{said}");
         for of_node in ["cmtpd grant", "cmtpd policy", "cmtp login", "cmtp id new"] {
             assert!(!said.contains(of_node), "{said}");
         }

@@ -69,7 +69,7 @@ fn an_edited_file_stops_the_miner() {
         assert!(code == Some(1) && said.contains("--from LINE: 4"), "{said}");
     }
     assert_eq!(scene.run(&["--from", "2"]).0, Some(0));
-    assert!(scene.drain().contains("0 requests answered"));
+    assert!(scene.drain().contains("0 requests succeeded"));
     assert_eq!(scene.outcomes().len(), 4);
 }
 

@@ -52,7 +52,7 @@ fn the_header_applies_after_a_restart() {
     let scene = Scene::new("body,target\nfirst,0xSW:0x001:a\n");
     scene.drain();
     append(&scene.queue, "second,0xSW:0x001:a\n");
-    assert!(scene.drain().contains("1 requests answered"));
+    assert!(scene.drain().contains("1 request succeeded"));
     assert_eq!(scene.cmtp("get", "0x001:a", &[]), "second");
 }
 
@@ -65,7 +65,7 @@ fn the_header_applies_after_a_rotation() {
     {
         fs::rename(&scene.queue, format!("{}-2026010{number}", scene.queue.display())).unwrap();
         fs::write(&scene.queue, line).unwrap();
-        assert!(scene.drain().contains("1 requests answered"));
+        assert!(scene.drain().contains("1 request succeeded"));
         assert_eq!(scene.cmtp("get", "0x001:a", &[]), value);
     }
 }
@@ -198,7 +198,7 @@ fn an_empty_last_cell_is_an_empty_body_with_any_separator() {
             let file = format!("{header}1;0xSW:0x001:a;x\r\n2;0xSW:0x001:a;\r\n3;0xS:0x001:a;\r\n");
             fs::write(&scene.queue, file.replace(';', separator)).unwrap();
             let (_, said) = scene.run(&["--from", "1"]);
-            assert!(said.contains("3 requests answered"), "{said}");
+            assert!(said.contains("3 requests succeeded"), "{said}");
             assert_eq!(scene.cmtp("get", "0x001:a", &[]), "");
         }
     }

@@ -55,5 +55,5 @@ async fn tools_say_that_an_answer_could_not_be_read() {
     let output = tokio::task::block_in_place(run);
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(3), "{said}");
-    assert!(said.contains("a connection ended") && !said.contains("panicked"), "{said}");
+    assert!(said.contains("a connection closed") && !said.contains("panicked"), "{said}");
 }

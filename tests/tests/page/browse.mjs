@@ -9,7 +9,7 @@ const page = await open(link);
 try {
   // Once it was let in.
   await page.shows("Calls", "nav [aria-current]");
-  await page.shows("appear here as they are answered");
+  await page.shows("appear here as they complete");
   const place = await page.run("location.href");
   if (place.includes(new URL(link).hash)) throw Error(`the code is still in the address: ${place}`);
 
@@ -37,18 +37,18 @@ try {
   await page.shows("not authentic", "#calls");
   await page.press("ArrowUp");
   await page.press("Enter");
-  await page.shows("do not rely on this answer", "#call");
+  await page.shows("do not rely on this response", "#call");
   await page.send("Fetch.disable");
 
   await page.run("location.hash = '#/targets'");
   await page.shows("gives back the body", "#view");
   await page.run("location.hash = '#/node'");
-  await page.shows("The node behind this door", "#view");
+  await page.shows("This door's node", "#view");
 
   // A link lets one browser in, once.
   await page.send("Page.navigate", { url: "about:blank" });
   await page.send("Page.navigate", { url: link });
-  await page.shows("This link was used already", "#notice");
+  await page.shows("This link was already used", "#notice");
 } finally {
   await page.close();
 }

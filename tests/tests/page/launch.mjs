@@ -6,7 +6,7 @@ import { open } from "./chromium.mjs";
 const page = await open(pathToFileURL(process.argv[2]).href);
 try {
   // The redirect can interrupt a look at the page, once.
-  const isIn = () => page.shows("appear here as they are answered");
+  const isIn = () => page.shows("appear here as they complete");
   await isIn().catch(isIn);
 } finally {
   await page.close();

@@ -23,7 +23,7 @@ try {
   await page.shows("Log intact", "#health");
   await go("node");
   const log = await page.shows("Signed the same checkpoint", "#view");
-  for (const part of ["It only grew", "entries: what the node signed", "cmtp/z6Mk", "cmtp-witness/z6Mk", "ago, by the first witness"]) {
+  for (const part of ["It only grew", "entries in the log, as last signed", "cmtp/z6Mk", "cmtp-witness/z6Mk", "ago, by the first witness"]) {
     if (!log.includes(part)) throw Error(`"${part}" is missing: ${log}`);
   }
 
@@ -45,7 +45,7 @@ try {
   await write("free.mcom");
   await page.shows("free.mcom is free", "#found");
   await write(MARKUP);
-  await page.shows("<b>bold</b> is no name", "#view");
+  await page.shows("<b>bold</b> is not a valid name", "#view");
 
   // An event is there within a second; those of before are there when they are wanted.
   await go("channels");

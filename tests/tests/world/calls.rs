@@ -152,7 +152,7 @@ fn a_write_does_not_land_beside_its_service() {
     assert_eq!(scene.call("0xSW:0x001:order", &data), nothing(0));
     // A word of one's own is taken; that it is no service's is said once.
     let (exit, _, said) = scene.call("0xSW:boxes:one", &data);
-    assert!(exit == 0 && said.contains("no service takes 0xSW:boxes:one"), "{said}");
+    assert!(exit == 0 && said.contains("no service has a route for 0xSW:boxes:one"), "{said}");
     assert_eq!(scene.call("0xSW:boxes:one", &data), nothing(0));
     let (exit, _, said) = scene.call("0xSW:0x001:order/", &data);
     assert!(exit == 0 && said.contains("another key than 0xSW:0x001:order"), "{said}");
@@ -308,7 +308,7 @@ fn nobody_is_waited_for_longer_than_was_said() {
     scene.node.signal("STOP");
     let (exit, _, said) = scene.call("0xS:echo", &["--timeout", "1"]);
     scene.node.signal("CONT");
-    assert!(exit == 3 && said.contains("nobody answered within 1 s"), "{said}");
+    assert!(exit == 3 && said.contains("no response within 1 s"), "{said}");
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn what_may_be_misspelt_is_said_where_nothing_is_found_or_permitted() {
     assert!(exit == 1 && said.contains("404") && said.contains(meant), "{said}");
     scene.call("0xSW:0x001:color", &["--data", "blue"]);
     let (exit, _, said) = scene.call("0xS:0x001:color/", &[]);
-    assert!(exit == 1 && said.contains("404") && said.contains("a slash at its end"), "{said}");
+    assert!(exit == 1 && said.contains("404") && said.contains("a trailing slash"), "{said}");
 
     // [POL-1] What is not there is said to be missing, with what is near.
     let home = Home::new();

@@ -127,7 +127,12 @@ fn a_copy_holds_what_the_folder_holds_and_is_for_its_owner() {
     let folder = tempfile::tempdir().unwrap();
     let to = folder.path().join("copy");
     let text = backup(&node, &to);
-    for part in [&node.did, "whoever has this folder is the node", "the node ran", "a.sock"] {
+    for part in [
+        &node.did,
+        "anyone who has this directory can impersonate the node",
+        "the node was running",
+        "a.sock",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     let mode = |name: &str| fs::metadata(to.join(name)).unwrap().mode() & 0o777;
@@ -143,7 +148,7 @@ fn a_copy_holds_what_the_folder_holds_and_is_for_its_owner() {
     stop(&mut node);
     let moved = folder.path().join("moved");
     let text = backup(&node, &moved);
-    assert!(!text.contains("the node ran"), "{text}");
+    assert!(!text.contains("the node was running"), "{text}");
     let moved = Node::start_in(&moved, CONFIG, &[]);
     let person = Person::new(&moved);
     assert_eq!(person.call(&moved, "0xSW:0x001:color", &["--data", "red"]).0, Some(0));
@@ -161,11 +166,11 @@ fn a_copy_replaces_nothing_and_is_whole_or_not_there() {
     };
     fs::write(folder.path().join("photo"), "mine").unwrap();
     refused(folder.path(), "not empty");
-    refused(&node.data().join("copy"), "elsewhere");
+    refused(&node.data().join("copy"), "choose one outside it");
     refused(&folder.path().join("nowhere/copy"), "mount");
     let cut = folder.path().join("cut");
     fs::create_dir_all(cut.join("unfinished")).unwrap();
-    refused(&cut, "cut off");
+    refused(&cut, "was interrupted");
     // An empty folder will do, and the disk's own is nobody's.
     let empty = folder.path().join("empty");
     fs::create_dir_all(empty.join("lost+found")).unwrap();
@@ -232,7 +237,7 @@ fn a_full_disk_leaves_nothing_that_looks_like_a_copy() {
     let disk = Volume::new(12);
     let output = node.cmtpd(&["backup", arg(&disk.path().join("copy"))]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-    assert!(said(&output).contains("nothing is left"), "{}", said(&output));
+    assert!(said(&output).contains("the partial backup was removed"), "{}", said(&output));
     assert!(!disk.path().join("copy").exists());
     let output = node.cmtpd(&["backup", arg(disk.path())]);
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
@@ -368,7 +373,7 @@ fn an_archive_of_yesterday_is_one() {
     assert!(text.contains("private keys"), "{text}");
     let (code, text) = person.audit(&archive, &node);
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("a copy of before") && !text.contains("private keys"), "{text}");
+    assert!(text.contains("an older copy") && !text.contains("private keys"), "{text}");
     // It is no measure for the node, which has to have all that it had.
     let kept = fs::read_to_string(person.home.file("audited").join(&node.did["did:key:".len()..]));
     let size: u64 = kept.unwrap().lines().nth(1).unwrap().parse().unwrap();

@@ -121,7 +121,7 @@ fn files_are_served_by_pythons_own_server() {
     // [HTP-10] It takes no POST, and whether it did something the node can't know.
     let output = scene.call("0xSW:files:a%20b.txt", &["--data", "x"]);
     assert!(text(&output.stderr).contains("501"), "{output:?}");
-    assert!(text(&output.stderr).contains("is not known"), "{output:?}");
+    assert!(text(&output.stderr).contains("may or may not have taken effect"), "{output:?}");
 }
 
 #[test]

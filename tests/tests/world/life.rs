@@ -332,7 +332,7 @@ fn keys_that_are_not_valid_yet_are_called_so() {
     for part in ["clock says", "are valid from", "cmtpd keys rotate"] {
         assert!(refused.contains(part), "{refused}");
     }
-    assert!(!refused.contains("stand between"), "{refused}");
+    assert!(!refused.contains("may be intercepted"), "{refused}");
     // The way out that it names.
     let rotated = node.cmtpd(&["keys", "rotate"]);
     assert!(rotated.status.success(), "{}", said(&rotated));
@@ -448,7 +448,7 @@ async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
     fs::copy(node.data().join("address"), copy.path().join("address")).unwrap();
     let persona = Home::new().did;
     let refused = said(&elsewhere.cmtpd(&["hangup", &persona]));
-    assert!(refused.contains("the node that runs has key list 1, and"), "{refused}");
+    assert!(refused.contains("the running node has key list 1, but"), "{refused}");
     OpenOptions::new()
         .append(true)
         .open(copy.path().join("online.keys"))
@@ -456,11 +456,7 @@ async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
         .set_modified(std::time::SystemTime::now() + Duration::from_secs(1))
         .unwrap();
     let granted = elsewhere.cmtpd(&["grant", "--to", &persona, "--scope", "0xS:echo"]);
-    assert!(
-        said(&granted).contains("the node that runs has key list 1, and"),
-        "{}",
-        said(&granted)
-    );
+    assert!(said(&granted).contains("the running node has key list 1, but"), "{}", said(&granted));
     // Nothing of the file itself changes, but whose it is.
     chown(&file, Some(USER), Some(USER)).unwrap();
     until("the node takes them over", async || health() == "ok\n").await;
@@ -581,7 +577,7 @@ async fn larger_bodies_are_taken_where_the_operator_says_so() {
     let check = Command::new(binary("cmtpd")).arg("check-config").arg(&file).output().unwrap();
     // One that was started with it goes on.
     assert_eq!(check.status.code(), Some(0));
-    for part in ["16777216 is in force", "set limits.body-max to as much, 134217728 at most"] {
+    for part in ["capped at 16777216", "raise limits.body-max to match (at most 134217728)"] {
         assert!(said(&check).contains(part), "{}", said(&check));
     }
 }

@@ -66,11 +66,11 @@ fn what_a_passphrase_closed_it_opens_however_it_is_spelled() {
     for same in ["café noir", "cafe\u{301} noir", "café noir\n", "cafe\u{301} noir\r\n"] {
         printed(&show(same));
     }
-    assert!(said(&show("cafe noir")).contains("does not open"));
+    assert!(said(&show("cafe noir")).contains("wrong passphrase"));
     // One that nobody can read is not none.
     let (home, made) = new(b"caf\xe9 noir");
     assert_eq!(made.status.code(), Some(2), "{}", said(&made));
-    assert!(said(&made).contains("CMTP_PASSPHRASE is set, and is not UTF-8"), "{}", said(&made));
+    assert!(said(&made).contains("CMTP_PASSPHRASE is not valid UTF-8"), "{}", said(&made));
     assert!(!home.file("identity").exists());
 }
 
@@ -95,7 +95,7 @@ fn a_token_is_taken_as_it_was_copied() {
     let mut command = home.command();
     command.args(["call", &node.url("0xS:echo")]).env("CMTP_TOKEN", OsStr::from_bytes(b"caf\xe9"));
     let refused = command.output().expect("cmtp starts");
-    assert!(said(&refused).contains("CMTP_TOKEN is set, and is not UTF-8"), "{}", said(&refused));
+    assert!(said(&refused).contains("CMTP_TOKEN is not valid UTF-8"), "{}", said(&refused));
     fs::write(&file, utf16(&token)).unwrap();
     let refused = call(&format!("@{}", path(&file)));
     assert_eq!(refused.status.code(), Some(2));
@@ -169,7 +169,7 @@ fn a_policy_that_would_do_nothing_is_refused_or_said() {
     fs::write(at("deny.cedar.txt"), "forbid (principal, action, resource);\n").unwrap();
     let checked = check();
     printed(&checked);
-    assert!(said(&checked).contains("cmtpd: deny.cedar.txt is passed over"), "{}", said(&checked));
+    assert!(said(&checked).contains("cmtpd: deny.cedar.txt is skipped"), "{}", said(&checked));
     assert!(!said(&checked).contains("cmtpd: cmtpd:"), "{}", said(&checked));
     fs::write(
         at("b.cedar"),
@@ -256,7 +256,7 @@ fn no_folder_is_ever_called_like_the_sign_for_home() {
     assert!(user.path().join("by-flag/node.key").exists());
     assert!(user.path().join("by-file/node.key").exists());
     let refused = run("cmtpd", &["did", "--data=~ann/node"], "X");
-    assert!(said(&refused).contains("~ann/node: only ~/ is known here"), "{}", said(&refused));
+    assert!(said(&refused).contains("~ann/node: ~user is not expanded"), "{}", said(&refused));
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "there is a folder more");
     // What another variable names counts where nothing was kept before.
     fs::create_dir(user.path().join("xdg")).unwrap();
@@ -268,7 +268,7 @@ fn no_folder_is_ever_called_like_the_sign_for_home() {
     printed(&show(""));
     assert!(user.path().join(".config/cmtp/identity").exists());
     let there = said(&show(path(&user.path().join("xdg"))));
-    assert!(there.contains(".config/cmtp/identity holds an identity already"), "{there}");
+    assert!(there.contains(".config/cmtp/identity already holds an identity"), "{there}");
     fs::rename(user.path().join(".config"), user.path().join("before")).unwrap();
     printed(&show(path(&user.path().join("xdg"))));
     assert!(user.path().join("xdg/cmtp/identity").exists());
@@ -286,7 +286,8 @@ fn a_node_says_what_it_does_not_do() {
     let configuration = "body-max = 100000000\n[names]\n\"hello:world\" = \"0xS:echo\"\n";
     let _node = Node::start_in(folder.path(), configuration, &logging);
     let logged = fs::read_to_string(&log).unwrap();
-    for part in ["deny.CEDAR", "16777216 is in force", "\"hello:world\": nobody can call it"] {
+    for part in ["deny.CEDAR", "capped at 16777216", "\"hello:world\": this name cannot be called"]
+    {
         assert!(logged.contains(part), "{part}: {logged}");
     }
 }
@@ -351,7 +352,7 @@ fn a_secret_that_is_mounted_for_the_group_is_taken() {
     }
     // Of a group that the process is not in.
     if std::os::unix::fs::chown(&identity, None, Some(54_321)).is_ok() {
-        assert!(said(&show(0o440)).contains("others may read"));
+        assert!(said(&show(0o440)).contains("accessible to other users"));
     }
 }
 

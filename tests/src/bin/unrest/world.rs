@@ -174,7 +174,7 @@ impl World {
                 let is_gone = what == Disturbance::IssuerGone;
                 self.issuer.set((!is_gone).then(|| "<html>Sign in</html>".to_owned()));
                 let (is_in, said) = self.log_in();
-                assert!(!is_in && said.contains("outside token"), "{said}");
+                assert!(!is_in && said.contains("provider's token"), "{said}");
                 health.set(Subject::Issuer, true);
                 sleep(hold).await;
                 self.issuer.set(Some(keys_of(self.issuer_key)));
