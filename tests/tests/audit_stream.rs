@@ -302,7 +302,9 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     node.restart();
     let says = |what: &str| std::fs::read_to_string(&log).unwrap().contains(what);
     until(|| says("restored backup") && says(&stream_name(&node))).await;
-    // Nor once the journal has as many entries, which are others.
+    // Nor once the journal has as many entries, which are others. The first caller knows the
+    // lost entries, and would close the connection when it sees a checkpoint without them.
+    let caller = Caller::new(&node);
     let connection = caller.connect().await;
     for number in 0..20 {
         write(&caller, &connection, &number.to_string()).await;

@@ -26,8 +26,8 @@ fn logged_in(node: &Node) -> Home {
     home
 }
 
-#[test]
-fn a_node_without_http_says_how_it_is() {
+#[tokio::test]
+async fn a_node_without_http_says_how_it_is() {
     let node = Node::start("");
     let home = logged_in(&node);
     let echo = node.url("0xS:echo");
@@ -35,14 +35,18 @@ fn a_node_without_http_says_how_it_is() {
         said(&home.cmtp(["call", &echo, "--data", "hi"]), 0);
     }
     said(&home.cmtp(["call", &node.url("0xS:nowhere:x")]), 1);
-    let seen = status(&node);
+    // A request is in flight until its response is acknowledged, which may be after `cmtp` exited.
+    let mut seen = Value::Null;
+    cmtp_tests::until("the status query counts as no load", async || {
+        seen = status(&node);
+        seen["requests"]["in_flight"] == 0 && seen["requests"]["per_second_now"] == 0.0
+    })
+    .await;
     assert_eq!((&seen["trouble"], &seen["did"]), (&Value::Null, &Value::from(&*node.did)));
     assert_eq!((&seen["address"], &seen["bus"]), (&Value::from(&*node.address), &Value::Null));
     let requests = &seen["requests"];
     assert!(requests["by_status"]["2xx"].as_u64() >= Some(3), "{seen}");
     assert_eq!(requests["by_status"]["4xx"], 1, "{seen}");
-    // Its own question is no load.
-    assert_eq!((&requests["per_second_now"], &requests["in_flight"]), (&0.0.into(), &0.into()));
     assert!(requests["p50"].as_f64() <= requests["p99"].as_f64() && requests["p50"].is_f64());
     assert_eq!(seen["journal"]["entries"], entries(&node).len());
     let disk = &seen["disk"];
