@@ -15,9 +15,9 @@ use cmtp_codec::{KeyList, PublicKey, Revocation, Verified};
 use crate::connection::streaming::Streaming;
 use crate::identity::Identity;
 use crate::identity::token::Token;
-use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
+use crate::message::response::Answer;
 use crate::quic::control::Settings;
 use crate::quic::wire::Wire;
 use crate::session::{self, Authenticator, Login, LoginError, Offered, Session};
@@ -249,7 +249,7 @@ mod tests {
 
     use super::*;
     use crate::connection::client::{Client, ClientConfig};
-    use crate::message::answer::BadAnswer;
+    use crate::message::response::BadAnswer;
     use crate::quic;
     use crate::quic::error::ConnectError;
     use crate::testing::{

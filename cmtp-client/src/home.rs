@@ -76,7 +76,7 @@ impl Home {
             if entry
                 .file_name()
                 .as_encoded_bytes()
-                .starts_with(cmtp_base::files::HALF_WRITTEN.as_bytes())
+                .starts_with(cmtp_base::files::TEMP_PREFIX.as_bytes())
             {
                 fs::remove_file(entry.path())?;
             }

@@ -114,12 +114,12 @@ pub use crate::identity::keyring::{
 };
 pub use crate::identity::token::{Token, TokenError};
 pub use crate::identity::{Identity, IdentityError};
-pub use crate::message::answer::{Answer, BadAnswer};
 pub use crate::message::ending::Ending;
 pub use crate::message::error::CallError;
 pub use crate::message::json::json;
 pub use crate::message::pending::{Pending, PendingError, RestoreError};
 pub use crate::message::request::{PrepareError, PreparedRequest, Request};
+pub use crate::message::response::{Answer, BadAnswer};
 pub use crate::message::salvage::salvage;
 pub use crate::message::verifier::{Chunk, ChunkVerdict};
 pub use crate::quic::control::{ControlError, Settings};

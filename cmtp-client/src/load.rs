@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 
 use crate::connection::channel::Channel;
 pub use crate::load::report::Report;
-use crate::message::answer::Answer;
 use crate::message::request::Request;
+use crate::message::response::Answer;
 
 /// The configuration of a load test. Each of its concurrent slots makes one call at a time.
 ///

@@ -1,10 +1,10 @@
 //! Requests, responses and their verification, without network I/O.
 
-pub(crate) mod answer;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod json;
 pub(crate) mod pending;
 pub(crate) mod request;
+pub(crate) mod response;
 pub(crate) mod salvage;
 pub(crate) mod verifier;

@@ -5,7 +5,7 @@ pub(crate) mod control;
 pub(crate) mod error;
 pub(crate) mod exchange;
 pub(crate) mod outgoing;
-pub(crate) mod reading;
+pub(crate) mod response_reader;
 pub(crate) mod tls;
 pub(crate) mod wire;
 

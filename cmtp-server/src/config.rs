@@ -19,7 +19,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use cmtp_client::text;
+use cmtp_base::text;
 use cmtp_codec::{Element, Fqmn};
 use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub use crate::config::bus::Bus;
 pub use crate::config::error::ConfigError;
 use crate::config::http::{HttpTable, address};
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
-pub(crate) use crate::config::http_route::{HttpServer, is_for_others, is_read};
+pub(crate) use crate::config::http_route::{HttpServer, is_read, is_unreserved_header};
 use crate::config::issuers::IssuerTable;
 pub use crate::config::issuers::{
     Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,

@@ -30,6 +30,6 @@ pub(crate) fn are_scarce(newest: &impl AsFd) -> bool {
 
 /// Whether `error` means that descriptors ran out, which implies nothing about the disk or its
 /// data.
-pub(crate) fn are_missing(error: &io::Error) -> bool {
+pub(crate) fn ran_out(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

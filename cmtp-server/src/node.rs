@@ -6,7 +6,7 @@ mod error;
 pub(crate) mod keys;
 mod monitor;
 mod open;
-pub(crate) mod rebuilt;
+pub(crate) mod recovery;
 mod reload;
 mod warnings;
 
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use cmtp_client::Identity;
 use cmtp_codec::{Digest, PublicKey, SignatureError};
+pub use error::NodeError;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::LOG;
@@ -27,8 +28,6 @@ use crate::pipeline::unauthenticated::refusals::Refusals;
 use crate::services::evidence::retention::{Retention, Rules};
 use crate::services::iam::issuers::Issuers;
 use crate::storage::journal::JournalReport;
-
-pub use error::NodeError;
 
 /// A running node with its keys, journal, names and routes. All connections share it.
 pub struct Node {
@@ -158,9 +157,10 @@ impl Node {
     /// Expires messages as configured, at once and then every hour. Never returns.
     pub async fn keep_retention(&self) {
         let Pipeline { ledger, log, .. } = &*self.pipeline;
-        let log = (Arc::clone(log), self.pipeline.live().config.log.interval);
+        let interval = self.pipeline.live().config.log.interval;
         let state = self.backends.local.shared.state.clone();
-        let retention = Retention::new(Arc::clone(&ledger.journal), log, state);
+        let retention =
+            Retention::new(Arc::clone(&ledger.journal), Arc::clone(log), interval, state);
         let rules = || {
             let config = &self.pipeline.live().config;
             Rules { settings: config.retention, clock_wait: config.retention_clock_wait }

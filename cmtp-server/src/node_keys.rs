@@ -23,8 +23,8 @@ use cmtp_spec::KeyUse;
 pub(crate) use crate::node_keys::current::CurrentKeys;
 pub use crate::node_keys::error::{NodeKeysError, RootKeyError, RotateError};
 pub use crate::node_keys::http::HttpKey;
-pub(crate) use crate::node_keys::online::Moment;
 use crate::node_keys::online::OnlineKeys;
+pub(crate) use crate::node_keys::online::RotationTime;
 pub use crate::node_keys::root::{Passphrase, RootKey};
 pub use crate::node_keys::rotate::Rotation;
 pub(crate) use crate::node_keys::rotate::rotate;
@@ -80,7 +80,7 @@ impl NodeKeys {
     /// gives the creation time for the node with this root key. The root key may be offline.
     pub(crate) fn load_or_create_at(
         data: &Path,
-        moment: impl FnOnce(&PublicKey) -> Moment,
+        moment: impl FnOnce(&PublicKey) -> RotationTime,
     ) -> Result<Self, NodeKeysError> {
         let is_new = !Self::is_in(data);
         let root = match RootKey::in_data(data) {

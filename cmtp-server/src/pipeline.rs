@@ -30,7 +30,6 @@ use std::time::Instant;
 use cmtp_codec::Layer;
 use cmtp_codec::session::SessionTarget;
 
-use self::misrouted as stray;
 use crate::clock;
 use crate::limits::Limits;
 use crate::pipeline::admit::{Admission, RequestHead};
@@ -50,7 +49,7 @@ use crate::services::iam::Iam;
 use crate::services::iam::sessions::SessionFault;
 use crate::services::order::Order;
 use crate::storage::ledger::Ledger;
-use crate::storage::log::Log;
+use crate::storage::log::TransparencyLog;
 
 /// The state that requests from all doors share.
 pub(crate) struct Pipeline {
@@ -63,7 +62,7 @@ pub(crate) struct Pipeline {
     pub(crate) limits: Limits,
     pub(crate) metrics: RequestMetrics,
     /// The transparency log, whose checkpoint is sent to connecting clients.
-    pub(crate) log: Arc<Log>,
+    pub(crate) log: Arc<TransparencyLog>,
     live: RwLock<Arc<LiveConfig>>,
 }
 
@@ -72,7 +71,7 @@ pub(crate) struct Subsystems {
     pub(crate) iam: Iam,
     pub(crate) ledger: Ledger,
     pub(crate) order: Order,
-    pub(crate) log: Arc<Log>,
+    pub(crate) log: Arc<TransparencyLog>,
 }
 
 /// The result of evaluating a request's head.
@@ -173,7 +172,7 @@ impl Pipeline {
             credentials,
             share,
             started: Instant::now(),
-            answer: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
+            response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };
         match verdict {
             Verdict::Handshake { target, checked } => {
@@ -182,7 +181,7 @@ impl Pipeline {
                 let checked = checked.and(too_long.map_or(Ok(()), Err));
                 let is_rate_limited =
                     checked.as_ref().is_err_and(HandshakeRejection::is_rate_limited);
-                exchange.answer.begin(!is_rate_limited).await?;
+                exchange.response.begin(!is_rate_limited).await?;
                 // Boxed, so that this rare path does not enlarge every request's future.
                 Box::pin(handshake::respond(&mut exchange, target, checked)).await
             }
@@ -190,7 +189,7 @@ impl Pipeline {
                 if let Some(refusal) = late_refusal {
                     admission.reject(refusal);
                 }
-                let was_offloaded = exchange.answer.begin(true).await?;
+                let was_offloaded = exchange.response.begin(true).await?;
                 if has_waited || was_offloaded {
                     // Time has passed since the head was evaluated, so the result may have changed.
                     admission.reevaluate(
@@ -225,7 +224,7 @@ impl Pipeline {
                 return route.service.is_repeatable();
             }
             // [NKY-15] The operator can always read the node's status.
-            route.service.is_for_operator() && self.iam.keys.are_of(&admitted.caller)
+            route.service.is_for_operator() && self.iam.keys.is_operator(&admitted.caller)
         });
         (admission.token_accepted && !is_exempt).then_some(refusal)
     }

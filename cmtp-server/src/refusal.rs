@@ -20,12 +20,12 @@ pub struct Refusal {
     /// Whether a write certainly had no effect. Reported if the message has a dispatch layer.
     pub no_effect: bool,
     /// The service's own error response, if any.
-    pub(crate) said: Option<Box<Said>>,
+    pub(crate) service_response: Option<Box<ServiceResponse>>,
 }
 
 /// The headers and body of a service's error response, each with its hash salt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct ServiceResponse {
     pub(crate) fields: Vec<(Salt, Field)>,
     pub(crate) body: Option<(Salt, Bytes)>,
 }
@@ -39,7 +39,7 @@ impl Refusal {
             detail: detail.into(),
             retry_after: None,
             no_effect: false,
-            said: None,
+            service_response: None,
         }
     }
 
@@ -68,14 +68,14 @@ impl Refusal {
     pub fn mark(&self, layer: Layer) -> Layer {
         let fields = refusal_fields(self.remedy, shortened(&self.detail), self.retry_after);
         let layer = fields.fold(layer.with_status(self.status), Layer::with_public);
-        match &self.said {
-            Some(said) => said.add_to(layer),
+        match &self.service_response {
+            Some(service_response) => service_response.add_to(layer),
             None => layer,
         }
     }
 }
 
-impl Said {
+impl ServiceResponse {
     fn add_to(&self, layer: Layer) -> Layer {
         let layer = self.fields.iter().cloned().fold(layer, |layer, (salt, field)| {
             match field.name.default_class() {

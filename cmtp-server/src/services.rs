@@ -37,7 +37,7 @@ use crate::storage::journal::Follower;
 /// and its constructor.
 ///
 /// A target with a write opcode matches writes. If two targets overlap, the first one wins.
-type BuiltIn = (&'static str, &'static [&'static str], fn(&Shared) -> Handler);
+type BuiltIn = (&'static str, &'static [&'static str], fn(&BuiltIns) -> Handler);
 
 const TABLE: &[BuiltIn] = &[
     ("echo", &["0xS:echo"], |_| Handler::generic(samples::Echo)),
@@ -57,7 +57,7 @@ const REGISTRAR: &[&str] = &["0xR:list", "0xR:whois:*", "0xRW:*:**"];
 
 /// The components of the built-in services. The eraser, session and operator services have no name,
 /// so no configured route can reach them.
-pub(crate) struct Shared {
+pub(crate) struct BuiltIns {
     pub(crate) state: State,
     pub(crate) registrar: Registrar,
     pub(crate) channels: Channels,
@@ -71,13 +71,13 @@ pub(crate) struct Shared {
 
 /// All in-process services, each opened once.
 pub(crate) struct Local {
-    pub(crate) shared: Shared,
+    pub(crate) shared: BuiltIns,
     built_in: Vec<Handler>,
     pub(crate) own: Services,
 }
 
 impl Local {
-    pub(crate) fn open(shared: Shared, own: Services) -> Self {
+    pub(crate) fn open(shared: BuiltIns, own: Services) -> Self {
         let built_in = TABLE.iter().map(|(_, _, open)| open(&shared)).collect();
         Self { shared, built_in, own }
     }

@@ -5,8 +5,6 @@ pub(crate) mod networks;
 pub(crate) mod offload;
 pub(crate) mod pool;
 
-pub(crate) use self::pool as pot;
-
 /// Whether a holder of `held` units may acquire `wanted` more of the `free` ones.
 ///
 /// A holder may have at most as much as remains free for others, so greedy holders always leave

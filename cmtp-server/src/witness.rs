@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use cmtp_client::{Existing, write_whole};
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::SignatureError;
 use cmtp_codec::log::{
     Checkpoint, CheckpointError, Growth, GrowthError, NoteKind, NoteSigner, Policy,

@@ -41,7 +41,7 @@ pub fn write_whole(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<
 fn write_and_rename(path: &Path, bytes: &[u8], existing: Existing) -> io::Result<()> {
     let directory = directory_of(path);
     // `tempfile` makes files with mode 0600.
-    let mut file = tempfile::Builder::new().prefix(HALF_WRITTEN).tempfile_in(directory)?;
+    let mut file = tempfile::Builder::new().prefix(TEMP_PREFIX).tempfile_in(directory)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     match existing {
@@ -113,7 +113,7 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 }
 
 /// Name prefix of the temporary files that [`write_whole`] creates.
-pub const HALF_WRITTEN: &str = ".cmtp-";
+pub const TEMP_PREFIX: &str = ".cmtp-";
 const CAN_NOT_REPLACE: [io::ErrorKind; 3] = [
     io::ErrorKind::ResourceBusy,
     io::ErrorKind::PermissionDenied,

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cmtp_codec::{Digest, Layer, Link, ProcessVerdict, PublicKey, Unverified, Verdict};
 use cmtp_spec::FieldIndex;
-use cmtp_view::{SavedFile, article, asked_for, value};
+use cmtp_view::{SavedFile, article, target_text, value};
 use serde_json::{Value, json};
 
 /// Allocates an input buffer of `length` bytes, for the trusted node's DID followed by the file.
@@ -62,7 +62,7 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
             Verdict::Authentic => "authentic",
             Verdict::Consistent => "consistent",
         },
-        "target": asked_for(&replay),
+        "target": target_text(&replay),
         "status": status.0,
         "status_name": status.to_string(),
         "time": replay.message.links.first().map(Link::time),

@@ -398,7 +398,7 @@ mod tests {
     use crate::ClientConfig;
     use crate::Identity;
     use crate::Trust;
-    use crate::quic::reading;
+    use crate::quic::response_reader;
     use crate::testing::{FakeNode, NODE, Sample};
 
     #[tokio::test]
@@ -412,8 +412,9 @@ mod tests {
         connected.unwrap();
         let mut events =
             Events::new(channel.clone(), Fqmn::parse("0xE:quiet").unwrap(), Beginning::Now);
-        let timeout =
-            reading::response_timeout(&channel.prepare(events.request().unwrap()).await.unwrap());
+        let timeout = response_reader::response_timeout(
+            &channel.prepare(events.request().unwrap()).await.unwrap(),
+        );
         let late = async {
             let request = peer.request().await;
             tokio::time::sleep(timeout + Duration::from_secs(1)).await;

@@ -12,8 +12,8 @@ use serde_json::Value;
 use crate::api::events::Beginning;
 pub use crate::api::group::member::{Delivery, Member};
 use crate::connection::channel::{Channel, ChannelError};
-use crate::message::answer::Answer;
 use crate::message::request::Request;
+use crate::message::response::Answer;
 
 /// A consumer group, whose members share the events of a channel.
 ///

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 pub(crate) use crate::api::state::watching::Presence;
 use crate::connection::channel::{Channel, ChannelError};
-use crate::message::answer::Answer;
 use crate::message::request::{PrepareError, Request};
+use crate::message::response::Answer;
 
 /// A client for a node's key-value store.
 ///

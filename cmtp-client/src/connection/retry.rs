@@ -5,8 +5,8 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use cmtp_spec::Retry;
 
-use crate::message::answer::Answer;
 use crate::message::error::CallError;
+use crate::message::response::Answer;
 
 /// Exponential backoff between the attempts of one request.
 #[derive(Debug)]

@@ -11,13 +11,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::message::answer::Answer;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
 use crate::message::verifier::Chunk;
 use crate::quic::authentication::Authentication;
-use crate::quic::reading::{ResponseReader, in_time, response_timeout};
+use crate::quic::response_reader::{ResponseReader, response_timeout, with_response_timeout};
 use crate::session::{self, Authenticator};
 
 /// A response that is read as it arrives, such as a subscription. Dropping it cancels the request.
@@ -84,7 +84,7 @@ impl Streaming {
         let authentication = authenticator.current();
         // [QUI-10] Send token and proof on every request until the node's first response. After
         // that a client SHOULD send only the digest.
-        let by_digest = authentication.has_token() && authentication.was_answered();
+        let by_digest = authentication.has_token() && authentication.is_token_known();
         let wire = authenticator.wire();
         let mut reader =
             ResponseReader::open(wire, request, &authentication, !by_digest, keep).await?;
@@ -112,7 +112,7 @@ impl Streaming {
             // The layers were retained, so this cannot fail.
             ending.into_answer().ok_or(CallError::Lost)
         });
-        in_time(request, response).await
+        with_response_timeout(request, response).await
     }
 
     /// Sets the timeout for the start of the response, counted from now. The default is the
@@ -312,7 +312,7 @@ fn keep_session(authenticator: Arc<Authenticator>) -> BoxFuture<'static, ()> {
             tokio::time::sleep(authenticator.time_left()).await;
             authenticator.renew_if_due().await;
             // Another request may have sent the new token already.
-            if !authenticator.current().was_answered()
+            if !authenticator.current().is_token_known()
                 && let Err(error) = send_token(&authenticator).await
             {
                 tracing::debug!(%error, "failed to send the renewed token");
@@ -344,8 +344,8 @@ mod tests {
     use crate::connection::Connection;
     use crate::connection::client::{Client, ClientConfig};
     use crate::identity::Identity;
-    use crate::message::answer::BadAnswer;
     use crate::message::request::Request;
+    use crate::message::response::BadAnswer;
     use crate::message::verifier::ChunkVerdict::{self, Provisional, Sealed};
     use crate::quic;
     use crate::session::Login;

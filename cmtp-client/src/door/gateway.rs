@@ -24,9 +24,9 @@ use crate::door::request::{HttpRequest, allowed};
 use crate::door::scope::Scope;
 use crate::door::warnings::Warnings;
 use crate::door::{guard, response, target};
-use crate::message::answer::Answer;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
 use crate::trust::known_logs::{LogBroken, LogSeen};
 
 /// An HTTP gateway to one node.
@@ -66,7 +66,7 @@ pub struct GatewayConfig {
     /// The targets that HTTP clients may call. Default: all reads and no writes.
     pub scope: Scope,
     /// Whether to store the latest exchanges for [`Gateway::recent`]. Default: `false`.
-    pub keeps_recent: bool,
+    pub record_recent: bool,
     /// Receives warnings for the operator. Default: they are logged with `tracing`.
     pub warn: fn(&str),
 }
@@ -74,7 +74,7 @@ pub struct GatewayConfig {
 impl Default for GatewayConfig {
     fn default() -> Self {
         let warn = |warning: &str| tracing::warn!("{warning}");
-        Self { scope: Scope::default(), keeps_recent: false, warn }
+        Self { scope: Scope::default(), record_recent: false, warn }
     }
 }
 
@@ -102,12 +102,12 @@ impl NodeResponse {
 impl Gateway {
     /// Creates a gateway that sends its requests on `channel`.
     pub fn new(channel: Channel, config: GatewayConfig) -> Arc<Self> {
-        let GatewayConfig { scope, keeps_recent, warn } = config;
-        let (recent, warnings) = (Recent::new(keeps_recent), Warnings::new(warn));
+        let GatewayConfig { scope, record_recent, warn } = config;
+        let (recent, warnings) = (Recent::new(record_recent), Warnings::new(warn));
         Arc::new(Self { channel, scope, recent, warnings, broken: OnceLock::new() })
     }
 
-    /// Returns the latest exchanges. It is empty unless [`GatewayConfig::keeps_recent`] is set.
+    /// Returns the latest exchanges. It is empty unless [`GatewayConfig::record_recent`] is set.
     pub const fn recent(&self) -> &Recent {
         &self.recent
     }
@@ -244,13 +244,13 @@ impl Gateway {
     pub fn broken_log(&self) -> Option<&LogBroken> {
         // The log is checked concurrently with responses. Do not wait for the result.
         if let Some(LogSeen::Broken(broken)) = self.channel.log_seen().now_or_never().flatten() {
-            self.distrust(broken);
+            self.mark_log_broken(broken);
         }
         self.broken.get().map(|broken| &**broken)
     }
 
     /// Marks the node's log as inconsistent, so that all further requests fail with 502.
-    pub fn distrust(&self, broken: Arc<LogBroken>) {
+    pub fn mark_log_broken(&self, broken: Arc<LogBroken>) {
         // Only the first inconsistency is stored.
         let _known = self.broken.set(broken);
     }

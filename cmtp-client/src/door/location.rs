@@ -5,7 +5,7 @@ use cmtp_codec::Link;
 use cmtp_spec::{FieldIndex, Step};
 
 use crate::door::target;
-use crate::message::answer::Answer;
+use crate::message::response::Answer;
 
 /// Returns a response's `location` field as a door path, or `None` if no target maps to it.
 pub(super) fn door_path(answer: &Answer) -> Option<HeaderValue> {

@@ -6,8 +6,8 @@ use cmtp_spec::{Remedy, Status, remedies};
 use serde_json::{Map, Value, json};
 
 use crate::connection::channel::ChannelError;
-use crate::message::answer::Answer;
 use crate::message::error::CallError;
+use crate::message::response::Answer;
 
 /// An error from the node or from the door itself.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::message::answer::Answer;
 use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
 
 /// The latest exchanges of a [`Gateway`](crate::door::Gateway), in memory.
 ///

@@ -12,7 +12,7 @@ use futures::stream;
 use crate::door::location;
 use crate::door::problem::{Problem, http_status};
 use crate::door::request::{EXCHANGE, HttpRequest, STATE_TAG};
-use crate::message::answer::Answer;
+use crate::message::response::Answer;
 
 /// Converts a complete response. The HTTP body is the response's body, or the stored exchange if
 /// the client requested that.

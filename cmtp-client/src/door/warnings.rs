@@ -10,7 +10,7 @@ use cmtp_spec::{FieldIndex, Status, Step};
 use cmtp_view::printable;
 
 use crate::api::unrouted;
-use crate::message::answer::Answer;
+use crate::message::response::Answer;
 
 /// Warns in each response, and once per prefix in the log.
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use crate::connection::channel::ChannelError;
-use crate::message::answer::Answer;
 use crate::message::error::CallError;
+use crate::message::response::Answer;
 
 /// Counts and latencies of a [`Load`](crate::load::Load). `Display` formats them as a table.
 #[derive(Clone, Debug)]

@@ -8,10 +8,10 @@ use cmtp_spec::Status;
 
 use crate::connection::Connection;
 use crate::connection::channel::{Channel, ChannelError};
-use crate::message::answer::{Answer, is_success};
 use crate::message::error::CallError;
 use crate::message::request::{PreparedRequest, Request};
-use crate::quic::reading::in_time;
+use crate::message::response::{Answer, is_success};
+use crate::quic::response_reader::with_response_timeout;
 
 /// The claimed status and the size of an unverified response.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ impl Connection {
         request: &PreparedRequest,
     ) -> Result<Option<UnverifiedResponse>, CallError> {
         let authentication = self.authenticator.current();
-        if !authentication.was_answered() {
+        if !authentication.is_token_known() {
             return Ok(None);
         }
         let reading = pin!(async {
@@ -52,7 +52,7 @@ impl Connection {
                 }
             }
         });
-        in_time(request, reading).await
+        with_response_timeout(request, reading).await
     }
 }
 

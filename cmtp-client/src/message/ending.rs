@@ -3,7 +3,7 @@
 use cmtp_codec::{Field, Judgement, Layer, Receipt, Verdict, Verified};
 use cmtp_spec::{FieldIndex, Retry, Status, Step};
 
-use crate::message::answer::{Answer, StatusDetails, is_success};
+use crate::message::response::{Answer, StatusDetails, is_success};
 
 /// The outcome of a streamed response, verified like an [`Answer`].
 ///

@@ -4,8 +4,8 @@ use cmtp_codec::{DecodeError, PublicKey};
 use cmtp_spec::CloseCode;
 use quinn::ConnectionError;
 
-use crate::message::answer::BadAnswer;
 use crate::message::request::PrepareError;
+use crate::message::response::BadAnswer;
 
 /// An error that left a call without a verified response.
 ///

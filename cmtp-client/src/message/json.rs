@@ -10,7 +10,7 @@ use cmtp_view::value;
 use data_encoding::BASE64;
 use serde_json::{Map, Value, json};
 
-use crate::message::answer::{deciding_layer, response_body};
+use crate::message::response::{deciding_layer, response_body};
 
 /// Converts a message to JSON.
 ///

@@ -14,8 +14,8 @@ use cmtp_codec::{
 use cmtp_spec::{FieldIndex, limits};
 
 use crate::identity::Identity;
-use crate::message::answer::Answer;
 use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
 
 impl PreparedRequest {
     /// Serializes the request, so that another process can resend it after

@@ -11,9 +11,9 @@ use cmtp_codec::{
 };
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, Step};
 
-use crate::message::answer::{BadAnswer, is_success};
 use crate::message::ending::Ending;
 use crate::message::request::PreparedRequest;
+use crate::message::response::{BadAnswer, is_success};
 
 /// The values that a response must match.
 #[derive(Clone, Debug)]
@@ -308,8 +308,8 @@ mod tests {
     use cmtp_codec::{Fault, Invalid, Place, Unverified, Verdict};
 
     use super::*;
-    use crate::message::answer::Answer;
     use crate::message::request::PreparedRequest;
+    use crate::message::response::Answer;
     use crate::testing::{EXPORTER, NODE, Received, Sample, TOKEN, signing_key};
 
     fn verify(sample: &Sample) -> Result<Answer, BadAnswer> {

@@ -59,7 +59,7 @@ impl Authentication {
         self.answered.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn was_answered(&self) -> bool {
+    pub(crate) fn is_token_known(&self) -> bool {
         self.answered.load(Ordering::Relaxed)
     }
 }

@@ -22,7 +22,7 @@ use crate::message::error::CallError;
 use crate::message::request::{PrepareError, PreparedRequest, Request};
 use crate::quic::authentication::Authentication;
 use crate::quic::error::ConnectError;
-use crate::quic::reading::ResponseReader;
+use crate::quic::response_reader::ResponseReader;
 use crate::quic::wire::Wire;
 use crate::session::sessions::difference;
 use crate::session::{LoginError, Session, Sessions};

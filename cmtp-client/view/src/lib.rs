@@ -10,7 +10,7 @@ pub mod value;
 mod walk;
 
 pub use crate::fit::fit;
-pub use crate::page::{SavedFile, article, asked_for, page};
+pub use crate::page::{SavedFile, article, page, target_text};
 pub use crate::render::{Paint, Style, tree, untrusted_tree};
 pub use crate::value::{PrintableJson, printable};
 pub use crate::walk::walk;

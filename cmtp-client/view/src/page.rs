@@ -23,7 +23,7 @@ pub struct SavedFile {
 /// The page shows the caller, the node, the request and the response, what they prove, and how to
 /// verify them.
 pub fn page(replay: &Replay, file: Option<&SavedFile>) -> String {
-    let title = escape(&asked_for(replay));
+    let title = escape(&target_text(replay));
     let article = article(replay, file);
     format!("{HEAD}<title>{title}</title>\n{STYLE}</head>\n<body>\n{article}</body>\n</html>\n")
 }
@@ -43,7 +43,7 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
 
 /// Renders the verdict and a one-sentence summary.
 fn header(replay: &Replay) -> String {
-    let target = escape(&asked_for(replay));
+    let target = escape(&target_text(replay));
     let (class, verdict) = match replay.verdict {
         Verdict::Authentic => ("good", "Authentic: the node promised this answer."),
         Verdict::Consistent => ("open", "Not proved yet: it is not known whose node this was."),
@@ -256,7 +256,7 @@ fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
 }
 
 /// Returns the request's target as printable text, or a placeholder if it is withheld.
-pub fn asked_for(replay: &Replay) -> String {
+pub fn target_text(replay: &Replay) -> String {
     target(replay).map_or("(target withheld)".to_owned(), value::printable)
 }
 

@@ -11,14 +11,14 @@ use crate::clock::micros;
 pub(crate) struct SteadyClock {
     /// Microseconds since 1970.
     time: u64,
-    last: Reading,
+    last: ClockReading,
     /// When the wall clock last jumped, or the node started.
     steady_since: Instant,
 }
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ClockReading {
     /// Microseconds since 1970.
     pub(crate) wall: u64,
     pub(crate) monotonic: Instant,
@@ -26,13 +26,13 @@ pub(crate) struct Reading {
 
 impl SteadyClock {
     /// Starts at `time`, which is known to have passed.
-    pub(crate) const fn new(time: u64, now: Reading) -> Self {
+    pub(crate) const fn new(time: u64, now: ClockReading) -> Self {
         Self { time, last: now, steady_since: now.monotonic }
     }
 
     /// Returns the time, which is never ahead of the wall clock. It catches up once that has been
     /// steady for `wait`.
-    pub(crate) fn advance(&mut self, now: Reading, wait: Duration) -> u64 {
+    pub(crate) fn advance(&mut self, now: ClockReading, wait: Duration) -> u64 {
         let elapsed = micros(now.monotonic - self.last.monotonic);
         if now.wall.abs_diff(self.last.wall.saturating_add(elapsed)) > JUMP {
             self.steady_since = now.monotonic;
@@ -58,7 +58,7 @@ mod tests {
         // [RET-6]
         const MINUTE: u64 = 60_000_000;
         let start = Instant::now();
-        let at = |minutes: u64, wall: u64| Reading {
+        let at = |minutes: u64, wall: u64| ClockReading {
             wall: wall * MINUTE,
             monotonic: start + Duration::from_secs(minutes * 60),
         };

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use cmtp_client::bus::{BusUrl, BusUrlError};
-use cmtp_client::{text, without_password};
+use cmtp_base::{text, without_password};
+use cmtp_bus::{BusUrl, BusUrlError};
 
 use crate::config::ConfigError;
 

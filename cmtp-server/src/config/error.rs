@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use cmtp_client::bus::BusUrlError;
-use cmtp_client::text::{BadPath, TextError};
-use cmtp_client::without_password;
+use cmtp_base::text::{BadPath, TextError};
+use cmtp_base::without_password;
+use cmtp_bus::BusUrlError;
 use cmtp_codec::log::VerifierKeyError;
 use cmtp_codec::session::ScopeError;
 use cmtp_codec::{DidError, FqmnError, PatternError, SubjectError};
@@ -213,7 +213,7 @@ pub enum ConfigError {
     RetentionVersions,
     /// `retention.clock-wait` is not a duration.
     #[error("retention.clock-wait: {0}")]
-    RetentionClockWait(cmtp_client::text::BadDuration),
+    RetentionClockWait(cmtp_base::text::BadDuration),
     /// A witness's key is invalid.
     #[error("log.witness key: {error}; use the output of: cmtpd witness --vkey")]
     WitnessKey {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use cmtp_client::text::{self, BadPath, TextError};
+use cmtp_base::text::{self, BadPath, TextError};
 use cmtp_codec::SignatureError;
 use cmtp_spec::BusAuth;
 use hyper::Uri;
@@ -71,7 +71,7 @@ impl HttpRoute {
         if methods.is_empty() || !methods.iter().all(is_valid) {
             return Err(HttpRouteError::Methods { serves_writes });
         }
-        if let Some(header) = entry.headers.iter().find(|header| !is_for_others(header)) {
+        if let Some(header) = entry.headers.iter().find(|header| !is_unreserved_header(header)) {
             return Err(HttpRouteError::Header { header: header.clone() });
         }
         let refusals_have_no_effect = match entry.refusals.as_deref() {
@@ -89,7 +89,7 @@ impl HttpRoute {
         }
         let mut send = BTreeMap::new();
         for (name, value) in entry.send.iter().flatten() {
-            if !is_for_others(name) || !is_passable(name) {
+            if !is_unreserved_header(name) || !is_passable(name) {
                 return Err(HttpRouteError::Header { header: name.clone() });
             }
             send.insert(name.clone(), found(name, value)?);
@@ -295,7 +295,7 @@ pub(crate) fn is_read(method: &str) -> bool {
 
 /// Whether the caller, the service or the operator may set a header. The others belong to the node
 /// or the connection.
-pub(crate) fn is_for_others(name: &str) -> bool {
+pub(crate) fn is_unreserved_header(name: &str) -> bool {
     // [HTP-5] A node MUST NOT forward these in either direction, even with `_` for `-`.
     let name = name.replace('_', "-");
     !RESERVED_HEADERS.contains(&name.as_str())

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use cmtp_client::without_password;
+use cmtp_base::without_password;
 use cmtp_spec::limits;
 use jsonwebtoken::Algorithm;
 use serde::{Deserialize, Serialize};

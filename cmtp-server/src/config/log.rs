@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_client::{text, without_password};
+use cmtp_base::{text, without_password};
 use cmtp_codec::log::{NoteKind, VerifierKey};
 use serde::{Deserialize, Serialize};
 

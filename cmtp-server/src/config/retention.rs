@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cmtp_client::text::{duration, format_duration};
+use cmtp_base::text::{duration, format_duration};
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! The `[session]` table.
 
-use cmtp_client::policy::IS_BUILT_IN;
 use cmtp_codec::Scope;
 use cmtp_codec::session::ScopeTexts;
+use cmtp_policy::IS_BUILT_IN;
 use cmtp_spec::limits;
 use serde::{Deserialize, Serialize};
 

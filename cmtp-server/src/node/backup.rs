@@ -62,7 +62,7 @@ pub struct BackedUp {
 /// [`BackupError`] names the file. No partial copy is left.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
     let keys = Arc::new(NodeKeys::load(data)?);
-    let _held = cmtp_client::hold_records(&data.join(JOURNAL));
+    let _held = cmtp_base::hold_records(&data.join(JOURNAL));
     let is_new = prepare_destination(data, to)?;
     let staging = to.join(UNFINISHED);
     let copied = create_private_dir(&staging).and_then(|()| copy(data, &staging, &keys)).and_then(

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use crate::clock;
 use crate::config::{INDEX, JOURNAL, LogSettings};
-use crate::node::rebuilt::{Known, learn};
+use crate::node::recovery::{RecoveredState, derive_rows};
 use crate::node_keys::NodeKeys;
 use crate::services::evidence::destroy::move_and_destroy;
 use crate::services::evidence::erase::{EraseError, Erased, Eraser, degree_of};
 use crate::services::state::{self, State};
 use crate::storage::index::Index;
 use crate::storage::journal::{
-    FoundJournal, Journal, JournalConfig, JournalError, JournalMetrics, JournalOpenError, Named,
-    Pending,
+    Journal, JournalConfig, JournalError, JournalMetrics, JournalOpenError, Named, Pending,
+    RecoveredJournal,
 };
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes::Writes;
@@ -47,24 +47,24 @@ pub async fn erase_closed(
         merge_delay,
         metrics: JournalMetrics::default(),
         index: Arc::clone(&index),
-        learn,
+        derive_rows,
     };
-    let found = FoundJournal::look(&config.folder, segment_bytes, &keys.public())?;
+    let found = RecoveredJournal::recover(&config.folder, segment_bytes, &keys.public())?;
     let rows = state::Rows::of_node(&index, &keys);
-    let known = Known::read(&found, &rows, clock::now())?;
+    let recovered = RecoveredState::read(&found, &rows, clock::now())?;
     let journal = Arc::new(Journal::start(&config, Arc::clone(&keys), found)?);
     // The keys may have been rotated while the node was stopped.
-    journal.begin(Arc::clone(&keys), known.notes.missing(&keys)?);
+    journal.begin(Arc::clone(&keys), recovered.notes.missing(&keys)?);
     let secret = keys.derived("erased writes");
     let writes = Writes::open(Arc::clone(&index), &secret, 0).map_err(RebuildError::from)?;
-    let shared = (Arc::clone(&journal), Arc::new(writes), State::new(rows, journal.follow()));
-    let eraser = Eraser::new(keys.public(), shared, None);
+    let state = State::new(rows, journal.follow());
+    let eraser = Eraser::new(keys.public(), Arc::clone(&journal), Arc::new(writes), state, None);
     // [ERA-9] This process keeps its index in memory, so the file would keep the erased names. The
     // next start rebuilds it.
     let path = data.join(INDEX);
     let erased = match Index::remove(&path) {
         Ok(()) => {
-            eraser.erase_again(&known.erased).await;
+            eraser.finish_interrupted(&recovered.erased).await;
             eraser.erase(wanted, degree).await
         }
         Err(source) => Err(JournalOpenError::Io { path, source }.into()),
@@ -88,12 +88,13 @@ pub(crate) fn finish_in_copy(folder: &Path, keys: &Arc<NodeKeys>) -> Result<(), 
             segment_bytes: COPY_LOG,
             merge_delay: LogSettings::default().merge_delay,
             metrics: JournalMetrics::default(),
-            learn,
+            derive_rows,
         };
-        let found = FoundJournal::look(folder, COPY_LOG, &keys.public())?;
-        let known = Known::read(&found, &state::Rows::of_node(&index, keys), clock::now())?;
+        let found = RecoveredJournal::recover(folder, COPY_LOG, &keys.public())?;
+        let recovered =
+            RecoveredState::read(&found, &state::Rows::of_node(&index, keys), clock::now())?;
         let journal = Arc::new(Journal::start(&config, Arc::clone(keys), found)?);
-        for Pending { pieces, degree, .. } in known.erased {
+        for Pending { pieces, degree, .. } in recovered.erased {
             move_and_destroy(&journal, &index, pieces, degree).await?;
         }
         journal.close();

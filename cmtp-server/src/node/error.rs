@@ -1,8 +1,8 @@
 //! Errors in opening or reloading a node.
 
 use async_nats::{ConnectError, SubscribeError};
-use cmtp_client::entropy::NoEntropy;
-use cmtp_client::policy::PolicyError;
+use cmtp_base::entropy::NoEntropy;
+use cmtp_policy::PolicyError;
 
 use crate::config::ConfigError;
 use crate::node_keys::NodeKeysError;

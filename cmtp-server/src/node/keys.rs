@@ -11,7 +11,9 @@ use cmtp_codec::{Digest, KeyList, Mark, PublicKey, Verified};
 
 use crate::clock;
 use crate::config::{JOURNAL, LOG};
-use crate::node_keys::{self, Moment, NodeKeys, NodeKeysError, RootKey, RotateError, Rotation};
+use crate::node_keys::{
+    self, NodeKeys, NodeKeysError, RootKey, RotateError, Rotation, RotationTime,
+};
 use crate::storage::journal::last_time;
 use crate::storage::log::{LogError, newest_checkpoint};
 
@@ -53,10 +55,10 @@ pub fn rotate(
     node_keys::rotate(data, root, rotation, log, moment(data, &root.public(), now))
 }
 
-fn moment(data: &Path, node: &PublicKey, now: u64) -> Moment {
+fn moment(data: &Path, node: &PublicKey, now: u64) -> RotationTime {
     // An unreadable journal must not prevent the rotation of a key that may be stolen.
     let last_entry = last_time(&data.join(JOURNAL), node).unwrap_or_default();
-    Moment { now, last_entry }
+    RotationTime { now, last_entry }
 }
 
 /// Returns the log's next checkpoint, or its last if no new one appears. It covers all responses so

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::node::backup;
 use crate::node::error::{NodeError, unless_full};
 use crate::node::monitor::{Counters, Monitor};
-use crate::node::rebuilt::{Known, NodeNotes, learn};
+use crate::node::recovery::{NodeNotes, RecoveredState, derive_rows};
 use crate::node::reload::{Backends, digest, live};
 use crate::node_keys::{CurrentKeys, NodeKeys};
 use crate::pipeline::{Pipeline, Subsystems};
@@ -23,18 +23,18 @@ use crate::services::evidence::erase::Eraser;
 use crate::services::evidence::log::LogService;
 use crate::services::iam::Iam;
 use crate::services::iam::issuers::Issuers;
-use crate::services::iam::policies::PoliciesInForce;
-use crate::services::iam::sessions::{Most, SessionService, Sessions};
+use crate::services::iam::policies::ActivePolicies;
+use crate::services::iam::sessions::{GrantLimits, SessionService, Sessions};
 use crate::services::nats::Bus;
 use crate::services::operator::OperatorService;
 use crate::services::order::Order;
 use crate::services::registrar::Registrar;
 use crate::services::state::{self, State};
-use crate::services::{Local, Services, Shared};
+use crate::services::{BuiltIns, Local, Services};
 use crate::storage::index::Index;
-use crate::storage::journal::{Draft, FoundJournal, Journal, JournalConfig};
+use crate::storage::journal::{Draft, Journal, JournalConfig, RecoveredJournal};
 use crate::storage::ledger::{Ledger, RebuildError};
-use crate::storage::log::{Cosigners, Log, LogConfig, LogError, Past};
+use crate::storage::log::{Cosigners, KnownCheckpoints, LogConfig, LogError, TransparencyLog};
 use crate::storage::quota::Quota;
 use crate::storage::writes::Writes;
 
@@ -56,12 +56,13 @@ impl Node {
     /// [`NodeError`] names the cause.
     pub async fn open_with(config: &Config, services: Services) -> Result<Self, NodeError> {
         let keys = Arc::new(NodeKeys::load_or_create(&config.data)?);
-        let policies = PoliciesInForce::open(config)?;
+        let policies = ActivePolicies::open(config)?;
         let counters = Counters::default();
         let folder = config.data.join(JOURNAL);
-        let found = FoundJournal::look(&folder, config.journal.segment_bytes, &keys.public())?;
-        let (index, known) = read(config, &found, &keys)?;
-        let Known { notes, grants, erased, unfinished } = known;
+        let found =
+            RecoveredJournal::recover(&folder, config.journal.segment_bytes, &keys.public())?;
+        let (index, recovered) = read(config, &found, &keys)?;
+        let RecoveredState { notes, grants, erased, unfinished } = recovered;
         policies.check(notes.policy)?;
         let secret = keys.derived("erased writes");
         let writes = Writes::open(Arc::clone(&index), &secret, config.limits.writes_max);
@@ -72,7 +73,7 @@ impl Node {
             merge_delay: config.log.merge_delay,
             metrics: counters.journal.clone(),
             index: Arc::clone(&index),
-            learn,
+            derive_rows,
         };
         let report = found.report().clone();
         let journal = Arc::new(Journal::start(&journal, Arc::clone(&keys), found)?);
@@ -80,17 +81,23 @@ impl Node {
         journal.begin(Arc::clone(&keys), notes.missing(&keys)?);
         let (log, followed) = open_log(config, &keys, &journal).await?;
         let log = Arc::new(log);
-        let most = Most { grants: config.limits.grants_max, personas: config.limits.personas_max };
-        let sessions = Arc::new(Sessions::new(Arc::clone(&journal), grants.with_room(most))?);
+        let most =
+            GrantLimits { grants: config.limits.grants_max, personas: config.limits.personas_max };
+        let sessions = Arc::new(Sessions::new(Arc::clone(&journal), grants.with_limits(most))?);
         let rows = state::Rows::of_node(&index, &keys);
         let setbacks = Arc::clone(rows.setbacks());
         let state = State::new(rows.clone(), journal.follow());
-        let shared = (Arc::clone(&journal), Arc::clone(&writes), state.clone());
-        let eraser = Eraser::new(keys.public(), shared, Some(Arc::clone(&sessions)));
+        let eraser = Eraser::new(
+            keys.public(),
+            Arc::clone(&journal),
+            Arc::clone(&writes),
+            state.clone(),
+            Some(Arc::clone(&sessions)),
+        );
         let current = CurrentKeys::new(Arc::clone(&keys));
         let assembly =
-            Assembly::new(keys.public(), (state.clone(), journal.follow()), config.compiler);
-        let shared = Shared {
+            Assembly::new(keys.public(), state.clone(), journal.follow(), config.compiler);
+        let shared = BuiltIns {
             assembly: Arc::new(assembly),
             state,
             registrar: Registrar::new(Arc::clone(&index)),
@@ -140,13 +147,13 @@ impl Node {
             data: config.data.clone(),
             report,
         };
-        node.backends.local.shared.eraser.erase_again(&erased).await;
+        node.backends.local.shared.eraser.finish_interrupted(&erased).await;
         // [JRN-6] Close the messages that a crash left open before accepting requests.
         for pieces in unfinished {
             let closed = node.pipeline.ledger.close_message(&pieces).await;
             closed.map(|_closed| ()).or_else(unless_full)?;
         }
-        match node.note_beginning(&notes, config).await {
+        match node.journal_initial(&notes, config).await {
             Ok(()) => *node.changing.lock().await = Some(digest(config)),
             Err(error) => unless_full(error)?,
         }
@@ -155,13 +162,17 @@ impl Node {
     }
 
     /// Journals the pending notes, and the configuration and the policies if they have changed.
-    async fn note_beginning(&self, notes: &NodeNotes, config: &Config) -> Result<(), RebuildError> {
+    async fn journal_initial(
+        &self,
+        notes: &NodeNotes,
+        config: &Config,
+    ) -> Result<(), RebuildError> {
         let Pipeline { iam, ledger, .. } = &*self.pipeline;
         ledger.journal.noted().await?;
         if notes.config != Some(digest(config)) {
             ledger.note(EntryType::CONFIG, config.to_toml().as_bytes()).await?;
         }
-        iam.policies.note_beginning(ledger, notes.policy).await
+        iam.policies.journal_initial(ledger, notes.policy).await
     }
 
     /// Revokes the sessions that were issued under retired keys.
@@ -174,23 +185,23 @@ impl Node {
 /// Opens the index and recovers the node's state. A damaged index is rebuilt from the journal.
 fn read(
     config: &Config,
-    found: &FoundJournal,
+    found: &RecoveredJournal,
     keys: &NodeKeys,
-) -> Result<(Arc<Index>, Known), RebuildError> {
+) -> Result<(Arc<Index>, RecoveredState), RebuildError> {
     let index = Arc::new(open_index(config, found));
-    match Known::read(found, &state::Rows::of_node(&index, keys), now()) {
+    match RecoveredState::read(found, &state::Rows::of_node(&index, keys), now()) {
         Err(RebuildError::Index(error)) => index.distrust(&error),
-        known => return Ok((index, known?)),
+        recovered => return Ok((index, recovered?)),
     }
     drop(index);
     let index = Arc::new(open_index(config, found));
-    let known = Known::read(found, &state::Rows::of_node(&index, keys), now())?;
-    Ok((index, known))
+    let recovered = RecoveredState::read(found, &state::Rows::of_node(&index, keys), now())?;
+    Ok((index, recovered))
 }
 
 /// Opens the index. If its file is not writable, as on a full disk, it stays in memory until a
 /// restart.
-fn open_index(config: &Config, found: &FoundJournal) -> Index {
+fn open_index(config: &Config, found: &RecoveredJournal) -> Index {
     let path = config.data.join(INDEX);
     Index::open(&path, found.seals()).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "cannot open the index file; keeping the index in memory until the next restart");
@@ -210,8 +221,9 @@ fn publish(
     }
     let bus = bus.ok_or(NodeError::NoBusForAudit)?;
     // The log may have just been started, so read its number now.
-    let of = (&journal.signing().public(), journal.log_number());
-    let stream = AuditStream::new(bus, journal.follow(), of, config.audit, counters.audit.clone());
+    let (node, log) = (journal.signing().public(), journal.log_number());
+    let stream =
+        AuditStream::new(bus, journal.follow(), &node, log, config.audit, counters.audit.clone());
     Ok(Some(AbortOnDropHandle::new(tokio::spawn(stream.run()))))
 }
 
@@ -223,16 +235,21 @@ async fn open_log(
     config: &Config,
     keys: &NodeKeys,
     journal: &Journal,
-) -> Result<(Log, Option<u64>), NodeError> {
+) -> Result<(TransparencyLog, Option<u64>), NodeError> {
     let number = journal.log_number();
     let root = config.data.join(LOG);
     let mut cosigners = Cosigners::new(&config.log.witnesses);
-    let past = Past::gather(&root, keys, number, &mut cosigners)?;
-    let open = |number: u32, past: &Past, cosigners: Cosigners| {
+    let past = KnownCheckpoints::gather(&root, keys, number, &mut cosigners)?;
+    let open = |number: u32, past: &KnownCheckpoints, cosigners: Cosigners| {
         let folder = root.join(number.to_string());
         let interval = config.log.interval;
         let log = LogConfig { number, folder: &folder, interval, past };
-        Ok::<_, NodeError>(Log::open(&log, keys.log_signer(number)?, journal.follow(), cosigners)?)
+        Ok::<_, NodeError>(TransparencyLog::open(
+            &log,
+            keys.log_signer(number)?,
+            journal.follow(),
+            cosigners,
+        )?)
     };
     let is_lost = config.follow_log || backup::is_copy(&config.data);
     if !is_lost || journal.follow().durable() == 0 {
@@ -249,7 +266,7 @@ async fn open_log(
     );
     let opened = Draft::opened(number, text.as_bytes()).map_err(RebuildError::from)?;
     journal.record(opened).await.map_err(RebuildError::from)?;
-    let log = open(number, &Past::default(), Cosigners::new(&config.log.witnesses))?;
+    let log = open(number, &KnownCheckpoints::default(), Cosigners::new(&config.log.witnesses))?;
     backup::settle(&config.data).map_err(LogError::from)?;
     Ok((log, Some(now())))
 }

@@ -18,12 +18,12 @@ use super::*;
 use crate::clock::now;
 use crate::config::{Config, INDEX, JOURNAL};
 use crate::doors::quic::listener::Listener;
-use crate::node::rebuilt::Known;
+use crate::node::recovery::RecoveredState;
 use crate::node_keys::{NodeKeys, RootKey, Rotation};
 use crate::services::iam::token::Grant;
 use crate::services::state::Rows;
-use crate::storage::index::{Index, Kept, Row};
-use crate::storage::journal::{FoundJournal, Named, check_journal};
+use crate::storage::index::{Index, Row, StoredRow};
+use crate::storage::journal::{Named, RecoveredJournal, check_journal};
 
 const LOG: u64 = 256 << 10;
 
@@ -100,25 +100,29 @@ fn image(data: &Path) -> TempDir {
 
 /// Recovers from an image. Returns the index rows, the state, and the entry at which replay
 /// started.
-fn rows(data: &Path, keys: &NodeKeys, has_index: bool) -> (Vec<(Vec<u8>, Kept)>, Known, u64) {
-    let found = FoundJournal::look(&data.join(JOURNAL), LOG, &keys.public()).unwrap();
+fn rows(
+    data: &Path,
+    keys: &NodeKeys,
+    has_index: bool,
+) -> (Vec<(Vec<u8>, StoredRow)>, RecoveredState, u64) {
+    let found = RecoveredJournal::recover(&data.join(JOURNAL), LOG, &keys.public()).unwrap();
     let index = match has_index {
         true => Index::open(&data.join(INDEX), found.seals()).unwrap(),
         false => Index::default(),
     };
     let (from, index) = (index.next(), Arc::new(index));
-    let known = Known::read(&found, &Rows::of_node(&index, keys), now()).unwrap();
+    let recovered = RecoveredState::read(&found, &Rows::of_node(&index, keys), now()).unwrap();
     assert_eq!(index.next(), found.report().entries);
-    (index.range(&[0][..]..&[u8::MAX], usize::MAX).unwrap(), known, from)
+    (index.range(&[0][..]..&[u8::MAX], usize::MAX).unwrap(), recovered, from)
 }
 
 /// Asserts that both kinds of start agree. Returns the number of entries that the index saved.
 fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
     let image = image(data);
     let (whole, all, _) = rows(image.path(), keys, false);
-    let (indexed, known, from) = rows(image.path(), keys, true);
+    let (indexed, recovered, from) = rows(image.path(), keys, true);
     // A full replay rechecks that each erased message's keys are destroyed, so ignore those rows.
-    let lasts = |rows: Vec<(Vec<u8>, Kept)>| {
+    let lasts = |rows: Vec<(Vec<u8>, StoredRow)>| {
         rows.into_iter().filter(|(key, _)| key[0] != b'x').collect::<Vec<_>>()
     };
     let (whole, indexed) = (lasts(whole), lasts(indexed));
@@ -126,10 +130,10 @@ fn assert_same_state(data: &Path, keys: &NodeKeys) -> u64 {
         assert_eq!(whole, indexed, "{}", String::from_utf8_lossy(&whole.0));
     }
     assert_eq!(whole.len(), indexed.len());
-    assert_eq!(all.unfinished, known.unfinished);
-    assert_eq!(format!("{:?}", all.notes), format!("{:?}", known.notes));
-    let listed = |known: &Known| known.grants.page(None, now(), 100);
-    assert_eq!(listed(&all), listed(&known));
+    assert_eq!(all.unfinished, recovered.unfinished);
+    assert_eq!(format!("{:?}", all.notes), format!("{:?}", recovered.notes));
+    let listed = |recovered: &RecoveredState| recovered.grants.page(None, now(), 100);
+    assert_eq!(listed(&all), listed(&recovered));
     from
 }
 
@@ -232,8 +236,8 @@ async fn a_start_from_the_index_matches_a_full_replay() {
         let accepted = accepted.await.unwrap();
         skipped = skipped.max(assert_same_state(dir.path(), &keys));
         let crashed = image(dir.path());
-        let (_, known, _) = rows(crashed.path(), &keys, true);
-        assert_eq!(known.unfinished.len(), 2, "{:?}", known.unfinished);
+        let (_, recovered, _) = rows(crashed.path(), &keys, true);
+        assert_eq!(recovered.unfinished.len(), 2, "{:?}", recovered.unfinished);
         // [JRN-6] The next start closes both, and leaves a valid journal.
         let next = Config { data: crashed.path().to_owned(), ..config.clone() };
         Node::open(&next).await.unwrap().close();
@@ -269,8 +273,9 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let index = Arc::new(Index::default());
     index.merge([(entry, Row { key: b"ndecoy".to_vec(), value: Some(Vec::new()) })], 0);
     let image = image(dir.path());
-    let found = FoundJournal::look(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
-    Known::read(&found, &Rows::of_node(&index, &keys), now()).unwrap();
+    let found =
+        RecoveredJournal::recover(&image.path().join(JOURNAL), LOG, &keys.public()).unwrap();
+    RecoveredState::read(&found, &Rows::of_node(&index, &keys), now()).unwrap();
     let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();
     assert_eq!(names, [b"ndecoy"]);
 }

@@ -26,7 +26,7 @@ impl CurrentKeys {
 
     /// Returns whether `caller` is the node's operator: either the root key, or the persona derived
     /// from the secret stored with the online keys.
-    pub(crate) fn are_of(&self, caller: &PublicKey) -> bool {
+    pub(crate) fn is_operator(&self, caller: &PublicKey) -> bool {
         let own = || self.with(|keys| SigningKey::from_seed(&keys.derived(OWN_PERSONA)));
         *caller == self.did || own().is_ok_and(|own| own.public() == *caller)
     }

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use cmtp_client::{Existing, write_whole};
+use cmtp_base::files::{Existing, write_whole};
 use cmtp_codec::{KeyList, ListedKey, PublicKey, SigningKey};
 use cmtp_spec::{KeyUse, limits};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -69,7 +69,7 @@ impl OnlineKeys {
         data: &Path,
         root: &RootKey,
         is_new: bool,
-        moment: Moment,
+        moment: RotationTime,
     ) -> Result<Self, NodeKeysError> {
         let created =
             if is_new { Self::first(root, moment)? } else { Self::upgraded(root, moment)? };
@@ -82,7 +82,7 @@ impl OnlineKeys {
     }
 
     /// [NKY-1] Generates a separate key for each use.
-    fn first(root: &RootKey, moment: Moment) -> Result<Self, NodeKeysError> {
+    fn first(root: &RootKey, moment: RotationTime) -> Result<Self, NodeKeysError> {
         let mut seeds = Seeds::random()?;
         let keys = current(&mut seeds, moment)?;
         let list = KeyList::sign(root.key(), FIRST, keys);
@@ -91,7 +91,7 @@ impl OnlineKeys {
 
     /// Upgrades a node that used its root key for everything but the log, and derived its secrets
     /// from it.
-    fn upgraded(root: &RootKey, moment: Moment) -> Result<Self, NodeKeysError> {
+    fn upgraded(root: &RootKey, moment: RotationTime) -> Result<Self, NodeKeysError> {
         let mut seeds = Seeds { log: root.derived(LOG_KEY), ..Seeds::random()? };
         let mut keys = current(&mut seeds, moment)?;
         // The log key stays the same from the first checkpoint on.
@@ -184,13 +184,13 @@ pub(super) fn lock(data: &Path) -> Result<File, NodeKeysError> {
 /// The time of a rotation, by the system clock and by the journal's last entry, in microseconds
 /// since 1970. Either may be wrong.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct RotationTime {
     pub(crate) now: u64,
     /// 0 if the journal has no entries.
     pub(crate) last_entry: u64,
 }
 
-impl Moment {
+impl RotationTime {
     /// Returns whether `time` has passed.
     pub(super) const fn has_passed(self, time: u64) -> bool {
         time <= self.now
@@ -241,7 +241,7 @@ pub(super) fn legacy_keys(root: &RootKey) -> Result<Vec<ListedKey>, NodeKeysErro
     Ok(super::USES.map(listed).into())
 }
 
-fn current(seeds: &mut Seeds, moment: Moment) -> Result<Vec<ListedKey>, NodeKeysError> {
+fn current(seeds: &mut Seeds, moment: RotationTime) -> Result<Vec<ListedKey>, NodeKeysError> {
     let mut keys = Vec::new();
     for key_use in super::USES {
         if let Some(seed) = seeds.of(key_use) {

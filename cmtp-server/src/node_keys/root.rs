@@ -6,8 +6,9 @@ use std::path::Path;
 
 use age::secrecy::{ExposeSecret, SecretString};
 use aws_lc_rs::hmac;
-use cmtp_client::text::spellings;
-use cmtp_client::{Existing, Identity, write_whole};
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_base::text::spellings;
+use cmtp_client::Identity;
 use cmtp_codec::{PublicKey, SignatureError, SigningKey};
 use data_encoding::HEXLOWER_PERMISSIVE;
 

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use cmtp_client::Existing;
+use cmtp_base::files::Existing;
 use cmtp_codec::{KeyList, ListedKey, Mark, SigningKey, Verified};
 use cmtp_spec::{KeyUse, limits};
 
 use crate::node_keys::error::{NodeKeysError, RotateError};
-use crate::node_keys::online::{Moment, OnlineKeys, lock};
+use crate::node_keys::online::{OnlineKeys, RotationTime, lock};
 use crate::node_keys::random;
 use crate::node_keys::root::RootKey;
 
@@ -28,7 +28,7 @@ pub(crate) fn rotate(
     root: &RootKey,
     rotation: &Rotation,
     log: Mark,
-    moment: Moment,
+    moment: RotationTime,
 ) -> Result<Verified<KeyList>, RotateError> {
     // [NKY-11] A key of use `log` MUST NOT be replaced.
     if rotation.uses.contains(&KeyUse::LOG) {
@@ -73,7 +73,7 @@ pub(crate) fn rotate(
 }
 
 /// Returns the listed keys that remain after `rotation`, with their expiry times updated.
-fn retire(keys: &[ListedKey], rotation: &Rotation, moment: Moment) -> Vec<ListedKey> {
+fn retire(keys: &[ListedKey], rotation: &Rotation, moment: RotationTime) -> Vec<ListedKey> {
     let retired = |listed: &ListedKey| {
         let key_use = listed.key_use;
         let verifies_old_data = !matches!(key_use, KeyUse::TLS | KeyUse::TOKEN);

@@ -239,7 +239,7 @@ fn only_the_root_key_can_rotate_keys() {
     let signer = SigningKey::from_seed(&SEED).unwrap();
     let list = KeyList::sign(&signer, 9, keys.list.keys.clone());
     forged.list = KeyList { root: keys.public(), ..list };
-    forged.save(data.path(), cmtp_client::Existing::Replace).unwrap();
+    forged.save(data.path(), cmtp_base::files::Existing::Replace).unwrap();
     let result = NodeKeys::load_or_create(data.path());
     assert!(matches!(result, Err(NodeKeysError::Malformed { .. })));
 }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_client::policy::{Decider, for_every_caller};
 use cmtp_codec::{Auth, Digest, Field, Fqmn, Layer, PublicKey, Salt};
+use cmtp_policy::{Decider, for_every_caller};
 use cmtp_spec::{
     ConnectionKind, FieldIndex, JournalMode, LayerFlags, Opcode, Status, Step, limits, remedies,
 };
 
 use crate::clock::on_calendar;
-pub(crate) use crate::pipeline::admitted::Admitted;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{is_named_state_key, missing, with_suggestion};
@@ -21,7 +21,7 @@ use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::access::not_covered;
-use crate::services::iam::policies::{Asker, denied};
+use crate::services::iam::policies::{PolicyCaller, denied};
 use crate::services::iam::token::Token;
 use crate::storage::writes;
 
@@ -130,10 +130,11 @@ impl Admission {
         if Arc::ptr_eq(&policies, &self.policies) {
             return;
         }
-        let asker = Asker { policies: Arc::clone(&policies), ..admitted.asker.clone() };
+        let policy_caller =
+            PolicyCaller { policies: Arc::clone(&policies), ..admitted.policy_caller.clone() };
         let (target, pattern) = (admitted.target.clone(), admitted.pattern.clone());
         let presented = Presentation { credentials, token_digest: self.token_digest };
-        let decided = decide(presented, &admitted.token, asker, target, pattern);
+        let decided = decide(presented, &admitted.token, policy_caller, target, pattern);
         self.policies = policies;
         match decided {
             Ok(admitted) => self.outcome = Ok(Arc::new(admitted)),
@@ -249,9 +250,9 @@ fn admit(
             check_signed(&target, origin).map_err(plain)?;
             // [ADM-7] A target that no pattern covers MUST be rejected with status 403.
             let pattern = covering(&token, &target).ok_or_else(|| plain(not_covered(&target)))?;
-            let asker = iam.asker(&token, policies);
+            let policy_caller = iam.policy_caller(&token, policies);
             // [POL-1] A node MUST evaluate the policies in force for each target in the scope.
-            let admitted = Arc::new(decide(presented, &token, asker, target, pattern)?);
+            let admitted = Arc::new(decide(presented, &token, policy_caller, target, pattern)?);
             presented.credentials.set_last_admitted(&admitted);
             admitted
         }
@@ -264,11 +265,11 @@ fn admit(
 fn decide(
     Presentation { credentials, token_digest }: Presentation<'_>,
     token: &Arc<Token>,
-    asker: Asker,
+    policy_caller: PolicyCaller,
     target: Fqmn,
     pattern: String,
 ) -> Result<Admitted, NotAdmitted> {
-    let decision = asker.decide(&target);
+    let decision = policy_caller.decide(&target);
     // [POL-8] `policies` is the covering pattern, followed by the ids of the policies that decided.
     let named = decision.named().iter();
     let decided = named.fold(pattern.clone(), |decided, id| decided + " " + id);
@@ -278,10 +279,10 @@ fn decide(
         let denied = PolicyDenial { target, token, decided, is_forbidden };
         return Err((refusal, Some(Box::new(denied))));
     }
-    let policy = asker.policies.policies().digest();
+    let policy = policy_caller.policies.policies().digest();
     let fields = admit_fields(credentials, token_digest, policy, Some(&decided));
     let (caller, token) = (token.holder, Arc::clone(token));
-    Ok(Admitted { caller, target, token, asker, pattern, fields })
+    Ok(Admitted { caller, target, token, policy_caller, pattern, fields })
 }
 
 /// Rejects an unsigned request that requires a signature.

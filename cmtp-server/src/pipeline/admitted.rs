@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cmtp_client::policy::Decider;
 use cmtp_codec::{Field, Fqmn, PublicKey};
+use cmtp_policy::Decider;
 
 use crate::services::iam::access::Access;
-use crate::services::iam::policies::Asker;
+use crate::services::iam::policies::PolicyCaller;
 use crate::services::iam::token::Token;
 
 /// An admitted request.
@@ -17,7 +17,7 @@ pub(crate) struct Admitted {
     pub(crate) target: Fqmn,
     pub(crate) token: Arc<Token>,
     /// The principal, for authorizing the targets that names resolve to.
-    pub(crate) asker: Asker,
+    pub(crate) policy_caller: PolicyCaller,
     /// The pattern that covers the target.
     pub(super) pattern: String,
     /// The fields of the admit layer.
@@ -27,7 +27,7 @@ pub(crate) struct Admitted {
 impl Admitted {
     /// The token and the policies of the admission, for authorizing further targets.
     pub(crate) fn access(&self) -> Access<'_> {
-        Access { token: &self.token, asker: &self.asker }
+        Access { token: &self.token, policy_caller: &self.policy_caller }
     }
 
     /// Whether this admission was made for the given token, policies and target.
@@ -38,7 +38,7 @@ impl Admitted {
         target: &str,
     ) -> bool {
         Arc::ptr_eq(&self.token, token)
-            && Arc::ptr_eq(&self.asker.policies, policies)
+            && Arc::ptr_eq(&self.policy_caller.policies, policies)
             && self.target.target() == target
     }
 }

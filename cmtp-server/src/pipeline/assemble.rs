@@ -10,7 +10,7 @@ use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::pipeline::resolve::Targets;
 use crate::refusal::Refusal;
-use crate::services::assembly::{Asked, Assembly};
+use crate::services::assembly::{Assembly, Invocation};
 use crate::services::routes::Route;
 use crate::storage::writes::Claimed;
 
@@ -18,7 +18,7 @@ use crate::storage::writes::Claimed;
 pub(super) struct ContractInvocation<'a> {
     pub(super) assembly: &'a Arc<Assembly>,
     /// The parsed request, or the reason why it is invalid.
-    pub(super) request: Result<Arc<Asked>, Refusal>,
+    pub(super) request: Result<Arc<Invocation>, Refusal>,
     pub(super) time_left: Duration,
 }
 
@@ -31,7 +31,7 @@ impl Exchange<'_, '_> {
         claimed: Option<Claimed>,
         ContractInvocation { assembly, request, time_left }: ContractInvocation<'_>,
     ) -> Result<(), Fault> {
-        self.answer.work = Step::ASSEMBLE;
+        self.response.work = Step::ASSEMBLE;
         let Some(claimed) = claimed else {
             let budget = &mut self.share.response;
             let reply = timeout(time_left, async { assembly.query(request?, budget).await }).await;
@@ -45,7 +45,7 @@ impl Exchange<'_, '_> {
             Ok(decided) => decided?,
             Err(refusal) => return self.finish_write(claimed, Err(refusal), false).await,
         };
-        self.answer.take_place(decided.place, decided.time);
+        self.response.set_commit_slot(decided.place, decided.time);
         self.finish_write(claimed, decided.reply, false).await
     }
 }

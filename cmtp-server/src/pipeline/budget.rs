@@ -10,16 +10,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::limits::Limits;
 use crate::refusal::Refusal;
 use crate::share::networks::address_key;
-use crate::share::pool::{Account, Exhausted, Kind, Portion, Pot};
+use crate::share::pool::{Account, Exhausted, Kind, Portion, ResourcePool};
 use crate::weak_map::WeakMap;
 
 /// The node-wide pools of slots and memory.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    in_flight: Pot,
-    waiting: Pot,
-    bodies: Pot,
-    responses: Pot,
+    in_flight: ResourcePool,
+    waiting: ResourcePool,
+    bodies: ResourcePool,
+    responses: ResourcePool,
     accounts: WeakMap<IpAddr, Account>,
     connected: Arc<AtomicU64>,
 }
@@ -54,10 +54,10 @@ pub(crate) struct MemoryPermit<'a> {
 impl Budget {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            in_flight: Pot::new(Kind::InFlight, limits.in_flight_max),
-            waiting: Pot::new(Kind::Waiting, limits.waiting_max),
-            bodies: Pot::new(Kind::Bodies, limits.body_memory_max),
-            responses: Pot::new(Kind::Responses, limits.answer_memory_max),
+            in_flight: ResourcePool::new(Kind::InFlight, limits.in_flight_max),
+            waiting: ResourcePool::new(Kind::Waiting, limits.waiting_max),
+            bodies: ResourcePool::new(Kind::Bodies, limits.body_memory_max),
+            responses: ResourcePool::new(Kind::Responses, limits.answer_memory_max),
             accounts: WeakMap::default(),
             connected: Arc::default(),
         }
@@ -288,9 +288,10 @@ mod tests {
         // [LIM-15]
         let budget = budget(Limits::default());
         let (alice, bob) = (account(&budget, ALICE), account(&budget, BOB));
-        let (shop, bank) = (Pot::new(Kind::Service, 8), Pot::new(Kind::Service, 8));
-        let take = |pool: &Pot, account| -> Vec<_> {
-            (0..8).filter_map(|_| pool.place(account).now_or_never()).collect()
+        let (shop, bank) =
+            (ResourcePool::new(Kind::Service, 8), ResourcePool::new(Kind::Service, 8));
+        let take = |pool: &ResourcePool, account| -> Vec<_> {
+            (0..8).filter_map(|_| pool.acquire_slot(account).now_or_never()).collect()
         };
         let held = [take(&shop, &alice), take(&bank, &alice), take(&shop, &bob)];
         assert_eq!(held.each_ref().map(Vec::len), [4, 4, 2]);

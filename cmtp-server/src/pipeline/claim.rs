@@ -51,16 +51,16 @@ impl Exchange<'_, '_> {
     /// [IDM-9] Replaces the remedy `new-id` in the rejection of a write that an earlier attempt may
     /// have executed.
     fn amend_remedy(&self, refusal: &Refusal) -> Option<Refusal> {
-        let target = self.answer.origin.text(FieldIndex::TARGET).unwrap_or_default();
+        let target = self.response.origin.text(FieldIndex::TARGET).unwrap_or_default();
         let is_write = || Fqmn::parse_target(target).is_ok_and(|target| target.is_write());
         if refusal.remedy != Some(remedies::NEW_ID) || !is_write() {
             return None;
         }
-        let from = (self.answer.origin.actor, self.credentials.address);
-        let (id, origin) = (self.answer.message_id(), self.answer.origin_hash());
+        let (caller, address) = (self.response.origin.actor, self.credentials.address);
+        let (id, origin) = (self.response.message_id(), self.response.origin_hash());
         let was_known = self.check_lost().is_ok();
         // A rejected request's body may be unread, so a record with another hash counts too.
-        let claim = self.pipeline.ledger.writes.claim(from, id, origin);
+        let claim = self.pipeline.ledger.writes.claim(caller, address, id, origin);
         // Records may be dropped or restored during the lookup, so this is checked on both sides of
         // it.
         let is_known = was_known && self.check_lost().is_ok();
@@ -74,7 +74,7 @@ impl Exchange<'_, '_> {
 
     /// Rejects a write that may have been executed in a lost part of the journal.
     fn check_lost(&self) -> Result<(), Refusal> {
-        match self.pipeline.ledger.writes_after(&self.answer.message_id(), clock::now()) {
+        match self.pipeline.ledger.writes_after(&self.response.message_id(), clock::now()) {
             None => Ok(()),
             Some(seconds) => {
                 let detail = format!(
@@ -102,14 +102,14 @@ impl Exchange<'_, '_> {
     /// Claims the id of an admitted write. A repeatable write goes without a record if the table is
     /// full.
     pub(super) async fn claim(&self, caller: PublicKey, is_repeatable: bool) -> IdClaim {
-        let (id, from) = (self.answer.message_id(), (caller, self.credentials.address));
+        let (id, address) = (self.response.message_id(), self.credentials.address);
         // An expired request is either rejected at dispatch or already has a recorded response.
-        let time_left = admit::time_left(self.answer.origin, clock::now()).unwrap_or_default();
+        let time_left = admit::time_left(self.response.origin, clock::now()).unwrap_or_default();
         let deadline = tokio::time::Instant::now() + RUNNING_WAIT.min(time_left);
         loop {
-            let origin = self.answer.origin_hash();
+            let origin = self.response.origin_hash();
             // [IDM-2] A write with a known id and the same L_0 MUST NOT be executed again.
-            let claim = match self.pipeline.ledger.writes.claim(from, id, origin) {
+            let claim = match self.pipeline.ledger.writes.claim(caller, address, id, origin) {
                 Ok(claim) => claim,
                 Err(error) => return IdClaim::Rejected(unreadable(&error)),
             };

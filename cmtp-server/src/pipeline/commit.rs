@@ -20,7 +20,7 @@ impl Exchange<'_, '_> {
         let reply = match reply {
             Ok(mut reply) => {
                 let (effect, rejected) = (reply.effect.take(), reply.refused());
-                match self.answer.append_reply(reply).await {
+                match self.response.append_reply(reply).await {
                     Err(Fault::Malformed(kind)) => Err(unusable(kind)),
                     appended => Ok((appended?, effect, rejected)),
                 }
@@ -31,18 +31,18 @@ impl Exchange<'_, '_> {
             // [NAT-16] The service's own rejection gives the outcome, so no layer follows it.
             Ok(((), _, Some(no_effect))) => self.record_rejection(claimed, no_effect).await,
             Ok(((), effect, None)) => {
-                self.answer.append_step(Step::COMMIT)?;
+                self.response.append_step(Step::COMMIT)?;
                 self.record_outcome(claimed, effect).await
             }
             Err(refusal) if is_dispatched => {
-                self.answer.reject_dispatched(&refusal)?;
+                self.response.reject_dispatched(&refusal)?;
                 self.record_rejection(claimed, refusal.no_effect).await
             }
             Err(refusal) => {
-                self.answer.reject(self.answer.work, &refusal)?;
+                self.response.reject(self.response.work, &refusal)?;
                 // [IDM-5] A rejection MUST NOT claim an id.
                 drop(claimed);
-                self.answer.finish_rejected(true).await
+                self.response.finish_rejected(true).await
             }
         }
     }
@@ -50,9 +50,9 @@ impl Exchange<'_, '_> {
     /// Journals a write that was rejected after dispatch.
     async fn record_rejection(&mut self, claimed: Claimed, no_effect: bool) -> Result<(), Fault> {
         let flags = if no_effect { EntryFlags::NO_EFFECT } else { EntryFlags::OUTCOME_UNKNOWN };
-        self.answer.finish(EntryType::OUTCOME, flags).await?;
+        self.response.finish(EntryType::OUTCOME, flags).await?;
         claimed.settled();
-        self.answer.flush().await
+        self.response.flush().await
     }
 
     async fn record_outcome(
@@ -60,11 +60,11 @@ impl Exchange<'_, '_> {
         claimed: Claimed,
         effect: Option<Effect>,
     ) -> Result<(), Fault> {
-        self.answer.finish(EntryType::OUTCOME, EntryFlags(0)).await?;
+        self.response.finish(EntryType::OUTCOME, EntryFlags(0)).await?;
         if let Some(effect) = effect {
             effect.apply();
         }
         claimed.settled();
-        self.answer.flush().await
+        self.response.flush().await
     }
 }

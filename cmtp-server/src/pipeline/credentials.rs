@@ -11,7 +11,7 @@ use crate::pipeline::admitted::Admitted;
 use crate::pipeline::unauthenticated::Unauthenticated;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::services::iam::Iam;
-use crate::services::iam::shown::ShownTokens;
+use crate::services::iam::presented::PresentedTokens;
 use crate::services::iam::token::Token;
 use crate::share::pool::Account;
 use crate::storage::lock;
@@ -36,7 +36,7 @@ pub(crate) struct Credentials {
     /// Maximum number of bad tokens and proofs to verify.
     bad_max: u64,
     bad: AtomicU64,
-    pub(crate) tokens: ShownTokens,
+    pub(crate) tokens: PresentedTokens,
     /// The last admission, cached because most callers request the same target again.
     admitted: Mutex<Option<Arc<Admitted>>>,
 }
@@ -59,7 +59,7 @@ impl Credentials {
             account,
             bad_max,
             bad: AtomicU64::new(0),
-            tokens: ShownTokens::default(),
+            tokens: PresentedTokens::default(),
             admitted: Mutex::default(),
         }
     }

@@ -40,8 +40,8 @@ impl Exchange<'_, '_> {
     pub(super) async fn list_callables(&mut self, admitted: &Admitted) -> Result<(), Fault> {
         let callables = callables(self.live, &self.pipeline.iam, &admitted.token);
         let list = json!({ "targets": callables }).to_string();
-        self.answer.append_reply(Reply::ok("application/json", list)).await?;
-        self.answer.finish_read().await
+        self.response.append_reply(Reply::ok("application/json", list)).await?;
+        self.response.finish_read().await
     }
 }
 

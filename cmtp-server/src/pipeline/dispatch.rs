@@ -18,7 +18,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::resolve::Targets;
 use crate::pipeline::stream::Stream;
 use crate::refusal::{Refusal, mark_dispatched};
-use crate::services::assembly::Asked;
+use crate::services::assembly::Invocation;
 use crate::services::events::implied::Implied;
 use crate::services::handler::Handler;
 use crate::services::nats;
@@ -36,41 +36,41 @@ impl Exchange<'_, '_> {
         mut claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
         let target = targets.last().unwrap_or(&admitted.target);
-        let subject = match route.subject(target, self.answer.origin) {
+        let subject = match route.subject(target, self.response.origin) {
             Ok(subject) => subject.unwrap_or_default(),
-            Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
+            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
         };
-        let now = self.answer.now();
+        let now = self.response.now();
         // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
-        let time_left = match admit::time_left(self.answer.origin, now) {
+        let time_left = match admit::time_left(self.response.origin, now) {
             Ok(left) => route.timeout.min(left),
-            Err(refusal) => return self.refuse_dispatch(admitted, refusal).await,
+            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
         };
         let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         if is_dispatched {
-            self.answer.append_dispatch(&subject, now, time_left, route.service.bus_auth())?;
+            self.response.append_dispatch(&subject, now, time_left, route.service.bus_auth())?;
         }
-        let dispatched = route.service.is_layered().then(|| Box::new(self.answer.dispatched()));
+        let dispatched = route.service.is_layered().then(|| Box::new(self.response.dispatched()));
         if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
             // [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
-            let begin = Box::pin(self.answer.record_intent()).await?;
+            let begin = Box::pin(self.response.record_intent()).await?;
             claimed.dispatched(vec![begin]);
         }
         let call = Call {
             caller: admitted.caller,
             token_id: admitted.token.id(),
             target,
-            origin: self.answer.origin,
-            origin_hash: self.answer.origin_hash(),
+            origin: self.response.origin,
+            origin_hash: self.response.origin_hash(),
             subject: &subject,
             time_left,
             dispatched: dispatched.as_deref(),
         };
         if route.service.only_waits(&call)
-            && let Err(refusal) = self.answer.outlet.start_waiting(self.share)
+            && let Err(refusal) = self.response.outlet.start_waiting(self.share)
         {
-            self.answer.reject(self.answer.work, &refusal)?;
-            return self.answer.finish_read().await;
+            self.response.reject(self.response.work, &refusal)?;
+            return self.response.finish_read().await;
         }
         let implied = match implied_target(admitted, &route.service, &call) {
             Ok(implied) => implied,
@@ -84,12 +84,18 @@ impl Exchange<'_, '_> {
             && let Some(command) = route.service.command(&call, &self.live.names)
             && let Some(claimed) = claimed.take()
         {
-            let standing = self.standing(targets);
-            return Box::pin(self.write_in_order(admitted, standing, command, claimed, time_left))
-                .await;
+            let caller_rights = self.caller_rights(targets);
+            return Box::pin(self.write_in_order(
+                admitted,
+                caller_rights,
+                command,
+                claimed,
+                time_left,
+            ))
+            .await;
         }
         if let Handler::Assembly(assembly) = &route.service {
-            let request = Asked::read(&call, self.standing(targets), now).map(Arc::new);
+            let request = Invocation::read(&call, self.caller_rights(targets), now).map(Arc::new);
             let invocation = ContractInvocation { assembly, request, time_left };
             return Box::pin(self.assemble(targets, route, claimed, invocation)).await;
         }
@@ -118,10 +124,10 @@ impl Exchange<'_, '_> {
         call: &Call<'_>,
         targets: Targets<'_>,
     ) -> Result<Result<Reply, Refusal>, Fault> {
-        let standing = service.needs_standing(call).then(|| self.standing(targets));
-        let calling = service.call(call, standing.as_ref(), &mut self.share.response);
+        let caller_rights = service.needs_standing(call).then(|| self.caller_rights(targets));
+        let calling = service.call(call, caller_rights.as_ref(), &mut self.share.response);
         let calling = in_time(|| Instant::now() + call.time_left, calling);
-        let outlet = &self.answer.outlet;
+        let outlet = &self.response.outlet;
         let reply = if call.target.is_write() {
             // [JRN-2] A reset afterwards does not remove the outcome.
             calling.await
@@ -153,7 +159,7 @@ impl Exchange<'_, '_> {
                 let detail = "the service's answer to a write can't be a stream";
                 Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
             } else {
-                self.answer.outlet.start_waiting(self.share).and(reply)
+                self.response.outlet.start_waiting(self.share).and(reply)
             };
         }
         if let Ok(Reply { segments, .. }) = &mut reply
@@ -163,12 +169,12 @@ impl Exchange<'_, '_> {
             let seals_head =
                 target.opcode() == Opcode::E || matches!(route.service, Handler::Channels(_));
             if let Ok(reply) = reply {
-                self.answer.append_reply(reply).await?;
+                self.response.append_reply(reply).await?;
             }
-            let standing = self.standing(targets);
+            let caller_rights = self.caller_rights(targets);
             let stream =
-                Stream { standing, segments, seals_head, budget: &mut self.share.response };
-            return Box::pin(stream.send(&mut self.answer, &self.pipeline.traffic)).await;
+                Stream { caller_rights, segments, seals_head, budget: &mut self.share.response };
+            return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
             // [LIM-10] Responses hold at most `answer-memory-max` bytes.
@@ -179,42 +185,42 @@ impl Exchange<'_, '_> {
             // journalled.
             let skips_journal = route.service.is_for_operator() && reply.is_ok();
             match reply {
-                Ok(reply) => match self.answer.append_reply(reply).await {
+                Ok(reply) => match self.response.append_reply(reply).await {
                     // [NAT-5] An unusable reply is 502.
                     Err(Fault::Malformed(kind)) => {
-                        self.answer.reject(self.answer.work, &unusable(kind))?;
+                        self.response.reject(self.response.work, &unusable(kind))?;
                     }
                     appended => appended?,
                 },
-                Err(refusal) => self.answer.reject(self.answer.work, &refusal)?,
+                Err(refusal) => self.response.reject(self.response.work, &refusal)?,
             }
             return match skips_journal {
-                true => self.answer.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
-                false => self.answer.finish_read().await,
+                true => self.response.finish_unrecorded(EntryType::EXCHANGE, EntryFlags(0)).await,
+                false => self.response.finish_read().await,
             };
         };
         if reply.is_ok() && route.service.is_repeatable() {
-            self.answer.mark_urgent();
+            self.response.mark_urgent();
         }
         let is_dispatched = route.service.bus_auth() != BusAuth::LOCAL;
         Box::pin(self.finish_write(claimed, reply, is_dispatched)).await
     }
 
     /// Rejects a request without dispatching it.
-    pub(super) async fn refuse_dispatch(
+    pub(super) async fn reject_undispatched(
         &mut self,
         admitted: &Admitted,
         refusal: Refusal,
     ) -> Result<(), Fault> {
         if admitted.target.is_write() {
             // [PRC-6] The write was not dispatched, so it certainly had no effect.
-            let layer = self.answer.layer(Step::DISPATCH)?;
-            self.answer.append(&mark_dispatched(layer, &refusal.without_effect()))?;
-            self.answer.finish(EntryType::REFUSAL, EntryFlags::NO_EFFECT).await?;
-            return self.answer.flush().await;
+            let layer = self.response.layer(Step::DISPATCH)?;
+            self.response.append(&mark_dispatched(layer, &refusal.without_effect()))?;
+            self.response.finish(EntryType::REFUSAL, EntryFlags::NO_EFFECT).await?;
+            return self.response.flush().await;
         }
-        self.answer.reject(Step::DISPATCH, &refusal)?;
-        self.answer.finish_rejected(true).await
+        self.response.reject(Step::DISPATCH, &refusal)?;
+        self.response.finish_rejected(true).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::Fqmn;
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
 use uuid::Uuid;
@@ -15,7 +15,7 @@ use crate::pipeline::credentials::Credentials;
 use crate::pipeline::directory::{no_route, with_suggestion};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
-use crate::pipeline::misrouted::stray;
+use crate::pipeline::misrouted::check_misrouted;
 use crate::pipeline::response::ResponseBuilder;
 use crate::refusal::Refusal;
 use crate::storage::journal::JournalError;
@@ -27,7 +27,7 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) live: &'a LiveConfig,
     pub(super) credentials: &'a Credentials,
     pub(super) share: &'a mut RequestBudget<'n>,
-    pub(super) answer: ResponseBuilder<'a>,
+    pub(super) response: ResponseBuilder<'a>,
     /// The time at which the request was complete.
     pub(super) started: Instant,
 }
@@ -48,7 +48,7 @@ impl Exchange<'_, '_> {
             IdClaim::Claimed(claimed) => Some(claimed),
             IdClaim::NoWrite => None,
             IdClaim::Recorded(pieces)
-                if Box::pin(self.answer.send_recorded(&pieces, &mut self.share.response))
+                if Box::pin(self.response.send_recorded(&pieces, &mut self.share.response))
                     .await? =>
             {
                 return Ok(());
@@ -77,16 +77,16 @@ impl Exchange<'_, '_> {
     /// Updates the metrics and the access log. Arguments, fields and bodies may be secret and are
     /// not logged.
     fn report(&self, admission: &Admission) {
-        let (status, took) = (self.answer.status(), self.started.elapsed());
-        self.pipeline.metrics.record_response(self.answer.opcode(), status, took);
+        let (status, took) = (self.response.status(), self.started.elapsed());
+        self.pipeline.metrics.record_response(self.response.opcode(), status, took);
         // Without a token the actor is only a claim, so the address alone identifies the caller.
-        let caller = admission.token_accepted.then_some(self.answer.origin.actor);
+        let caller = admission.token_accepted.then_some(self.response.origin.actor);
         tracing::debug!(
             target: "access",
-            id = %Uuid::from_bytes(self.answer.message_id()),
+            id = %Uuid::from_bytes(self.response.message_id()),
             caller = caller.map(tracing::field::display),
             from = %self.credentials.address.to_canonical(),
-            target = self.answer.origin.text(FieldIndex::TARGET).unwrap_or_default(),
+            target = self.response.origin.text(FieldIndex::TARGET).unwrap_or_default(),
             status = status.0,
             micros = took.as_micros(),
             "answered"
@@ -97,32 +97,32 @@ impl Exchange<'_, '_> {
     async fn run(&mut self, admission: &Admission, claimed: Option<Claimed>) -> Result<(), Fault> {
         self.append_admit(admission)?;
         let Ok(admitted) = &admission.outcome else {
-            return self.answer.finish_rejected(admission.token_accepted).await;
+            return self.response.finish_rejected(admission.token_accepted).await;
         };
         let Some(targets) = self.resolve(admitted)? else {
-            return self.answer.finish_rejected(true).await;
+            return self.response.finish_rejected(true).await;
         };
         let target = targets.last().unwrap_or(&admitted.target);
         if target.target() == binding::SESSION_TARGETS {
             return Box::pin(self.list_callables(admitted)).await;
         }
-        let Some(route) = self.live.routes.find_for(target, self.answer.origin) else {
+        let Some(route) = self.live.routes.find_for(target, self.response.origin) else {
             let iam = &self.pipeline.iam;
             let refusal =
                 with_suggestion(no_route(target), self.live, iam, &admitted.token, target);
-            return self.refuse_dispatch(admitted, refusal).await;
+            return self.reject_undispatched(admitted, refusal).await;
         };
         let iam = &self.pipeline.iam;
         let is_permitted = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
         if target.is_write()
-            && !route.service.is_asked_below(target, self.answer.origin)
-            && let Some(refusal) = stray(&self.live.routes, route, target, is_permitted)
+            && !route.service.addresses_children(target, self.response.origin)
+            && let Some(refusal) = check_misrouted(&self.live.routes, route, target, is_permitted)
         {
-            return self.refuse_dispatch(admitted, refusal).await;
+            return self.reject_undispatched(admitted, refusal).await;
         }
-        self.answer.set_journal_mode(route.journal);
+        self.response.set_journal_mode(route.journal);
         if !target.is_write() && route.service.reads_journal() {
-            self.answer.withhold_bodies();
+            self.response.withhold_bodies();
         }
         self.serve(admitted, &targets, route, claimed).await
     }
@@ -135,19 +135,19 @@ impl Exchange<'_, '_> {
         error: JournalError,
     ) -> Result<(), Fault> {
         // A stream that has started cannot be rejected. The journal closes it at the next start.
-        if self.answer.has_sent {
+        if self.response.has_sent {
             return Err(Fault::Journal(error));
         }
-        if self.answer.rewind_to_dispatch() {
-            self.answer.reject_dispatched(&unrecorded(error))?;
+        if self.response.rewind_to_dispatch() {
+            self.response.reject_dispatched(&unrecorded(error))?;
             return self
-                .answer
+                .response
                 .finish_unrecorded(EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)
                 .await;
         }
-        self.answer.rewind_to_origin();
+        self.response.rewind_to_origin();
         self.append_rejection(admission, unrecorded(error))?;
-        self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
+        self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
     /// Rejects the request with an R0 in mode `none`, bypassing the journal.
@@ -157,7 +157,7 @@ impl Exchange<'_, '_> {
         refusal: Refusal,
     ) -> Result<(), Fault> {
         self.append_rejection(admission, refusal)?;
-        self.answer.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
+        self.response.finish_unrecorded(EntryType::REFUSAL, EntryFlags(0)).await
     }
 
     fn append_rejection(
@@ -170,8 +170,8 @@ impl Exchange<'_, '_> {
     }
 
     fn append_admit(&mut self, admission: &Admission) -> Result<(), Fault> {
-        let (actor, time) = (self.answer.actor, self.answer.now());
-        self.answer.append(&admission.layer(self.credentials, actor, time, entropy::salt()?))
+        let (actor, time) = (self.response.actor, self.response.now());
+        self.response.append(&admission.layer(self.credentials, actor, time, entropy::salt()?))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Errors that reset a request stream instead of producing a response: `cmtp-spec/spec/09-quic.md`.
 
-use cmtp_client::entropy::NoEntropy;
+use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::{DecodeErrorKind, LinkError};
 use cmtp_spec::CloseCode;
 

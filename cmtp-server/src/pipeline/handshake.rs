@@ -1,6 +1,6 @@
 //! One exchange of the session handshake, which needs no token. `cmtp-spec/spec/22-sessions.md`.
 
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::session::{SessionTarget, cookie_of, signature_of};
 use cmtp_codec::{Digest, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, LayerFlags, Step, binding};
@@ -17,7 +17,7 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::live::LiveConfig;
 use crate::pipeline::unauthenticated::refusals::Reason;
 use crate::refusal::Refusal;
-use crate::services::iam::sessions::{Handshake, HandshakeMessage, Made, SessionFault};
+use crate::services::iam::sessions::{Handshake, HandshakeMessage, HandshakeOutcome, SessionFault};
 use crate::storage::journal::JournalError;
 
 /// A rejected handshake message, and the reason under which it is counted.
@@ -96,12 +96,13 @@ pub(crate) async fn respond(
     target: SessionTarget,
     checked: Result<(), HandshakeRejection>,
 ) -> Result<(), Fault> {
-    let (issuers, looks) = (&exchange.live.issuers, exchange.live.issuers.looks());
+    let (issuers, fetch_count) = (&exchange.live.issuers, exchange.live.issuers.fetch_count());
     let mut outcome = checked.and_then(|()| process(exchange, target));
     // [ISS-16] Retry after a key refresh, so that the first token under a new key is accepted too.
     let is_outside =
         |rejection: &HandshakeRejection| matches!(rejection.fault, SessionFault::Outside(_));
-    if outcome.as_ref().is_err_and(is_outside) && issuers.looked_since(looks).await {
+    if outcome.as_ref().is_err_and(is_outside) && issuers.wait_for_fetches_since(fetch_count).await
+    {
         outcome = process(exchange, target);
     }
     match outcome {
@@ -109,23 +110,26 @@ pub(crate) async fn respond(
         Ok(outcome) if target.has_effect() => commit(exchange, target, outcome).await,
         Ok(outcome) => {
             admit(exchange, Ok(binding::SESSION_PATTERN))?;
-            exchange.answer.append_reply(outcome.reply).await?;
+            exchange.response.append_reply(outcome.reply).await?;
             // [SES-3] A message without an effect is not journalled.
-            exchange.answer.finish_rejected(false).await
+            exchange.response.finish_rejected(false).await
         }
     }
 }
 
-fn process(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, HandshakeRejection> {
-    let Exchange { pipeline, live, credentials, answer, .. } = exchange;
+fn process(
+    exchange: &Exchange<'_, '_>,
+    target: SessionTarget,
+) -> Result<HandshakeOutcome, HandshakeRejection> {
+    let Exchange { pipeline, live, credentials, response, .. } = exchange;
     let now = clock::now();
-    check_times(answer.origin, now)?;
+    check_times(response.origin, now)?;
     let exporter = credentials.session_exporter.ok_or(SessionFault::Cookie)?;
     let message = HandshakeMessage {
-        body: answer.origin.data().map_or(&[], |body| body.as_ref()),
-        signature: signature_of(answer.origin),
-        cookie: cookie_of(answer.origin),
-        actor: answer.origin.actor,
+        body: response.origin.data().map_or(&[], |body| body.as_ref()),
+        signature: signature_of(response.origin),
+        cookie: cookie_of(response.origin),
+        actor: response.origin.actor,
     };
     let (sessions, settings, issuers) = (&pipeline.iam.sessions, &live.session, &live.issuers);
     let (keys, address) = (&pipeline.iam.keys.get(), credentials.address);
@@ -137,9 +141,9 @@ fn process(exchange: &Exchange<'_, '_>, target: SessionTarget) -> Result<Made, H
 async fn commit(
     exchange: &mut Exchange<'_, '_>,
     target: SessionTarget,
-    outcome: Made,
+    outcome: HandshakeOutcome,
 ) -> Result<(), Fault> {
-    let caller = exchange.answer.origin.actor;
+    let caller = exchange.response.origin.actor;
     let taken = match target {
         // [IDM-7] A renewal has no record. Sent again, it counts as a new one.
         SessionTarget::Renew => IdClaim::NoWrite,
@@ -149,7 +153,7 @@ async fn commit(
         IdClaim::Claimed(claimed) => Some(claimed),
         IdClaim::NoWrite => None,
         IdClaim::Recorded(pieces)
-            if exchange.answer.send_recorded(&pieces, &mut exchange.share.response).await? =>
+            if exchange.response.send_recorded(&pieces, &mut exchange.share.response).await? =>
         {
             return Ok(());
         }
@@ -159,7 +163,7 @@ async fn commit(
         }
     };
     if target == SessionTarget::Revoke {
-        exchange.answer.mark_urgent();
+        exchange.response.mark_urgent();
     }
     if let Some(revoked) = outcome.revoked {
         // [SES-17] The revocation is durable before the response is sent.
@@ -171,27 +175,27 @@ async fn commit(
         }
     }
     admit(exchange, Ok(binding::SESSION_PATTERN))?;
-    exchange.answer.append_reply(outcome.reply).await?;
-    exchange.answer.append_step(Step::COMMIT)?;
+    exchange.response.append_reply(outcome.reply).await?;
+    exchange.response.append_step(Step::COMMIT)?;
     // [SES-3] Journal in mode `wal` before responding, regardless of the requested mode.
-    exchange.answer.set_journal_mode(JournalMode::WAL);
-    let recorded = match exchange.answer.finish(EntryType::OUTCOME, EntryFlags(0)).await {
+    exchange.response.set_journal_mode(JournalMode::WAL);
+    let recorded = match exchange.response.finish(EntryType::OUTCOME, EntryFlags(0)).await {
         Err(Fault::Journal(error @ (JournalError::Full | JournalError::NoDescriptor))) => {
-            exchange.answer.rewind_to_origin();
+            exchange.response.rewind_to_origin();
             return reject(exchange, &unrecorded(error).into()).await;
         }
         recorded => recorded?,
     };
-    if let Some((grant, offered)) = outcome.grant {
+    if let Some(((name, grant), offered)) = outcome.grant {
         let index = recorded.last().copied().unwrap_or_default();
-        let offered = (offered, exchange.credentials.address);
-        exchange.pipeline.iam.sessions.begin(grant, offered, index).await?;
+        let address = exchange.credentials.address;
+        exchange.pipeline.iam.sessions.activate(name, grant, offered, address, index).await?;
     }
     tracing::debug!(?target, persona = %caller, "session");
     if let Some(claimed) = claimed {
         claimed.settled();
     }
-    exchange.answer.flush().await
+    exchange.response.flush().await
 }
 
 async fn reject(
@@ -201,11 +205,11 @@ async fn reject(
     tracing::debug!(reason = %rejection.fault, "session handshake rejected");
     exchange.pipeline.unauthenticated.refusals.count(Reason::Session(rejection.fault));
     admit(exchange, Err(&rejection.refusal))?;
-    exchange.answer.finish_rejected(false).await
+    exchange.response.finish_rejected(false).await
 }
 
 fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Result<(), Fault> {
-    let (actor, time) = (exchange.answer.actor, exchange.answer.now());
+    let (actor, time) = (exchange.response.actor, exchange.response.now());
     let Exchange { pipeline, credentials, .. } = exchange;
     // [SES-5] Policies do not apply here, but the layer still names the set in force.
     let policy = pipeline.iam.policies.get().policies().digest();
@@ -215,5 +219,5 @@ fn admit(exchange: &mut Exchange<'_, '_>, outcome: Result<&str, &Refusal>) -> Re
         Ok(_) => layer,
         Err(refusal) => refusal.mark(layer),
     };
-    exchange.answer.append(&layer)
+    exchange.response.append(&layer)
 }

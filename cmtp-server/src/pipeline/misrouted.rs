@@ -16,7 +16,7 @@ use crate::services::routes::{Route, Routes};
 /// Keys of the form `0xSW:ADDRESS:KEY` are never taken for misspellings. Neither are words that the
 /// configuration routes to State, or keys that already have a value. Only targets that pass
 /// `is_permitted` are suggested.
-pub(crate) fn stray(
+pub(crate) fn check_misrouted(
     routes: &Routes,
     route: &Route,
     target: &Fqmn,

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::{Field, Fqmn};
 use cmtp_spec::Status;
 
-use crate::pipeline::admit::Admitted;
+use crate::pipeline::admitted::Admitted;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
-use crate::pipeline::stray::stray;
-use crate::refusal::{Refusal, Said};
-use crate::services::iam::standing::Standing;
+use crate::pipeline::misrouted::check_misrouted;
+use crate::refusal::{Refusal, ServiceResponse};
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::Command;
 use crate::services::service::Reply;
 use crate::storage::journal::JournalError;
@@ -26,7 +26,7 @@ impl Exchange<'_, '_> {
     pub(super) async fn write_in_order(
         &mut self,
         admitted: &Admitted,
-        standing: Standing,
+        caller_rights: CallerRights,
         command: Result<Box<dyn Command>, Refusal>,
         claimed: Claimed,
         time_left: Duration,
@@ -39,12 +39,12 @@ impl Exchange<'_, '_> {
         if let Err(refusal) = targets.try_for_each(|target| self.admit_key(admitted, target)) {
             // [IDM-5] A rejected request MUST NOT claim an id.
             drop(claimed);
-            return self.refuse_dispatch(admitted, refusal).await;
+            return self.reject_undispatched(admitted, refusal).await;
         }
-        let standing = standing.with(command.targets());
-        let recheck = Box::new(move |now| standing.check(now));
-        let size = self.answer.origin.data().map_or(0, |body| body.len());
-        let time = self.answer.now();
+        let caller_rights = caller_rights.with(command.targets());
+        let recheck = Box::new(move |now| caller_rights.check(now));
+        let size = self.response.origin.data().map_or(0, |body| body.len());
+        let time = self.response.now();
         let deciding = self.pipeline.order.decide(command, recheck, size, time);
         let Ok(decided) = tokio::time::timeout(time_left, deciding).await else {
             let detail = "the node has too many writes before this one";
@@ -56,7 +56,7 @@ impl Exchange<'_, '_> {
         if decided.was_set_back {
             mark_set_back(&mut decided.reply)?;
         }
-        self.answer.take_place(decided.place, decided.time);
+        self.response.set_commit_slot(decided.place, decided.time);
         self.finish_write(claimed, decided.reply, false).await
     }
 
@@ -73,7 +73,7 @@ impl Exchange<'_, '_> {
         };
         let iam = &self.pipeline.iam;
         let may_call = |other: &Fqmn| iam.admits(&admitted.token, std::slice::from_ref(other));
-        stray(routes, route, target, may_call).map_or(Ok(()), Err)
+        check_misrouted(routes, route, target, may_call).map_or(Ok(()), Err)
     }
 }
 
@@ -84,7 +84,7 @@ fn mark_set_back(reply: &mut Result<Reply, Refusal>) -> Result<(), Fault> {
         Ok(reply) => reply.fields.push(field),
         Err(refusal) => {
             let fields = vec![(entropy::salt()?, field)];
-            refusal.said = Some(Box::new(Said { fields, body: None }));
+            refusal.service_response = Some(Box::new(ServiceResponse { fields, body: None }));
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::pipeline::directory::with_suggestion;
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 
 /// Every target that was authorized for a request.
 #[derive(Clone, Copy)]
@@ -31,7 +31,7 @@ impl Exchange<'_, '_> {
             let target = targets.last().unwrap_or(&admitted.target);
             match self.resolve_one(admitted, target, &mut seen) {
                 Ok(Some(resolved)) => {
-                    self.answer.append_resolved(&resolved)?;
+                    self.response.append_resolved(&resolved)?;
                     targets.push(resolved);
                 }
                 Ok(None) => return Ok(Some(targets)),
@@ -43,7 +43,7 @@ impl Exchange<'_, '_> {
                         }
                         _ => refusal,
                     };
-                    self.answer.reject(Step::RESOLVE, &refusal)?;
+                    self.response.reject(Step::RESOLVE, &refusal)?;
                     return Ok(None);
                 }
             }
@@ -51,11 +51,12 @@ impl Exchange<'_, '_> {
     }
 
     /// Captures the caller's authorization for these targets, so that it can be rechecked later.
-    pub(super) fn standing(&self, targets: Targets<'_>) -> Standing {
+    pub(super) fn caller_rights(&self, targets: Targets<'_>) -> CallerRights {
         let Targets { admitted, resolved, implied } = targets;
-        let (by, shown) = ((&admitted.token, &admitted.asker), self.credentials.tokens.clone());
-        let all = iter::once(&admitted.target).chain(resolved);
-        Standing::new(&self.pipeline.iam, by, shown, &admitted.target)
+        let Admitted { token, policy_caller, target, .. } = admitted;
+        let presented = self.credentials.tokens.clone();
+        let all = iter::once(target).chain(resolved);
+        CallerRights::new(&self.pipeline.iam, token, policy_caller, presented, target)
             .with(resolved)
             .with(implied.map(slice::from_ref).unwrap_or_default())
             .with_aliases(all.filter_map(|target| self.live.names.canonical(target)))

@@ -5,7 +5,7 @@ mod buffer;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
 use cmtp_spec::{
@@ -21,7 +21,7 @@ use crate::pipeline::outlet::Outlet;
 use crate::pipeline::receipt::UnrecordedEntry;
 use crate::pipeline::response::buffer::MessageBuffer;
 use crate::refusal::{Refusal, mark_dispatched};
-use crate::services::order::Place;
+use crate::services::order::BatchSlot;
 use crate::services::service::{Dispatched, Reply};
 use crate::share::offload::Offload;
 use crate::share::pool::Portion;
@@ -51,7 +51,7 @@ pub(crate) struct ResponseBuilder<'a> {
     /// The indexes of the message's journal entries so far.
     pieces: Vec<u64>,
     /// The slot in a shared commit, for an ordered write that has been decided.
-    place: Option<Place>,
+    place: Option<BatchSlot>,
     /// The step whose layer carries the service's reply.
     pub(crate) work: Step,
     time: u64,
@@ -144,7 +144,7 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     /// Sets the commit slot and the decision time of an ordered write.
-    pub(crate) fn take_place(&mut self, place: Place, time: u64) {
+    pub(crate) fn set_commit_slot(&mut self, place: BatchSlot, time: u64) {
         (self.place, self.time) = (Some(place), time);
     }
 

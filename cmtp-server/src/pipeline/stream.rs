@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::Field;
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Step, limits};
 use futures::{StreamExt, stream};
@@ -17,13 +17,13 @@ use crate::pipeline::fault::Fault;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
 use crate::refusal::Refusal;
-use crate::services::iam::standing::{Standing, Unauthorized};
+use crate::services::iam::recheck::{CallerRights, Unauthorized};
 use crate::services::service::Segments;
 use crate::share::pool::Portion;
 
 /// A streamed response whose serve layer has been appended.
 pub(super) struct Stream<'a, 'p> {
-    pub(super) standing: Standing,
+    pub(super) caller_rights: CallerRights,
     pub(super) segments: Segments,
     /// [EVT-4] Whether to seal the serve layer with an empty segment if the service has nothing to
     /// send yet.
@@ -85,7 +85,7 @@ impl Stream<'_, '_> {
         response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
     ) -> Result<StreamEnd, Fault> {
-        let Self { standing, segments, seals_head, budget } = self;
+        let Self { caller_rights, segments, seals_head, budget } = self;
         let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
         // The first bytes are sent without delay.
@@ -96,7 +96,7 @@ impl Stream<'_, '_> {
             let crowd = u32::try_from(budget.account().waiting() / STREAMS_PER_INTERVAL)
                 .unwrap_or(u32::MAX);
             let pause = if was_full { Duration::ZERO } else { GATHER_INTERVAL * crowd };
-            let mut lapsed = pin!(standing.lapsed());
+            let mut lapsed = pin!(caller_rights.lapsed());
             tokio::select! {
                 // A service that always has more to send must not delay the end.
                 biased;

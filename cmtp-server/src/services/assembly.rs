@@ -27,11 +27,11 @@ use crate::services::assembly::queues::{Permits, Queues};
 use crate::services::assembly::run::{Run, refusal};
 pub(crate) use crate::services::assembly::store::replay;
 use crate::services::assembly::store::{PendingChanges, Store};
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{Decided, Order, Undecided, View};
 use crate::services::service::{Call, Reply};
 use crate::services::state::State;
-use crate::share::pot::{Account, Portion};
+use crate::share::pool::{Account, Portion};
 use crate::storage::journal::{Follower, JournalError};
 
 /// The contracts of a node.
@@ -48,26 +48,30 @@ pub(crate) struct Assembly {
 }
 
 /// An admitted contract call.
-pub(crate) struct Asked {
+pub(crate) struct Invocation {
     request: Request,
     caller: PublicKey,
     message_id: [u8; 16],
-    standing: Standing,
+    caller_rights: CallerRights,
     /// Time of the request's last layer, in microseconds since 1970.
     time: u64,
 }
 
-impl Asked {
-    pub(crate) fn read(call: &Call<'_>, standing: Standing, time: u64) -> Result<Self, Refusal> {
+impl Invocation {
+    pub(crate) fn read(
+        call: &Call<'_>,
+        caller_rights: CallerRights,
+        time: u64,
+    ) -> Result<Self, Refusal> {
         let request =
             Request::read(call.target, call.args(), call.origin.data()).map_err(refusal)?;
         // [CON-1] Code MUST be managed only under a pattern that names `code`.
-        if request.manages_code() && !standing.may_manage(call.target) {
+        if request.manages_code() && !caller_rights.may_manage(call.target) {
             let detail = "who may call may not deploy: that takes the scope --write '0xA:code:**'";
             return Err(Refusal::new(Status::FORBIDDEN, detail));
         }
         let message_id = call.origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default();
-        Ok(Self { request, caller: call.caller, message_id, standing, time })
+        Ok(Self { request, caller: call.caller, message_id, caller_rights, time })
     }
 }
 
@@ -75,7 +79,8 @@ impl Assembly {
     /// Creates the service. See [`crate::Config`] for `compiler`.
     pub(crate) fn new(
         node: PublicKey,
-        (state, journal): (State, Follower),
+        state: State,
+        journal: Follower,
         compiler: Option<&'static str>,
     ) -> Self {
         let store = Store::new(Arc::clone(state.rows().index()), journal);
@@ -86,7 +91,7 @@ impl Assembly {
     /// Runs a query, and charges its response to `budget`.
     pub(crate) async fn query(
         self: &Arc<Self>,
-        invocation: Arc<Asked>,
+        invocation: Arc<Invocation>,
         budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         loop {
@@ -101,7 +106,7 @@ impl Assembly {
     /// [CON-12] Runs a query on a consistent snapshot of durable state.
     async fn query_snapshot(
         self: &Arc<Self>,
-        invocation: &Arc<Asked>,
+        invocation: &Arc<Invocation>,
         account: &Arc<Account>,
     ) -> Result<Reply, Refusal> {
         let mut locked = BTreeSet::new();
@@ -127,7 +132,7 @@ impl Assembly {
     /// has no slot in a batch.
     pub(crate) async fn write(
         self: &Arc<Self>,
-        invocation: Arc<Asked>,
+        invocation: Arc<Invocation>,
         order: &Order,
         account: &Arc<Account>,
     ) -> Result<Result<Decided, JournalError>, Refusal> {
@@ -152,7 +157,7 @@ impl Assembly {
     /// even if the caller cancels.
     async fn run(
         self: &Arc<Self>,
-        invocation: &Arc<Asked>,
+        invocation: &Arc<Invocation>,
         pending: Vec<Arc<PendingChanges>>,
         permits: Permits,
     ) -> Result<(Run, Permits), Refusal> {

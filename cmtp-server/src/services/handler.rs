@@ -12,12 +12,12 @@ use crate::services::events::implied::{self, Implied};
 use crate::services::evidence::log::LogService;
 use crate::services::fields;
 use crate::services::http::HttpService;
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::Command;
 use crate::services::registrar::{Names, Registrar};
 use crate::services::service::{Call, Reply, Service};
 use crate::services::state::{self, State};
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 
 /// A service, tagged with the special handling that it needs from the pipeline.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Handler {
     }
 
     /// Whether a request addresses the keys below its target.
-    pub(crate) fn is_asked_below(&self, target: &Fqmn, origin: &Layer) -> bool {
+    pub(crate) fn addresses_children(&self, target: &Fqmn, origin: &Layer) -> bool {
         self.is_state() && state::is_below(target, origin)
     }
 
@@ -99,7 +99,7 @@ impl Handler {
 
     /// Whether the response depends on which other targets the caller may read.
     pub(crate) fn needs_standing(&self, call: &Call<'_>) -> bool {
-        matches!(self, Self::Channels(_)) || self.is_asked_below(call.target, call.origin)
+        matches!(self, Self::Channels(_)) || self.addresses_children(call.target, call.origin)
     }
 
     /// Calls the service and charges the response to `budget`. Pass `standing` if the service
@@ -107,11 +107,11 @@ impl Handler {
     pub(crate) async fn call(
         &self,
         call: &Call<'_>,
-        standing: Option<&Standing>,
+        caller_rights: Option<&CallerRights>,
         budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
         loop {
-            let reply = match (self, standing) {
+            let reply = match (self, caller_rights) {
                 (
                     Self::Generic(service)
                     | Self::Repeatable(service)
@@ -122,11 +122,11 @@ impl Handler {
                 (Self::Log(log), _) => return log.call(call).await,
                 (Self::Http(http), _) => return Box::pin(http.call(call, budget)).await,
                 (Self::State(state), None) => Box::pin(state.read(call, budget)).await?,
-                (Self::State(state), Some(standing)) => {
-                    Box::pin(state.list(call, standing, budget)).await?
+                (Self::State(state), Some(caller_rights)) => {
+                    Box::pin(state.list(call, caller_rights, budget)).await?
                 }
-                (Self::Channels(channels), Some(standing)) => {
-                    channels.read(call, standing, budget)?
+                (Self::Channels(channels), Some(caller_rights)) => {
+                    channels.read(call, caller_rights, budget)?
                 }
                 (Self::Registrar(registrar), _) => registrar.read(call)?,
                 (Self::Channels(_) | Self::Assembly(_), _) => {

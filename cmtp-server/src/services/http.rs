@@ -21,6 +21,7 @@ use hyper::header::{
 };
 use hyper::{Method, Request};
 
+pub(crate) use self::request::reject_query;
 use crate::clock;
 use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
@@ -33,9 +34,7 @@ use crate::services::http::response::{RequestInfo, ResponseReader};
 use crate::services::http::server::Server;
 use crate::services::http::signature::Signer;
 use crate::services::service::{Call, Reply};
-use crate::share::pot::Portion;
-
-pub(crate) use self::request::refuse_query;
+use crate::share::pool::Portion;
 
 /// The handler of a route to an HTTP service.
 pub(crate) struct HttpService {

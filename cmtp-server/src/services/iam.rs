@@ -3,29 +3,27 @@
 pub(crate) mod access;
 pub(crate) mod issuers;
 pub(crate) mod policies;
+pub(crate) mod presented;
 pub(crate) mod recheck;
 pub(crate) mod sessions;
-pub(crate) mod shown;
 pub(crate) mod token;
 
 use std::sync::{Arc, LazyLock};
 
-use cmtp_client::policy::{Decider, GrantedBy, Subject};
 use cmtp_codec::Fqmn;
+use cmtp_policy::{Decider, GrantedBy, Subject};
 
 use crate::node_keys::CurrentKeys;
 use crate::services::iam::access::Access;
-use crate::services::iam::policies::{Asker, PoliciesInForce};
+use crate::services::iam::policies::{ActivePolicies, PolicyCaller};
 use crate::services::iam::sessions::Sessions;
 use crate::services::iam::token::{Token, TokenError, TokenKind};
-
-pub(crate) use self::recheck as standing;
 
 /// Identity and access: the node's keys, sessions and policies.
 pub(crate) struct Iam {
     pub(crate) keys: CurrentKeys,
     pub(crate) sessions: Arc<Sessions>,
-    pub(crate) policies: PoliciesInForce,
+    pub(crate) policies: ActivePolicies,
 }
 
 /// The reason that a previously verified token is no longer valid.
@@ -50,16 +48,16 @@ impl Iam {
     }
 
     /// Returns the token's holder as a caller to be evaluated by `policies`.
-    pub(crate) fn asker(&self, token: &Token, policies: &Arc<Decider>) -> Asker {
-        asker(&self.sessions, token, policies)
+    pub(crate) fn policy_caller(&self, token: &Token, policies: &Arc<Decider>) -> PolicyCaller {
+        policy_caller(&self.sessions, token, policies)
     }
 
     /// Returns whether the token's scope and the current policies permit all of `targets`.
     ///
     /// The requested target comes first, followed by the targets that it resolved to.
     pub(crate) fn admits(&self, token: &Token, targets: &[Fqmn]) -> bool {
-        let asker = self.asker(token, &self.policies.get());
-        let access = Access { token, asker: &asker };
+        let policy_caller = self.policy_caller(token, &self.policies.get());
+        let access = Access { token, policy_caller: &policy_caller };
         access.covers(targets) && targets.iter().all(|it| access.check_policies(it).is_ok())
     }
 }
@@ -68,14 +66,14 @@ impl Iam {
 ///
 /// [SES-13] Groups and attributes come from the grant that the `jti` names. An operator token has
 /// none.
-fn asker(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) -> Asker {
+fn policy_caller(sessions: &Sessions, token: &Token, policies: &Arc<Decider>) -> PolicyCaller {
     let (granted, subject) = match (token.kind(), sessions.grant_of(token)) {
         (TokenKind::Session(_), Some(grant)) => (GrantedBy::Session, Arc::clone(&grant.subject)),
         // The grant ended after the token was checked.
         (TokenKind::Session(_), None) => (GrantedBy::Session, Arc::clone(&EMPTY_SUBJECT)),
         (TokenKind::Operator, _) => (GrantedBy::Operator, Arc::clone(&EMPTY_SUBJECT)),
     };
-    Asker { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
+    PolicyCaller { principal: token.holder, granted, subject, policies: Arc::clone(policies) }
 }
 
 /// Returns the expiry of a verified token in microseconds since 1970, if it is still valid.

@@ -18,21 +18,20 @@ use std::time::Duration;
 use async_nats::header::HeaderMap;
 use async_nats::{Message, PublishErrorKind};
 use bytes::Bytes;
-use cmtp_client::bus::BusUrl;
-use cmtp_client::entropy::NoEntropy;
-use cmtp_client::printable;
+use cmtp_base::entropy::NoEntropy;
+use cmtp_bus::BusUrl;
 use cmtp_spec::Status;
+use cmtp_view::printable;
 
+pub(crate) use self::layered::Layered;
+pub(crate) use self::metrics::{AuditMetrics, BusMetrics};
+pub(crate) use self::plain::Plain;
 use crate::config::{self, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::nats::endpoint::NatsEndpoint;
 use crate::services::nats::keys::KeyIssuer;
 use crate::services::nats::link::Link;
-
-pub(crate) use self::layered::Layered;
-pub(crate) use self::metrics::{AuditMetrics, BusMetrics};
-pub(crate) use self::plain::Plain;
 
 /// The node's connections to NATS. Clones share them.
 ///

@@ -75,7 +75,7 @@ impl OperatorService {
 
     fn respond(&self, call: &Call<'_>) -> Result<Reply, Refusal> {
         // [NKY-15] Only the node's root key and its own persona may call. Others get 403.
-        if !self.keys.are_of(&call.caller) {
+        if !self.keys.is_operator(&call.caller) {
             let detail =
                 "only the operator of this node may ask that: cmtpd status, cmtpd sessions";
             return Err(Refusal::new(Status::FORBIDDEN, detail));

@@ -93,9 +93,6 @@ pub(crate) struct BatchSlot {
     batch: mpsc::UnboundedSender<(usize, SlotMessage)>,
 }
 
-/// Former name of [`BatchSlot`], which the pipeline still imports.
-pub(crate) type Place = BatchSlot;
-
 /// The sequencer, which decides writes one at a time.
 pub(crate) struct Order {
     queue: mpsc::UnboundedSender<QueuedWrite>,
@@ -256,7 +253,7 @@ mod tests {
             merge_delay: 60,
             metrics: JournalMetrics::default(),
             index: Arc::clone(&index),
-            learn: |_, _, _| Ok(Vec::new()),
+            derive_rows: |_, _, _| Ok(Vec::new()),
         };
         let keys = Arc::new(NodeKeys::from_seed(&[7; 32]).unwrap());
         (index, Arc::new(Journal::open(&config, keys, |_| {}).unwrap().0))

@@ -10,7 +10,7 @@ use crate::config::{Config, Destination, HttpRouteError, RouteConfig, read_spell
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::handler::Handler;
-use crate::services::http::{HttpService, refuse_query};
+use crate::services::http::{HttpService, reject_query};
 use crate::services::{Local, Services, nats};
 
 /// The route table. The first route that matches a target wins.
@@ -119,7 +119,7 @@ impl Routes {
     pub(crate) fn find_for(&self, target: &Fqmn, origin: &Layer) -> Option<&Route> {
         let below = || {
             let below = Fqmn::parse_target(&format!("{}:~", target.target())).ok()?;
-            self.find(&below).filter(|it| it.service.is_asked_below(target, origin))
+            self.find(&below).filter(|it| it.service.addresses_children(target, origin))
         };
         self.find(target).or_else(below)
     }
@@ -189,7 +189,7 @@ impl Route {
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<Option<String>, Refusal> {
         self.service.check_fields(target, origin)?;
         if !matches!(self.subject, Subject::Http(_)) {
-            refuse_query(origin)?;
+            reject_query(origin)?;
         }
         match &self.subject {
             Subject::Http(service) => service.subject(target, origin).map(Some),

@@ -23,7 +23,7 @@ use cmtp_spec::{FieldIndex, Status};
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::number;
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{Command, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::batch::Batch;
@@ -35,7 +35,7 @@ use crate::services::state::values::Values;
 use crate::services::state::write::Put;
 use crate::services::state::written::is_batch;
 pub(crate) use crate::services::state::written::{RecordedWrite, Written, written};
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 use crate::storage::journal::Follower;
 
 /// The node's key-value store.
@@ -90,10 +90,10 @@ impl State {
     pub(crate) async fn list(
         &self,
         call: &Call<'_>,
-        standing: &Standing,
+        caller_rights: &CallerRights,
         budget: &mut Portion<'_>,
     ) -> Result<Reply, Refusal> {
-        let mut page = list::keys(&self.rows, call, standing)?;
+        let mut page = list::keys(&self.rows, call, caller_rights)?;
         inline::add_values(&mut page.keys, &self.values, call, budget).await?;
         Ok(page.reply())
     }

@@ -18,23 +18,21 @@ enum Holder {
     Network(Network),
 }
 
-/// A caller and, if known, their address.
-pub(crate) type From = (PublicKey, Option<IpAddr>);
-
 impl Holders {
     /// Whether one more of the `free` units is fair for the caller and each of their networks.
-    pub(crate) fn allow(&self, from: From, free: u64) -> bool {
-        holders(from).all(|holder| is_fair(self.0.get(&holder).copied().unwrap_or(0), 1, free))
+    pub(crate) fn allow(&self, caller: PublicKey, address: Option<IpAddr>, free: u64) -> bool {
+        holders(caller, address)
+            .all(|holder| is_fair(self.0.get(&holder).copied().unwrap_or(0), 1, free))
     }
 
-    pub(crate) fn add(&mut self, from: From) {
-        for holder in holders(from) {
+    pub(crate) fn add(&mut self, caller: PublicKey, address: Option<IpAddr>) {
+        for holder in holders(caller, address) {
             *self.0.entry(holder).or_default() += 1;
         }
     }
 
-    pub(crate) fn remove(&mut self, from: From) {
-        for holder in holders(from) {
+    pub(crate) fn remove(&mut self, caller: PublicKey, address: Option<IpAddr>) {
+        for holder in holders(caller, address) {
             if let Some(count) = self.0.get_mut(&holder) {
                 *count -= 1;
                 if *count == 0 {
@@ -45,7 +43,7 @@ impl Holders {
     }
 }
 
-fn holders((caller, address): From) -> impl Iterator<Item = Holder> {
+fn holders(caller: PublicKey, address: Option<IpAddr>) -> impl Iterator<Item = Holder> {
     let networks = address.into_iter().flat_map(Network::of).map(Holder::Network);
     [Holder::Caller(caller)].into_iter().chain(networks)
 }

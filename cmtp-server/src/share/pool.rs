@@ -14,7 +14,7 @@ use crate::share::offload::Offload;
 
 /// A bounded pool of slots or bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Pot(Arc<Mutex<PoolState>>);
+pub(crate) struct ResourcePool(Arc<Mutex<PoolState>>);
 
 /// The resource that a pool limits.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Account {
 /// One request's reservation in a pool, released on drop.
 #[derive(Debug)]
 pub(crate) struct Portion<'a> {
-    pool: Cow<'a, Pot>,
+    pool: Cow<'a, ResourcePool>,
     account: Cow<'a, Arc<Account>>,
     size: u64,
     /// Identifies the portion once it has had to wait, and is 0 until then.
@@ -126,7 +126,7 @@ impl Account {
     }
 }
 
-impl Pot {
+impl ResourcePool {
     pub(crate) fn new(kind: Kind, total: u64) -> Self {
         Self(Arc::new(Mutex::new(PoolState {
             kind,
@@ -146,7 +146,7 @@ impl Pot {
     }
 
     /// Waits until the address may hold one more slot, and acquires it.
-    pub(crate) async fn place(&self, account: &Arc<Account>) -> Portion<'static> {
+    pub(crate) async fn acquire_slot(&self, account: &Arc<Account>) -> Portion<'static> {
         let mut slot = self.portion(account).sibling();
         slot.reserve(1).await;
         slot
@@ -166,7 +166,7 @@ impl Portion<'_> {
 
     /// An empty portion of the same pot and address, which may outlive the request.
     pub(crate) fn sibling(&self) -> Portion<'static> {
-        let pool = Cow::Owned(Pot::clone(&self.pool));
+        let pool = Cow::Owned(ResourcePool::clone(&self.pool));
         Portion { pool, account: Cow::Owned(Arc::clone(&self.account)), size: 0, number: 0 }
     }
 

@@ -60,7 +60,7 @@ impl Row {
 
 /// The value stored under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct StoredRow {
     /// Index of the entry that wrote the row.
     pub(crate) entry: u64,
     pub(crate) value: Vec<u8>,
@@ -71,7 +71,7 @@ pub(crate) struct Kept {
 pub(crate) type Seals = dyn Fn(u64) -> io::Result<Option<Digest>> + Send;
 
 /// Changed rows. `None` marks a removal.
-type Changes = BTreeMap<Vec<u8>, Option<Kept>>;
+type Changes = BTreeMap<Vec<u8>, Option<StoredRow>>;
 
 /// The layers that a reader sees, newest first. They are swapped under one lock, so a row is never
 /// missing while it moves between layers.
@@ -134,7 +134,7 @@ impl Index {
     }
 
     /// Returns the value stored under `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
+    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<StoredRow>> {
         self.damage.check()?;
         let (frozen, file) = {
             let view = read(&self.view);
@@ -151,7 +151,11 @@ impl Index {
     }
 
     /// Returns up to `max` rows whose keys are in `keys`, in ascending order.
-    pub(crate) fn range(&self, keys: Range<&[u8]>, max: usize) -> io::Result<Vec<(Vec<u8>, Kept)>> {
+    pub(crate) fn range(
+        &self,
+        keys: Range<&[u8]>,
+        max: usize,
+    ) -> io::Result<Vec<(Vec<u8>, StoredRow)>> {
         self.damage.check()?;
         if keys.is_empty() {
             return Ok(Vec::new());
@@ -194,7 +198,10 @@ impl Index {
 
     /// Iterates in ascending order over all rows whose keys start with `kind`, reading a page at a
     /// time.
-    pub(crate) fn all(&self, kind: u8) -> impl Iterator<Item = io::Result<(Vec<u8>, Kept)>> + '_ {
+    pub(crate) fn all(
+        &self,
+        kind: u8,
+    ) -> impl Iterator<Item = io::Result<(Vec<u8>, StoredRow)>> + '_ {
         let mut from = Some(vec![kind]);
         let pages = std::iter::from_fn(move || {
             let page = self.range(from.as_deref()?..&[kind + 1], PAGE);
@@ -269,7 +276,7 @@ impl Index {
                 match value {
                     // Without a file, there is no lower layer for a tombstone to hide.
                     None if self.flusher.is_none() => view.fresh.remove(&key),
-                    value => view.fresh.insert(key, value.map(|value| Kept { entry, value })),
+                    value => view.fresh.insert(key, value.map(|value| StoredRow { entry, value })),
                 };
             }
             view.next = next.unwrap_or(view.next);
@@ -285,7 +292,7 @@ impl Index {
 fn changes<'a>(
     changes: &'a Changes,
     keys: &Range<&[u8]>,
-) -> impl DoubleEndedIterator<Item = (Vec<u8>, Option<Kept>)> + use<'a> {
+) -> impl DoubleEndedIterator<Item = (Vec<u8>, Option<StoredRow>)> + use<'a> {
     let keys = (Bound::Included(keys.start), Bound::Excluded(keys.end));
     let changes = changes.range::<[u8], _>(keys);
     changes.map(|(key, stored)| (key.clone(), stored.clone()))

@@ -43,7 +43,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::JoinHandle;
 
-use cmtp_client::entropy::{self, NoEntropy};
+use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::journal::{Degree, EncryptionKeys, Hidden, MessageReader, Record, RecordError};
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Digest, Entry, PublicKey, Receipt};
@@ -51,12 +51,12 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use tokio::sync::{oneshot, watch};
 
 use crate::node_keys::NodeKeys;
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 use crate::storage::index::{Damage, Index, Row};
 use crate::storage::journal::batcher::Batcher;
 use crate::storage::journal::condition::Condition;
 pub(crate) use crate::storage::journal::erase::{DestroyError, Pending, caller_and_origin};
-pub(crate) use crate::storage::journal::find::{FindError, Found, Named};
+pub(crate) use crate::storage::journal::find::{FindError, FoundMessage, Named};
 pub use crate::storage::journal::inspect::{
     JournalCheck, JournalEntry, JournalFault, JournalFaultKind, check_journal,
 };
@@ -64,7 +64,7 @@ pub use crate::storage::journal::lock::is_in_use;
 use crate::storage::journal::messages::{KeyChange, PendingRecord, Submission};
 pub(crate) use crate::storage::journal::metrics::JournalMetrics;
 pub use crate::storage::journal::open::JournalOpenError;
-pub(crate) use crate::storage::journal::recovery::FoundJournal;
+pub(crate) use crate::storage::journal::recovery::RecoveredJournal;
 pub(crate) use crate::storage::journal::reserve::Disk;
 use crate::storage::journal::reserve::Reserve;
 pub use crate::storage::journal::scan::JournalReport;
@@ -328,7 +328,7 @@ impl Journal {
     }
 
     /// Journals pieces atomically and in order, in one commit of mode `wal`.
-    pub(crate) fn record_whole(
+    pub(crate) fn record_atomic(
         &self,
         drafts: Vec<Draft>,
     ) -> impl Future<Output = Result<Vec<Recorded>, JournalError>> + Send + use<> {
@@ -524,8 +524,8 @@ pub(crate) struct JournalConfig {
     pub(crate) metrics: JournalMetrics,
     /// The index to update with the rows of each entry.
     pub(crate) index: Arc<Index>,
-    pub(crate) learn: Learn,
+    pub(crate) derive_rows: DeriveRows,
 }
 
 /// Derives index changes from a journalled entry, in addition to those submitted with it.
-pub(crate) type Learn = fn(&Index, u64, &Record) -> io::Result<Vec<Row>>;
+pub(crate) type DeriveRows = fn(&Index, u64, &Record) -> io::Result<Vec<Row>>;

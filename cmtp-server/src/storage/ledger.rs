@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::journal::{Record, RecordError, read_links};
 use cmtp_codec::{Chain, Core, Digest, Entry, Layer, Link, PublicKey, Receipt, RedactedLayer};
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, LayerFlags, Status, Step};

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use crate::node_keys::NodeKeysError;
 use crate::storage::journal::Follower;
 use crate::storage::lock;
-pub(crate) use crate::storage::log::continuity::{Past, newest as newest_checkpoint};
+pub(crate) use crate::storage::log::continuity::{KnownCheckpoints, newest as newest_checkpoint};
 pub(crate) use crate::storage::log::cosigners::Cosigners;
 use crate::storage::log::directory::LogDir;
 pub(crate) use crate::storage::log::directory::{CHECKPOINT, log_name};
@@ -40,9 +40,9 @@ use crate::storage::log::sequencer::{RecentSeals, Sequencer, restore};
 
 /// A handle to a node's transparency log. It serves checkpoints and proofs while the sequencer
 /// thread extends the tree.
-pub(crate) struct Log {
+pub(crate) struct TransparencyLog {
     dir: LogDir,
-    published: watch::Receiver<Checkpointed>,
+    published: watch::Receiver<SignedTree>,
     recent: Arc<Mutex<RecentSeals>>,
     running: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
     /// Whether to warn if a caller reports having seen a larger tree.
@@ -51,14 +51,14 @@ pub(crate) struct Log {
 
 /// A signed tree head.
 #[derive(Clone, Debug)]
-pub(crate) struct Checkpointed {
+pub(crate) struct SignedTree {
     pub(crate) size: u64,
     pub(crate) root: tlog::Hash,
     /// The checkpoint with its signatures.
     pub(crate) note: Arc<str>,
 }
 
-impl Checkpointed {
+impl SignedTree {
     /// Returns the empty tree, for a log that has no checkpoint yet.
     pub(crate) fn nothing() -> Self {
         Self { size: 0, root: EMPTY_HASH, note: "".into() }
@@ -74,10 +74,10 @@ pub(crate) struct LogConfig<'a> {
     /// Minimum time between two checkpoints.
     pub(crate) interval: Duration,
     /// The earlier checkpoints that the journal must be consistent with.
-    pub(crate) past: &'a Past,
+    pub(crate) past: &'a KnownCheckpoints,
 }
 
-impl Log {
+impl TransparencyLog {
     /// Opens or creates the log in a directory, and starts its sequencer thread.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl Log {
         let dir = LogDir::new(config.folder);
         let last = match dir.checkpoint()? {
             Some(note) => read(&note, signer.public())?,
-            None => Checkpointed::nothing(),
+            None => SignedTree::nothing(),
         };
         let edge = restore(&dir, &journal, &last)?;
         config.past.check(config.number, &journal, &dir, &last, &edge)?;
@@ -123,7 +123,7 @@ impl Log {
     }
 
     /// Returns the latest checkpoint.
-    pub(crate) fn checkpoint(&self) -> Checkpointed {
+    pub(crate) fn checkpoint(&self) -> SignedTree {
         self.published.borrow().clone()
     }
 
@@ -131,7 +131,7 @@ impl Log {
     ///
     /// If the log now has fewer, its data was restored from a backup, which only callers can know.
     /// Warns the operator once.
-    pub(crate) fn heard_of(&self, size: u64) {
+    pub(crate) fn report_seen_size(&self, size: u64) {
         let has = self.checkpoint().size;
         if size > has && self.may_warn.swap(false, Ordering::Relaxed) {
             tracing::warn!(
@@ -144,7 +144,7 @@ impl Log {
     }
 
     /// Waits for a checkpoint over more than `size` leaves.
-    pub(crate) async fn beyond(&self, size: u64) -> Option<Checkpointed> {
+    pub(crate) async fn beyond(&self, size: u64) -> Option<SignedTree> {
         let mut published = self.published.clone();
         published.wait_for(|it| it.size > size).await.ok().map(|it| it.clone())
     }
@@ -155,12 +155,12 @@ impl Log {
     }
 
     /// [LOG-9] Proves that entry `index` is in `tree`. Blocks on the disk.
-    pub(crate) fn proof(&self, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
+    pub(crate) fn proof(&self, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
         prove(&self.dir, tree, index)
     }
 
     /// [LOG-7] Proves that `tree` extends the earlier tree of `old` leaves. Blocks on the disk.
-    pub(crate) fn growth(&self, tree: &Checkpointed, old: u64) -> Result<Growth, LogError> {
+    pub(crate) fn growth(&self, tree: &SignedTree, old: u64) -> Result<Growth, LogError> {
         let path = consistency(&self.dir, tree, old)?;
         let checkpoint = SignedCheckpoint::parse(&tree.note)?;
         Ok(Growth { old, path, checkpoint })
@@ -178,14 +178,14 @@ impl Log {
     }
 }
 
-impl Drop for Log {
+impl Drop for TransparencyLog {
     fn drop(&mut self) {
         self.close();
     }
 }
 
 /// [LOG-9] Builds the inclusion proof for entry `index` in `tree` from the log's tiles.
-fn prove(dir: &LogDir, tree: &Checkpointed, index: u64) -> Result<LogProof, LogError> {
+fn prove(dir: &LogDir, tree: &SignedTree, index: u64) -> Result<LogProof, LogError> {
     let reader = TileHashReader::new(tree.size, tree.root, dir);
     let path = digests(prove_record(tree.size, index, &reader))?;
     let checkpoint = SignedCheckpoint::parse(&tree.note)?;
@@ -193,15 +193,15 @@ fn prove(dir: &LogDir, tree: &Checkpointed, index: u64) -> Result<LogProof, LogE
 }
 
 /// Parses and verifies a checkpoint that this log signed.
-pub(crate) fn read(note: &str, log: &VerifierKey) -> Result<Checkpointed, LogError> {
+pub(crate) fn read(note: &str, log: &VerifierKey) -> Result<SignedTree, LogError> {
     let checkpoint = SignedCheckpoint::parse(note)?.verify(log)?;
     let root = tlog::Hash(checkpoint.root.0);
-    Ok(Checkpointed { size: checkpoint.size, root, note: note.into() })
+    Ok(SignedTree { size: checkpoint.size, root, note: note.into() })
 }
 
 /// [LOG-7] Returns the hashes of a consistency proof from `old` leaves to `tree`. There are none if
 /// `old` is 0 or the size of `tree`. Blocks on the disk.
-fn consistency(dir: &LogDir, tree: &Checkpointed, old: u64) -> Result<Vec<Digest>, LogError> {
+fn consistency(dir: &LogDir, tree: &SignedTree, old: u64) -> Result<Vec<Digest>, LogError> {
     if old == 0 || old == tree.size {
         return Ok(Vec::new());
     }

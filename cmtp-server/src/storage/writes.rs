@@ -119,7 +119,8 @@ impl Writes {
     /// If the index cannot be read.
     pub(crate) fn claim(
         self: &Arc<Self>,
-        (caller, address): (PublicKey, IpAddr),
+        caller: PublicKey,
+        address: IpAddr,
         message_id: [u8; 16],
         origin: Digest,
     ) -> io::Result<Claim> {
@@ -146,7 +147,7 @@ impl Writes {
             }
             // [IDM-4] No caller may hold more slots than remain free.
             let free = self.max.saturating_sub(known.writes.len() as u64);
-            let has_capacity = known.holders.allow((caller, Some(address)), free);
+            let has_capacity = known.holders.allow(caller, Some(address), free);
             known
                 .insert(id, InFlightWrite { origin, address, state: WriteState::Running(running) });
             (claimed(None), has_capacity)
@@ -285,13 +286,13 @@ impl Drop for Claimed {
 
 impl InFlightWrites {
     fn insert(&mut self, id: WriteId, write: InFlightWrite) {
-        self.holders.add((id.0, Some(write.address)));
+        self.holders.add(id.0, Some(write.address));
         self.writes.insert(id, write);
     }
 
     fn remove(&mut self, id: &WriteId) {
         if let Some(write) = self.writes.remove(id) {
-            self.holders.remove((id.0, Some(write.address)));
+            self.holders.remove(id.0, Some(write.address));
         }
     }
 }

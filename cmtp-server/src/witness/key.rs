@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use cmtp_client::Existing;
+use cmtp_base::files::Existing;
 use cmtp_codec::log::NoteSigner;
 use cmtp_codec::{SignatureError, SigningKey};
 use data_encoding::HEXLOWER_PERMISSIVE;

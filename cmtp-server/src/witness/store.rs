@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cmtp_client::Existing;
+use cmtp_base::files::Existing;
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, CheckpointError, SignedCheckpoint};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use cmtp_client::{StreamTypeError, read_stream_type};
+use cmtp_base::{StreamTypeError, read_stream_type};
 use cmtp_codec::log::Growth;
 use cmtp_codec::{Frame, FrameReader};
 use cmtp_spec::{CloseCode, SettingId, StreamType};
@@ -218,7 +218,7 @@ async fn checkpoint(
     state.accepted().await;
     let log = Arc::clone(&pipeline.log);
     let tree = log.beyond(0).await?;
-    log.heard_of(known);
+    log.report_seen_size(known);
     let before = known.min(tree.size);
     let growth = tokio::task::spawn_blocking(move || log.growth(&tree, before)).await.ok()?;
     growth.inspect_err(|error| tracing::warn!(%error, "cannot send the log's checkpoint")).ok()

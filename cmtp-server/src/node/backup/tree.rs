@@ -8,13 +8,13 @@ use crate::node::backup::{BackupError, at};
 use crate::node_keys::NodeKeys;
 use crate::storage::journal::EntryBytes;
 use crate::storage::log::edge::{Edge, TileFile};
-use crate::storage::log::{CHECKPOINT, Checkpointed, LogError, read};
+use crate::storage::log::{CHECKPOINT, LogError, SignedTree, read};
 
 /// The log's tree up to its last checkpoint, rebuilt from the copied entries.
 pub(super) struct LogCopy {
     dir: PathBuf,
     edge: Edge,
-    signed: Option<Checkpointed>,
+    signed: Option<SignedTree>,
 }
 
 impl LogCopy {
@@ -50,7 +50,7 @@ impl LogCopy {
     /// Verifies the tree against the checkpoint, and writes the partial tiles and the checkpoint.
     /// Returns the checkpoint's size.
     pub(super) fn finish(&self, entries: u64) -> Result<u64, BackupError> {
-        let Some(Checkpointed { size, root, note }) = &self.signed else { return Ok(0) };
+        let Some(SignedTree { size, root, note }) = &self.signed else { return Ok(0) };
         if entries < *size {
             return Err(LogError::Smaller { size: *size, entries }.into());
         }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use cmtp_spec::limits;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::share::pot::{Account, Kind, Portion, Pot};
+use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 use crate::weak_map::WeakMap;
 
 /// The active contract queues and the workers that serve them.
 pub(super) struct Queues {
     queues: WeakMap<QueueId, Semaphore>,
-    workers: Pot,
+    workers: ResourcePool,
 }
 
 #[derive(PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ impl Queues {
         let wanted: Vec<_> =
             read.map(|it| (it, MAX_CONCURRENT_QUERIES)).into_iter().chain(written).collect();
         let mut permits = self.take(&wanted, Some(account.address())).await;
-        let worker = self.workers.place(account).await;
+        let worker = self.workers.acquire_slot(account).await;
         permits.extend(self.take(&wanted, None).await);
         Permits { _worker: worker, _permits: permits }
     }
@@ -70,7 +70,7 @@ impl Queues {
 
 impl Default for Queues {
     fn default() -> Self {
-        let workers = Pot::new(Kind::Service, limits::CONTRACT_WORKERS);
+        let workers = ResourcePool::new(Kind::Service, limits::CONTRACT_WORKERS);
         Self { queues: WeakMap::default(), workers }
     }
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::Field;
 use cmtp_contract::{Allowance, Context, EDITION, Outcome, Stop, rows};
 use cmtp_spec::{EntryType, FieldIndex, Status, binding, remedies};
@@ -15,7 +15,7 @@ use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::assembly::snapshot::{ReadSet, Snapshot};
 use crate::services::assembly::store::{PendingChanges, stamp};
-use crate::services::assembly::{Asked, Assembly};
+use crate::services::assembly::{Assembly, Invocation};
 use crate::services::order::{Command, Decided, Decision, Order, Undecided, View};
 use crate::services::service::Reply;
 use crate::storage::journal::Draft;
@@ -33,11 +33,11 @@ impl Run {
     /// Runs the call on the current thread.
     pub(super) fn new(
         assembly: Arc<Assembly>,
-        invocation: &Arc<Asked>,
+        invocation: &Arc<Invocation>,
         pending: Vec<Arc<PendingChanges>>,
         node: Handle,
     ) -> Self {
-        let (time, Asked { caller, message_id, .. }) =
+        let (time, Invocation { caller, message_id, .. }) =
             (clock::now().max(invocation.time), &**invocation);
         let context =
             Context { node: assembly.node, caller: *caller, message_id: *message_id, time };
@@ -86,7 +86,7 @@ impl Run {
     /// turn, indefinitely.
     pub(super) fn submit(
         self,
-        invocation: &Asked,
+        invocation: &Invocation,
         order: &Order,
     ) -> Option<impl Future<Output = Result<Decided, Undecided>> + use<>> {
         let assembly = Arc::clone(&self.assembly);
@@ -99,11 +99,16 @@ impl Run {
         if let Some((pending, _)) = &self.changed {
             assembly.pending.send_modify(|all| all.push(Arc::clone(pending)));
         }
-        let standing = invocation.standing.clone().with(&self.reads.targets);
+        let caller_rights = invocation.caller_rights.clone().with(&self.reads.targets);
         let response = self.response.as_ref().map_or(0, |(_, body)| body.len());
         let size = invocation.request.body.len() + response + self.note().map_or(0, Draft::size);
         let time = self.time;
-        Some(order.decide(Box::new(self), Box::new(move |now| standing.check(now)), size, time))
+        Some(order.decide(
+            Box::new(self),
+            Box::new(move |now| caller_rights.check(now)),
+            size,
+            time,
+        ))
     }
 }
 

@@ -13,14 +13,14 @@ use tokio::runtime::Handle;
 
 use crate::refusal::Refusal;
 use crate::services::assembly::store::{PendingChanges, Stamp};
-use crate::services::assembly::{Asked, Assembly};
+use crate::services::assembly::{Assembly, Invocation};
 use crate::services::order::View;
 use crate::services::state::KeyState;
 
 /// The durable state, overlaid with the changes that were pending when the call started.
 pub(super) struct Snapshot {
     pub(super) assembly: Arc<Assembly>,
-    pub(super) invocation: Arc<Asked>,
+    pub(super) invocation: Arc<Invocation>,
     pub(super) pending: Vec<Arc<PendingChanges>>,
     /// The node's runtime, which reads State.
     pub(super) node: Handle,
@@ -78,15 +78,15 @@ impl World for Snapshot {
     }
 
     fn admit(&self, target: &Fqmn) -> Result<(), Stop> {
-        self.require(target, self.invocation.standing.may(target))
+        self.require(target, self.invocation.caller_rights.may(target))
     }
 
     fn admit_alias(&self, target: &Fqmn) -> Result<(), Stop> {
-        self.require(target, self.invocation.standing.is_permitted(target))
+        self.require(target, self.invocation.caller_rights.is_permitted(target))
     }
 
     fn admit_all(&self, pattern: &Pattern) -> Result<(), Stop> {
-        if self.invocation.standing.may_read_all(pattern) {
+        if self.invocation.caller_rights.may_read_all(pattern) {
             return Ok(());
         }
         let detail = format!(

@@ -20,10 +20,10 @@ use crate::services::events::position::{EventHistory, Times};
 use crate::services::events::recent::Recent;
 use crate::services::events::start_point::{FROM, StartPoint, time_of};
 use crate::services::fields::text;
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::registrar;
 use crate::services::service::{Call, Reply};
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 use crate::storage::journal::Follower;
 
 /// The change feeds of a node.
@@ -39,7 +39,7 @@ struct Feed {
     /// The feed reports changes to this target and to all targets below it.
     target: String,
     wants_erasures: bool,
-    standing: Standing,
+    caller_rights: CallerRights,
     budget: Portion<'static>,
     /// Unsent writes that may concern the feed.
     due: VecDeque<u64>,
@@ -63,7 +63,7 @@ impl Feeds {
     pub(super) fn follow(
         &self,
         call: &Call<'_>,
-        standing: Standing,
+        caller_rights: CallerRights,
         budget: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
         let (target, journal) = (registrar::followed(call.target), self.recent.journal());
@@ -86,7 +86,7 @@ impl Feeds {
             recent: Arc::clone(&self.recent),
             subscription: self.router.subscribe(&target),
             target,
-            standing,
+            caller_rights,
             budget: budget.sibling(),
             due: VecDeque::new(),
             next,
@@ -143,7 +143,7 @@ impl Feed {
         let writes =
             self.recent.read_for(&due[..due.len().min(PAGE)], self.budget.account()).await?;
         // [EVT-3] Each change is authorized when it is sent.
-        let Ok(rights) = self.standing.stream_rights(clock::now()) else {
+        let Ok(rights) = self.caller_rights.stream_rights(clock::now()) else {
             // Skip nothing. The pipeline ends the stream, unless a new token arrives first.
             tokio::time::sleep(RETRY).await;
             return Ok(None);

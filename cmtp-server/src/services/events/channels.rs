@@ -19,11 +19,11 @@ use crate::services::events::publication::published;
 use crate::services::events::start_point::{FROM, StartPoint};
 use crate::services::events::store::{self, EventStore, PAGE, Signal};
 use crate::services::fields::{GROUP, VERB, text};
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{Command, Decision, View, key};
 use crate::services::service::{Call, Reply};
 use crate::services::state::Rows;
-use crate::share::pot::{Account, Portion};
+use crate::share::pool::{Account, Portion};
 use crate::storage::index::Row;
 use crate::storage::journal::Follower;
 
@@ -79,19 +79,19 @@ impl Channels {
     pub(crate) fn read(
         &self,
         call: &Call<'_>,
-        standing: &Standing,
+        caller_rights: &CallerRights,
         budget: &Portion<'_>,
     ) -> Result<Reply, Refusal> {
         options::check(call)?;
         if is_feed(call.target) {
-            return self.feeds.follow(call, standing.clone(), budget);
+            return self.feeds.follow(call, caller_rights.clone(), budget);
         }
         if let Some(group) = text(call.origin, GROUP)? {
             return self.groups.read(call, group, budget);
         }
         match text(call.origin, VERB)? {
             None => self.follow(call, budget),
-            Some("groups") => self.groups.list(call, standing),
+            Some("groups") => self.groups.list(call, caller_rights),
             Some(other) => {
                 let detail =
                     format!("a channel is read with the verb groups, or none, not {other:?}");

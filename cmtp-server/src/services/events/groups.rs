@@ -28,7 +28,7 @@ pub(crate) use crate::services::events::groups::progress::sequence_of;
 use crate::services::events::groups::progress::{DeadLetter, GroupId};
 use crate::services::events::groups::registry::Registry;
 pub(crate) use crate::services::events::groups::replay::{
-    erase, erased, erasure_summary, replay, replay_erased, replay_expiry, take_over,
+    erase, erased, erasure_summary, migrate_named_rows, replay, replay_erased, replay_expiry,
 };
 use crate::services::events::lines::Event;
 use crate::services::events::start_point::FROM;
@@ -36,7 +36,7 @@ use crate::services::events::store::EventStore;
 use crate::services::fields::{VERB, number, text};
 use crate::services::order::{key, unreadable};
 use crate::services::service::{Call, Reply};
-use crate::share::pot::{Account, Portion};
+use crate::share::pool::{Account, Portion};
 
 /// The consumer groups of all channels. Clones share the same state.
 #[derive(Clone)]

@@ -13,10 +13,10 @@ use async_nats::jetstream::stream::{
 };
 use async_nats::jetstream::{self, Context, ErrorCode};
 use bytes::Bytes;
-use cmtp_client::printable;
 use cmtp_codec::log::log_origin;
 use cmtp_codec::{Entry, PublicKey};
 use cmtp_spec::{binding, limits};
+use cmtp_view::printable;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -58,7 +58,8 @@ impl AuditStream {
     pub(crate) fn new(
         bus: &Bus,
         follower: Follower,
-        (node, log): (&PublicKey, u32),
+        node: &PublicKey,
+        log: u32,
         settings: AuditSettings,
         metrics: AuditMetrics,
     ) -> Self {

@@ -19,7 +19,7 @@ use crate::services::events::recent::{Decoded, Recent};
 use crate::services::fields::text;
 use crate::services::order::unreadable;
 use crate::services::service::Segments;
-use crate::share::pot::{Account, Portion};
+use crate::share::pool::{Account, Portion};
 use crate::storage::journal::Follower;
 use crate::weak_map::WeakMap;
 

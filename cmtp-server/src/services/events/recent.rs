@@ -8,7 +8,7 @@ use cmtp_codec::journal::Record;
 
 use crate::refusal::Refusal;
 use crate::services::order::unreadable;
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 use crate::storage::journal::Follower;
 use crate::storage::lock;
 

@@ -13,7 +13,7 @@ use crate::services::events::publication::published;
 use crate::services::events::start_point::{self, StartPoint};
 use crate::services::order::{View, prefix_end, unreadable};
 use crate::services::state::Rows;
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 use crate::storage::index::Row;
 use crate::storage::journal::Follower;
 use crate::weak_map::WeakMap;

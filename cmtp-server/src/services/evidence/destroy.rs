@@ -34,7 +34,7 @@ pub(crate) async fn move_and_destroy(
     let keyed = blocking(journal, move |journal| journal.with_keys(&pieces, degree)).await??;
     // [ERA-3] A commit's checksum covers its keys, so a log that holds one is moved first.
     if let Some(&last) = keyed.last() {
-        journal.have_moved(last).await?;
+        journal.move_to_segment(last).await?;
     }
     let index = Arc::clone(index);
     blocking(journal, move |journal| destroy_keys(journal, &index, &keyed, degree).map(|()| keyed))

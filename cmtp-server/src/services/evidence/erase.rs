@@ -23,8 +23,8 @@ use crate::services::order::View;
 use crate::services::registrar::{self, NameWrites};
 use crate::services::state::{Rows, State, Written, written};
 use crate::storage::journal::{
-    DestroyError, Draft, FindError, Found, Journal, JournalError, JournalOpenError, Named, Pending,
-    caller_and_origin,
+    DestroyError, Draft, FindError, FoundMessage, Journal, JournalError, JournalOpenError, Named,
+    Pending, caller_and_origin,
 };
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes::{self, Writes};
@@ -66,7 +66,9 @@ pub struct Erased {
 impl Eraser {
     pub(crate) fn new(
         node: PublicKey,
-        (journal, writes, state): (Arc<Journal>, Arc<Writes>, State),
+        journal: Arc<Journal>,
+        writes: Arc<Writes>,
+        state: State,
         sessions: Option<Arc<Sessions>>,
     ) -> Self {
         let lock = Mutex::default();
@@ -84,7 +86,7 @@ impl Eraser {
     }
 
     /// [ERA-2] Finishes erasures that a crash interrupted after their notes were written.
-    pub(crate) async fn erase_again(&self, erased: &[Pending]) {
+    pub(crate) async fn finish_interrupted(&self, erased: &[Pending]) {
         for degree in [Degree::Redact, Degree::Forget] {
             let pending: Vec<_> = erased.iter().filter(|it| it.degree == degree).collect();
             pending.iter().for_each(|it| self.inner.forget(&it.pieces));
@@ -108,7 +110,7 @@ impl Eraser {
 
 /// A message whose erasure note is durable.
 struct NotedMessage {
-    message: Found,
+    message: FoundMessage,
     /// The entry of the note.
     note: u64,
     /// Whether this request wrote the note.
@@ -136,7 +138,7 @@ impl EraserInner {
         let pieces = noted.iter().flatten().flat_map(|it| &it.message.pieces);
         let destroyed = self.destroy(pieces, degree).await?;
         let finish = |NotedMessage { message, note, is_new }| {
-            let Found { pieces, last, noted } = message;
+            let FoundMessage { pieces, last, noted } = message;
             let done = noted.iter().filter(|(_, noted)| *noted <= degree).map(|(index, _)| *index);
             Pending::done(self.state.rows().index(), done.chain(is_new.then_some(note)));
             let degree = noted.iter().map(|(_, noted)| *noted).fold(degree, Ord::max);
@@ -175,8 +177,9 @@ impl EraserInner {
         degree: Degree,
     ) -> Result<Vec<Result<NotedMessage, EraseError>>, EraseError> {
         let found = self.journal.find_messages(names).map_err(FindError::Io)?;
-        let old_note =
-            |found: &Found| found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0);
+        let old_note = |found: &FoundMessage| {
+            found.noted.iter().find(|(_, noted)| *noted >= degree).map(|it| it.0)
+        };
         let new = found.iter().flatten().filter(|it| old_note(it).is_none());
         let notes = self.note(&new.map(|it| (it.first(), it)).collect(), degree);
         registrar::drop_hints(self.state.rows().index()).map_err(FindError::Io)?;
@@ -201,7 +204,7 @@ impl EraserInner {
     /// whose keys must be destroyed.
     fn note(
         &self,
-        messages: &BTreeMap<u64, &Found>,
+        messages: &BTreeMap<u64, &FoundMessage>,
         degree: Degree,
     ) -> Result<HashMap<u64, Result<u64, NoteError>>, EraseError> {
         let has_names = messages.values().any(|it| it.last.opcode == Opcode::RW);
@@ -259,13 +262,13 @@ impl EraserInner {
     /// the message wrote.
     fn draft(
         &self,
-        found: &Found,
+        found: &FoundMessage,
         piece: &Record,
         names: &mut NameWrites,
         degree: Degree,
     ) -> Result<(Draft, Vec<String>), JournalError> {
         if let Some(sessions) = &self.sessions {
-            sessions.keep_commitment(found.first(), piece);
+            sessions.preserve_commitment(found.first(), piece);
         }
         let (rows, written) = (self.state.rows(), written(piece));
         let mut erasure = Erasure { pieces: found.pieces.clone(), ..Erasure::default() };
@@ -290,7 +293,7 @@ impl EraserInner {
 }
 
 /// Returns the caller and L_0 of a write that claims its id, as long as that id can be retried.
-fn claimed_write(found: &Found, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
+fn claimed_write(found: &FoundMessage, first: &Record) -> Option<(PublicKey, cmtp_codec::Digest)> {
     let is_free = found.last.flags.0 & EntryFlags::NO_EFFECT.0 != 0;
     let claims = found.last.entry_type == EntryType::OUTCOME && !is_free;
     let may_be_sent = writes::expiry(&found.last.message_id) >= clock::now();
@@ -378,10 +381,10 @@ mod tests {
     use cmtp_codec::Digest;
 
     use super::*;
-    use crate::node::rebuilt::{Known, learn};
+    use crate::node::recovery::{RecoveredState, derive_rows};
     use crate::node_keys::NodeKeys;
     use crate::storage::index::Index;
-    use crate::storage::journal::{FoundJournal, JournalConfig, JournalMetrics, hide};
+    use crate::storage::journal::{JournalConfig, JournalMetrics, RecoveredJournal, hide};
 
     struct Opened {
         eraser: Eraser,
@@ -397,15 +400,15 @@ mod tests {
             merge_delay: 60,
             metrics: JournalMetrics::default(),
             index: Arc::clone(&index),
-            learn,
+            derive_rows,
         };
-        let found = FoundJournal::look(data, config.segment_bytes, &key.public()).unwrap();
+        let found = RecoveredJournal::recover(data, config.segment_bytes, &key.public()).unwrap();
         let rows = Rows::new(Arc::clone(&index), &[7; 32]);
-        let Known { erased, .. } = Known::read(&found, &rows, 0).unwrap();
+        let RecoveredState { erased, .. } = RecoveredState::read(&found, &rows, 0).unwrap();
         let journal = Arc::new(Journal::start(&config, Arc::clone(&key), found).unwrap());
         let writes = Arc::new(Writes::open(Arc::clone(&index), &[7; 32], 1).unwrap());
         let state = State::new(rows, journal.follow());
-        let eraser = Eraser::new(key.public(), (journal, writes, state), None);
+        let eraser = Eraser::new(key.public(), journal, writes, state, None);
         Opened { eraser, erased }
     }
 
@@ -436,7 +439,7 @@ mod tests {
         assert!(is_on_disk(&keys[..32]));
         let Opened { eraser, erased } = open(folder.path());
         assert_eq!(erased, [Pending { noted: 1, pieces: vec![0], degree: Degree::Redact }]);
-        eraser.erase_again(&erased).await;
+        eraser.finish_interrupted(&erased).await;
         assert!(!is_on_disk(&keys[..32]) && is_on_disk(&keys[32..]));
         let piece = eraser.inner.journal.piece(0).unwrap();
         assert_eq!(piece.hidden.content(&seal), None);

@@ -13,11 +13,11 @@ use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply, Service};
 use crate::storage::journal::Follower;
-use crate::storage::log::{Checkpointed, Log, LogError, marked_tree};
+use crate::storage::log::{LogError, SignedTree, TransparencyLog, marked_tree};
 
 /// The service that returns one checkpoint or proof per call.
 pub(crate) struct LogService {
-    pub(crate) log: Arc<Log>,
+    pub(crate) log: Arc<TransparencyLog>,
     pub(crate) journal: Follower,
     /// The keys that the node presents. Their key list may contain marks.
     pub(crate) keys: watch::Receiver<Arc<NodeKeys>>,
@@ -131,7 +131,7 @@ impl LogService {
     }
 
     /// [NKY-12] Returns the tree of `size` leaves that the key list marks.
-    fn marked(&self, size: u64, index: u64) -> Result<Checkpointed, Refusal> {
+    fn marked(&self, size: u64, index: u64) -> Result<SignedTree, Refusal> {
         let keys = Arc::clone(&self.keys.borrow());
         match marked_tree(&keys, self.journal.log(), index, Some(size)) {
             Ok(Some(tree)) => Ok(tree),
@@ -148,7 +148,7 @@ impl LogService {
 
     async fn prove(
         &self,
-        text: impl FnOnce(&Log) -> Result<String, LogError> + Send + 'static,
+        text: impl FnOnce(&TransparencyLog) -> Result<String, LogError> + Send + 'static,
     ) -> Result<String, Refusal> {
         let log = Arc::clone(&self.log);
         // The semaphore is never closed.

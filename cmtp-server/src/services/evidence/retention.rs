@@ -10,26 +10,26 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cmtp_client::text::format_duration;
+use cmtp_base::text::format_duration;
 use cmtp_codec::journal::Degree;
 use cmtp_spec::EntryType;
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::clock::micros;
-use crate::clock::steady::{Reading, SteadyClock};
+use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::config::RetentionSettings;
 use crate::refusal::Refusal;
 use crate::services::evidence::destroy::{blocking, destroy_keys};
 use crate::services::evidence::retention::sweep::{Due, Sweep};
 use crate::services::state::{Rows, State};
 use crate::storage::journal::{DestroyError, Draft, Journal, JournalError};
-use crate::storage::log::Log;
+use crate::storage::log::TransparencyLog;
 
 /// The background task that expires messages.
 pub(crate) struct Retention {
     journal: Arc<Journal>,
-    log: Arc<Log>,
+    log: Arc<TransparencyLog>,
     /// Maximum time to wait for the next checkpoint.
     checkpoint_timeout: Duration,
     state: State,
@@ -48,7 +48,8 @@ impl Retention {
     /// `interval` is the time between two checkpoints of the log.
     pub(crate) fn new(
         journal: Arc<Journal>,
-        (log, interval): (Arc<Log>, Duration),
+        log: Arc<TransparencyLog>,
+        interval: Duration,
         state: State,
     ) -> Self {
         Self {
@@ -115,7 +116,7 @@ impl Retention {
             }
             if is_log {
                 // [ERA-3] A quiet node may write to one log for years.
-                self.journal.have_moved(first).await?;
+                self.journal.move_to_segment(first).await?;
             }
             sweep = self
                 .run_blocking(move |journal| sweep.read(journal, first).map(|()| sweep))
@@ -174,8 +175,8 @@ impl Retention {
     }
 }
 
-fn read_clocks() -> Reading {
-    Reading { wall: clock::now(), monotonic: Instant::now() }
+fn read_clocks() -> ClockReading {
+    ClockReading { wall: clock::now(), monotonic: Instant::now() }
 }
 
 /// Returns the warning for a wall clock that is `ahead` microseconds ahead of retention.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::services::http::failure::HttpFailure;
 use crate::services::http::server::{Sender, Server};
 use crate::services::service::Call;
-use crate::share::pot::{Account, Kind, Portion, Pot};
+use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
 /// The connection pool of one route.
 pub(super) struct Connections {
@@ -23,7 +23,7 @@ pub(super) struct Connections {
     /// The route's pattern, for log messages.
     name: String,
     idle: Mutex<Vec<IdleConnection>>,
-    slots: Pot,
+    slots: ResourcePool,
     /// Whether the service has been logged as unreachable.
     is_unreachable: AtomicBool,
 }
@@ -50,7 +50,7 @@ pub(super) struct Lease {
 
 impl Connections {
     pub(super) fn new(server: Server, name: String) -> Self {
-        let slots = Pot::new(Kind::Service, limits::ROUTE_CONNECTIONS);
+        let slots = ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS);
         Self { server, name, idle: Mutex::default(), slots, is_unreachable: AtomicBool::new(false) }
     }
 
@@ -63,7 +63,7 @@ impl Connections {
     ) -> Result<Exchange, HttpFailure> {
         let (is_write, started) = (call.target.is_write(), Instant::now());
         // [LIM-15] An address gets its share of the connections. Giving up early lets the caller know that nothing was sent.
-        let permit = timeout(call.time_left / 2, self.slots.place(account)).await;
+        let permit = timeout(call.time_left / 2, self.slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let time_left = call.time_left.saturating_sub(started.elapsed());
         let exchange = |response, sender| Exchange {

@@ -4,7 +4,7 @@ use cmtp_codec::{Field, Layer};
 use cmtp_spec::{FieldIndex, Status};
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
-use crate::config::is_for_others;
+use crate::config::is_unreserved_header;
 use crate::refusal::Refusal;
 
 /// The headers that a route forwards in addition to the default ones.
@@ -41,7 +41,7 @@ impl HeaderFilter {
         let passes = |name: &str| {
             let describes = name.starts_with("content-") || RESPONSE_HEADERS.contains(&name);
             (describes || self.lists(name))
-                && is_for_others(name)
+                && is_unreserved_header(name)
                 && !named.iter().any(|named| named.eq_ignore_ascii_case(name))
         };
         let passed = headers.iter().filter(|(name, _)| passes(name.as_str()));

@@ -112,7 +112,7 @@ impl RequestMapper {
 }
 
 /// Rejects a request with a query, for routes that would ignore it.
-pub(crate) fn refuse_query(origin: &Layer) -> Result<(), Refusal> {
+pub(crate) fn reject_query(origin: &Layer) -> Result<(), Refusal> {
     // [HTP-4]
     let has_query = origin.fields().any(|field| field.name.as_str() == binding::HTTP_QUERY);
     if has_query {
@@ -235,6 +235,6 @@ mod tests {
             let found = line.as_deref().map_err(|refusal| refusal.status);
             assert_eq!(found, expected, "{origin:?}");
         }
-        assert!(refuse_query(&origin()).is_ok() && refuse_query(&query("a")).is_err());
+        assert!(reject_query(&origin()).is_ok() && reject_query(&query("a")).is_err());
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_client::entropy;
+use cmtp_base::entropy;
 use cmtp_codec::Field;
 use cmtp_spec::{Remedy, Status, limits, remedies};
 use futures::stream::{self, StreamExt};
@@ -13,12 +13,12 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
 use tokio::time::{Instant, sleep_until};
 
-use crate::refusal::{Refusal, Said};
+use crate::refusal::{Refusal, ServiceResponse};
 use crate::services::http::connections::{Exchange, Lease};
 use crate::services::http::failure::HttpFailure;
 use crate::services::http::headers::HeaderFilter;
 use crate::services::service::{Reply, Segments};
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 
 /// Reads the responses of one route.
 pub(super) struct ResponseReader {
@@ -156,7 +156,7 @@ impl ResponseReader {
         Ok(Refusal {
             retry_after: wait,
             no_effect: is_write && code < 500 && self.refusals_have_no_effect,
-            said: Some(Box::new(Said { fields, body })),
+            service_response: Some(Box::new(ServiceResponse { fields, body })),
             ..refusal.with_remedy(remedy(code))
         })
     }

@@ -1,18 +1,18 @@
 //! The authorization rule for every target after admission: the token's scope covers it, and the policies permit it.
 
-use cmtp_client::policy::for_every_caller;
 use cmtp_codec::Fqmn;
+use cmtp_policy::for_every_caller;
 use cmtp_spec::Status;
 
 use crate::refusal::Refusal;
-use crate::services::iam::policies::{Asker, denied};
+use crate::services::iam::policies::{PolicyCaller, denied};
 use crate::services::iam::token::Token;
 
 /// One token under one set of policies.
 #[derive(Clone, Copy)]
 pub(crate) struct Access<'a> {
     pub(crate) token: &'a Token,
-    pub(crate) asker: &'a Asker,
+    pub(crate) policy_caller: &'a PolicyCaller,
 }
 
 impl Access<'_> {
@@ -24,13 +24,13 @@ impl Access<'_> {
 
     /// [POL-1] Evaluates only the policies, ignoring the scope.
     pub(crate) fn check_policies(self, target: &Fqmn) -> Result<(), Refusal> {
-        let decision = self.asker.decide(target);
+        let decision = self.policy_caller.decide(target);
         if decision.is_allowed { Ok(()) } else { Err(denied(target, &decision)) }
     }
 
     /// Whether a `forbid` policy matches the target.
     pub(crate) fn is_forbidden(self, target: &Fqmn) -> bool {
-        let decision = self.asker.decide(target);
+        let decision = self.policy_caller.decide(target);
         !decision.is_allowed && !decision.policies.is_empty()
     }
 

@@ -14,8 +14,8 @@ mod token;
 
 use std::sync::Arc;
 
-use cmtp_client::policy::Subject;
 use cmtp_codec::PublicKey;
+use cmtp_policy::Subject;
 use cmtp_spec::limits;
 
 use crate::config::{Config, IssuerSettings};
@@ -130,7 +130,7 @@ impl Issuers {
     }
 
     /// Returns the number of completed key set fetches, across all issuers.
-    pub(crate) fn looks(&self) -> u64 {
+    pub(crate) fn fetch_count(&self) -> u64 {
         self.0.iter().map(|issuer| issuer.source.fetch_count()).sum()
     }
 
@@ -138,9 +138,9 @@ impl Issuers {
     ///
     /// Returns whether any fetch has completed since the count was `since`. If so, a rejected token
     /// is worth verifying again.
-    pub(crate) async fn looked_since(&self, since: u64) -> bool {
+    pub(crate) async fn wait_for_fetches_since(&self, since: u64) -> bool {
         futures::future::join_all(self.0.iter().map(|issuer| issuer.source.wait_for_fetch())).await;
-        self.looks() > since
+        self.fetch_count() > since
     }
 
     fn verify_one(

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cmtp_client::policy::{
+use cmtp_base::files::{Existing, write_whole};
+use cmtp_codec::session::ScopeTexts;
+use cmtp_codec::{Digest, Fqmn, PublicKey};
+use cmtp_policy::{
     DEFAULT_POLICIES, Decider, Decision, GrantedBy, IS_BUILT_IN, Policies, PolicyError, Question,
     Subject, is_policy_file, passed_over,
 };
-use cmtp_client::{Existing, write_whole};
-use cmtp_codec::session::ScopeTexts;
-use cmtp_codec::{Digest, Fqmn, PublicKey};
 use cmtp_spec::{EntryType, Status, limits};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -29,14 +29,14 @@ use crate::storage::lock;
 /// A caller's identity for policy evaluation, with the set that was active when its request
 /// arrived.
 #[derive(Clone)]
-pub(crate) struct Asker {
+pub(crate) struct PolicyCaller {
     pub(crate) principal: PublicKey,
     pub(crate) granted: GrantedBy,
     pub(crate) subject: Arc<Subject>,
     pub(crate) policies: Arc<Decider>,
 }
 
-impl Asker {
+impl PolicyCaller {
     /// Evaluates the policies for `target`.
     pub(crate) fn decide(&self, target: &Fqmn) -> Arc<Decision> {
         let Self { principal, granted, subject, policies } = self;
@@ -56,7 +56,7 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
 }
 
 /// The active policy set, and the directory in which the operator edits it.
-pub(crate) struct PoliciesInForce {
+pub(crate) struct ActivePolicies {
     dir: PathBuf,
     active: watch::Sender<Arc<Decider>>,
     watcher: Mutex<Watcher>,
@@ -85,7 +85,7 @@ struct Watcher {
     ignored: Vec<String>,
 }
 
-impl PoliciesInForce {
+impl ActivePolicies {
     /// Loads the initial set. Creates the default directory, with example policies, if it is
     /// missing.
     pub(crate) fn open(config: &Config) -> Result<Self, PolicyError> {
@@ -187,7 +187,7 @@ impl Watcher {
     }
 }
 
-impl PoliciesInForce {
+impl ActivePolicies {
     /// Polls the directory twice a second and activates changes. Never returns.
     pub(crate) async fn keep(&self, ledger: &Ledger) {
         let mut interval = tokio::time::interval(INTERVAL);
@@ -206,7 +206,7 @@ impl PoliciesInForce {
     }
 
     /// Journals the active set, unless it is already the last one journalled.
-    pub(crate) async fn note_beginning(
+    pub(crate) async fn journal_initial(
         &self,
         ledger: &Ledger,
         last: Option<Digest>,
@@ -471,7 +471,7 @@ mod tests {
         let error = Node::open(&config).await.err().unwrap().to_string();
         assert!(error.contains("default.cedar, line 1, policy old"), "{error}");
         // An older release accepted this set.
-        let store = PoliciesInForce::open(&config).unwrap();
+        let store = ActivePolicies::open(&config).unwrap();
         let digest = store.get().policies().digest();
         assert!(store.check(Some(digest)).is_ok() && store.check(None).is_err());
 

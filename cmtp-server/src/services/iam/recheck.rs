@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use cmtp_client::policy::Decider;
 use cmtp_codec::{Fqmn, Pattern};
+use cmtp_policy::Decider;
 use cmtp_spec::Status;
 use tokio::sync::watch;
 
@@ -15,23 +15,23 @@ use crate::clock;
 use crate::node_keys::CurrentKeys;
 use crate::refusal::Refusal;
 use crate::services::iam::access::Access;
-use crate::services::iam::policies::Asker;
+use crate::services::iam::policies::PolicyCaller;
+use crate::services::iam::presented::PresentedTokens;
 use crate::services::iam::sessions::Sessions;
-use crate::services::iam::shown::ShownTokens;
 use crate::services::iam::token::Token;
-use crate::services::iam::{Iam, asker, check_validity};
+use crate::services::iam::{Iam, check_validity, policy_caller};
 
 /// An admitted caller, and every target that its request depends on.
 #[derive(Clone)]
-pub(crate) struct Standing {
+pub(crate) struct CallerRights {
     keys: CurrentKeys,
     sessions: Arc<Sessions>,
     policies: watch::Receiver<Arc<Decider>>,
     /// The token and the policies at admission.
     token: Arc<Token>,
-    asker: Asker,
+    policy_caller: PolicyCaller,
     /// The tokens that may take over a stream when that token expires.
-    shown: ShownTokens,
+    presented: PresentedTokens,
     /// The requested target, then those that follow from it.
     targets: Vec<Fqmn>,
     /// Canonical spellings of those targets. Policies apply to them; the scope does not, since it can't exclude anything.
@@ -40,7 +40,7 @@ pub(crate) struct Standing {
 
 /// The tokens that authorize a stream at one moment. Take a new one for each use.
 pub(crate) struct StreamRights {
-    tokens: Vec<(Arc<Token>, Asker)>,
+    tokens: Vec<(Arc<Token>, PolicyCaller)>,
     /// When the first of them expires, in microseconds since 1970.
     until: u64,
 }
@@ -54,12 +54,13 @@ pub(crate) enum Unauthorized {
     Denied,
 }
 
-impl Standing {
+impl CallerRights {
     /// Captures the rights of a caller that was admitted to `target` with `token`.
     pub(crate) fn new(
         iam: &Iam,
-        (token, asker): (&Arc<Token>, &Asker),
-        shown: ShownTokens,
+        token: &Arc<Token>,
+        policy_caller: &PolicyCaller,
+        presented: PresentedTokens,
         target: &Fqmn,
     ) -> Self {
         Self {
@@ -67,8 +68,8 @@ impl Standing {
             sessions: Arc::clone(&iam.sessions),
             policies: iam.policies.watch(),
             token: Arc::clone(token),
-            asker: asker.clone(),
-            shown,
+            policy_caller: policy_caller.clone(),
+            presented,
             targets: vec![target.clone()],
             aliases: Vec::new(),
         }
@@ -96,13 +97,16 @@ impl Standing {
     /// The policies at admission must permit it too, because the admit layer names them and an
     /// auditor evaluates those.
     pub(crate) fn is_permitted(&self, target: &Fqmn) -> bool {
-        let permits = |asker: &Asker| self.access(asker).check_policies(target).is_ok();
-        permits(&self.asker) && self.under_new_policies().as_ref().is_none_or(permits)
+        let permits = |policy_caller: &PolicyCaller| {
+            self.access(policy_caller).check_policies(target).is_ok()
+        };
+        permits(&self.policy_caller) && self.under_new_policies().as_ref().is_none_or(permits)
     }
 
     /// Whether a current `forbid` policy matches the target.
     pub(crate) fn is_forbidden(&self, target: &Fqmn) -> bool {
-        self.access(self.under_new_policies().as_ref().unwrap_or(&self.asker)).is_forbidden(target)
+        self.access(self.under_new_policies().as_ref().unwrap_or(&self.policy_caller))
+            .is_forbidden(target)
     }
 
     /// Whether the caller may read every target that `pattern` covers.
@@ -123,7 +127,8 @@ impl Standing {
             let detail = "the token does not hold any more; get a new one";
             Refusal::new(Status::TOKEN_INVALID, detail)
         })?;
-        self.under_new_policies().map_or(Ok(()), |asker| self.check_policies(self.access(&asker)))
+        self.under_new_policies()
+            .map_or(Ok(()), |policy_caller| self.check_policies(self.access(&policy_caller)))
     }
 
     /// [QUI-26] Returns a stream's current rights: those of its own token while it is valid, then
@@ -142,19 +147,22 @@ impl Standing {
         };
         let tokens = match is_valid(&self.token) {
             true => vec![Arc::clone(&self.token)],
-            false => self.shown.of(&self.token.holder).into_iter().filter(is_valid).collect(),
+            false => self.presented.of(&self.token.holder).into_iter().filter(is_valid).collect(),
         };
         let policies = Arc::clone(&self.policies.borrow());
         let tokens = tokens.into_iter().map(|token| {
-            let asker = asker(&self.sessions, &token, &policies);
-            (token, asker)
+            let policy_caller = policy_caller(&self.sessions, &token, &policies);
+            (token, policy_caller)
         });
         let mut tokens: Vec<_> = tokens.collect();
-        tokens.retain(|(token, asker)| Access { token, asker }.covers(&self.targets));
+        tokens
+            .retain(|(token, policy_caller)| Access { token, policy_caller }.covers(&self.targets));
         if tokens.is_empty() {
             return Err(Unauthorized::NoToken);
         }
-        tokens.retain(|(token, asker)| self.check_policies(Access { token, asker }).is_ok());
+        tokens.retain(|(token, policy_caller)| {
+            self.check_policies(Access { token, policy_caller }).is_ok()
+        });
         let until = tokens.iter().map(|(token, _)| token.expires_at()).min();
         Ok(StreamRights { until: until.ok_or(Unauthorized::Denied)?, tokens })
     }
@@ -185,21 +193,24 @@ impl Standing {
     }
 
     /// Returns the caller under the current policies, if they have changed since admission.
-    fn under_new_policies(&self) -> Option<Asker> {
+    fn under_new_policies(&self) -> Option<PolicyCaller> {
         let policies = self.policies.borrow();
-        let has_changed = !Arc::ptr_eq(&policies, &self.asker.policies);
-        has_changed.then(|| Asker { policies: Arc::clone(&policies), ..self.asker.clone() })
+        let has_changed = !Arc::ptr_eq(&policies, &self.policy_caller.policies);
+        has_changed
+            .then(|| PolicyCaller { policies: Arc::clone(&policies), ..self.policy_caller.clone() })
     }
 
-    fn access<'a>(&'a self, asker: &'a Asker) -> Access<'a> {
-        Access { token: &self.token, asker }
+    fn access<'a>(&'a self, policy_caller: &'a PolicyCaller) -> Access<'a> {
+        Access { token: &self.token, policy_caller }
     }
 }
 
 impl StreamRights {
     /// Whether the stream may reveal this target.
     pub(crate) fn may(&self, target: &Fqmn) -> bool {
-        self.tokens.iter().any(|(token, asker)| Access { token, asker }.check(target).is_ok())
+        self.tokens
+            .iter()
+            .any(|(token, policy_caller)| Access { token, policy_caller }.check(target).is_ok())
     }
 }
 
@@ -243,10 +254,11 @@ mod tests {
         let token = grant.mint(&keys, now() / 1_000_000).unwrap();
         let iam = &node.pipeline().iam;
         let token = Arc::new(iam.verify(token.as_bytes(), now()).unwrap());
-        let asker = iam.asker(&token, &iam.policies.get());
+        let policy_caller = iam.policy_caller(&token, &iam.policies.get());
         let [above, color, size] = ["0xSW:0x001", "0xSW:0x001:color", "0xSW:0x001:size"]
             .map(|it| Fqmn::parse_target(it).unwrap());
-        let alone = Standing::new(iam, (&token, &asker), ShownTokens::default(), &above);
+        let alone =
+            CallerRights::new(iam, &token, &policy_caller, PresentedTokens::default(), &above);
         let batch = alone.clone().with(&[color, size.clone()]);
         assert!(alone.may(&size));
         assert_eq!((alone.check(now()), batch.check(now())), (Ok(()), Ok(())));

@@ -15,7 +15,7 @@ mod stored_grant;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cmtp_client::entropy::NoEntropy;
+use cmtp_base::entropy::NoEntropy;
 use cmtp_codec::PublicKey;
 use cmtp_codec::journal::Record;
 use cmtp_codec::session::{GrantName, Random};
@@ -25,16 +25,19 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::node_keys::NodeKeys;
 use crate::services::iam::sessions::commitments::CommitmentLocation;
-use crate::services::iam::token::{Token, TokenKind};
-use crate::storage::journal::{Draft, Journal, JournalError};
-
 pub(crate) use crate::services::iam::sessions::cookie::Cookies;
 pub use crate::services::iam::sessions::fault::SessionFault;
-pub(crate) use crate::services::iam::sessions::grants::{Grants, Listed, Most, Revoked};
-pub(crate) use crate::services::iam::sessions::handshake::{Handshake, HandshakeMessage, Made};
+pub(crate) use crate::services::iam::sessions::grants::{
+    GrantLimits, Grants, ListedGrant, Revoked,
+};
+pub(crate) use crate::services::iam::sessions::handshake::{
+    Handshake, HandshakeMessage, HandshakeOutcome,
+};
 pub(crate) use crate::services::iam::sessions::replay::{Unreadable, rows};
 pub(crate) use crate::services::iam::sessions::service::SessionService;
 pub(crate) use crate::services::iam::sessions::stored_grant::{StoredGrant, grant_of_consent};
+use crate::services::iam::token::{Token, TokenKind};
+use crate::storage::journal::{Draft, Journal, JournalError};
 
 /// A node's grants and revocations.
 pub(crate) struct Sessions {
@@ -82,10 +85,12 @@ impl Sessions {
     ///
     /// `index` is the consent's durable journal entry, `offered` the time of the offer, and
     /// `address` the source of the consent.
-    pub(crate) async fn begin(
+    pub(crate) async fn activate(
         &self,
-        (name, grant): (GrantName, StoredGrant),
-        (offered, address): (u64, IpAddr),
+        name: GrantName,
+        grant: StoredGrant,
+        offered: u64,
+        address: IpAddr,
         index: u64,
     ) -> Result<(), JournalError> {
         let is_withdrawn = self.grants().is_withdrawn(&grant.persona, offered);
@@ -129,7 +134,7 @@ impl Sessions {
 
     /// Preserves the recovery commitment in the journal entry at `index`, which is about to be
     /// erased.
-    pub(crate) fn keep_commitment(&self, index: u64, record: &Record) {
+    pub(crate) fn preserve_commitment(&self, index: u64, record: &Record) {
         if let Some((_, StoredGrant { persona, recovery: Some(recovery), .. })) =
             grant_of_consent(record)
         {
@@ -154,7 +159,7 @@ impl Sessions {
     }
 
     /// Returns up to `max` active grants after the cursor `after`, ordered by end time and name.
-    pub(crate) fn page(&self, after: Option<(u64, GrantName)>, max: usize) -> Vec<Listed> {
+    pub(crate) fn page(&self, after: Option<(u64, GrantName)>, max: usize) -> Vec<ListedGrant> {
         self.grants().page(after, clock::now(), max)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cmtp_client::bus::BusUrl;
+use cmtp_bus::BusUrl;
 use tokio::sync::watch;
 
 /// The NATS URL and related state, shared by all links.

@@ -8,7 +8,7 @@ use async_nats::header::HeaderMap;
 use async_nats::{Client, Message, Subscriber};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use cmtp_client::bus::{OpenedKeys, SealError, seal_keys};
+use cmtp_bus::{OpenedKeys, SealError, seal_keys};
 use cmtp_codec::{Ask, Asked, Digest, Envelope, KeyId, MacKey, PublicKey, Verified};
 use cmtp_spec::{Status, binding};
 use futures::StreamExt;

@@ -19,7 +19,7 @@ use async_nats::{
     Client, ConnectError, ConnectErrorKind, Message, StatusCode, Subject, Subscriber,
 };
 use bytes::Bytes;
-use cmtp_client::bus::{self, BusUrl};
+use cmtp_bus::BusUrl;
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -240,7 +240,7 @@ impl LinkState {
         keys: Option<Arc<KeyIssuer>>,
         metrics: BusMetrics,
     ) -> Self {
-        let prefix = bus::inbox_prefix(endpoint.url.borrow().reveal());
+        let prefix = cmtp_bus::inbox_prefix(endpoint.url.borrow().reveal());
         Self {
             endpoint,
             subject: subject.to_owned(),
@@ -267,7 +267,7 @@ impl LinkState {
         url: &BusUrl,
     ) -> Result<(Client, Subscriber, Option<AbortOnDropHandle<()>>), ConnectError> {
         let name = format!("cmtpd {}", self.subject);
-        let client = bus::connect_with(url.reveal(), |options| {
+        let client = cmtp_bus::connect_with(url.reveal(), |options| {
             let state = Arc::downgrade(self);
             let is_tls = self.endpoint.is_tls.load(Ordering::Relaxed);
             let options = if is_tls { options.require_tls(true) } else { options };

@@ -81,7 +81,7 @@ impl Batch {
                 }
             }
             let recorded = match waiting.len() == writes {
-                true => journal.record_whole(drafts).await,
+                true => journal.record_atomic(drafts).await,
                 false => Err(JournalError::GivenUp),
             };
             match recorded {

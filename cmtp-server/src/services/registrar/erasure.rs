@@ -8,7 +8,7 @@ use cmtp_spec::Opcode;
 
 use crate::services::registrar::record::{NAMES, OWNERS, Record, name_write};
 use crate::services::registrar::skeleton;
-use crate::storage::index::{Index, Kept, Row};
+use crate::storage::index::{Index, Row, StoredRow};
 use crate::storage::journal::Journal;
 
 /// The readable writes to each name, by entry.
@@ -68,7 +68,7 @@ pub(crate) fn erase(index: &Index, erasure: &Erasure) -> io::Result<Vec<Row>> {
     let keys: Option<Vec<Vec<u8>>> =
         index.get(&hint)?.and_then(|it| serde_json::from_slice(&it.value).ok());
     let mut rows = vec![Row { key: hint, value: None }];
-    let mut visit = |key: Vec<u8>, stored: Kept| {
+    let mut visit = |key: Vec<u8>, stored: StoredRow| {
         if erasure.pieces.contains(&stored.entry) || erasure.void.contains(&stored.entry) {
             if let Some(name) = key.strip_prefix(&[NAMES]) {
                 let key = skeleton::key(&String::from_utf8_lossy(name));

@@ -11,7 +11,7 @@ use crate::services::fields::text;
 use crate::services::service::Call;
 use crate::services::state::list::{Inline, ListRow};
 use crate::services::state::values::Values;
-use crate::share::pot::Portion;
+use crate::share::pool::Portion;
 
 impl Inline {
     fn new(value: &[u8]) -> Self {

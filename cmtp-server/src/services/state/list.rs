@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::clock;
 use crate::refusal::Refusal;
 use crate::services::fields::{AFTER, VERB, number, text};
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{View, key, prefix_end};
 use crate::services::service::{Call, Reply};
 use crate::services::state::cursor;
@@ -71,7 +71,11 @@ impl Verb {
 }
 
 /// Returns a page of the keys below the target that the caller may read.
-pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<Page, Refusal> {
+pub(super) fn keys(
+    rows: &Rows,
+    call: &Call<'_>,
+    caller_rights: &CallerRights,
+) -> Result<Page, Refusal> {
     let (view, now, limit) = (View::durable(rows.index()), clock::now(), limit(call)?);
     let below = key_prefix(&format!("{}:", key(call.target)));
     let below = below.strip_suffix(&[0]).unwrap_or(&below);
@@ -87,7 +91,7 @@ pub(super) fn keys(rows: &Rows, call: &Call<'_>, standing: &Standing) -> Result<
         let target = format!("{}:{key}", Opcode::S);
         // [STT-5] Each key is authorized as if it were the target.
         if let KeyState::Value(version) = rows.key_state(&view, &key, now)?
-            && Fqmn::parse_target(&target).is_ok_and(|it| standing.may(&it))
+            && Fqmn::parse_target(&target).is_ok_and(|it| caller_rights.may(&it))
         {
             if page.keys.len() == limit {
                 page.next = Some(page.keys.last().map_or(after, |it| &it.target).to_owned());

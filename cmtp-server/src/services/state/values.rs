@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use crate::services::order::unreadable;
 use crate::services::state::version::Value;
 use crate::services::state::written::{Written, written};
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 use crate::storage::journal::Follower;
 
 /// Reads values from the journal entries that wrote them, through a cache.

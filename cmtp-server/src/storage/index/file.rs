@@ -19,7 +19,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::storage::index::checksums::{Checksummed, Damage, PAGE};
 use crate::storage::index::layered::Change;
-use crate::storage::index::{Changes, Kept, Seals};
+use crate::storage::index::{Changes, Seals, StoredRow};
 
 /// The index file. Only one thread writes to it.
 pub(super) struct RowsFile {
@@ -114,7 +114,7 @@ impl RowsFile {
                 let mut rows = write.open_table(ROWS)?;
                 for (key, stored) in changes {
                     match stored {
-                        Some(Kept { entry, value }) => {
+                        Some(StoredRow { entry, value }) => {
                             rows.insert(&key[..], (*entry, &value[..]))?;
                         }
                         None => drop(rows.remove(&key[..])?),
@@ -198,7 +198,7 @@ impl RowsFile {
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         // In the worst case, each row is on its own page, which has to be rewritten.
         let pages = file.len().min(changes.len() as u64 * PAGE as u64);
-        let row = |(key, stored): (&Vec<u8>, &Option<Kept>)| {
+        let row = |(key, stored): (&Vec<u8>, &Option<StoredRow>)| {
             key.len() + stored.as_ref().map_or(0, |stored| stored.value.len())
         };
         let rows: usize = changes.iter().map(row).sum();
@@ -214,7 +214,7 @@ impl RowsFile {
 }
 
 impl Snapshot {
-    pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Kept>> {
+    pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<StoredRow>> {
         catch_panic(|| Ok(self.0.get(key)?.map(|row| stored(&row))))
     }
 
@@ -270,9 +270,9 @@ pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
-fn stored(row: &AccessGuard<'_, (u64, &'static [u8])>) -> Kept {
+fn stored(row: &AccessGuard<'_, (u64, &'static [u8])>) -> StoredRow {
     let (entry, value) = row.value();
-    Kept { entry, value: value.to_vec() }
+    StoredRow { entry, value: value.to_vec() }
 }
 
 /// Runs a database operation. redb may panic on a damaged file, so a panic is converted to an

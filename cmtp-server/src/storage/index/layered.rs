@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 use std::io;
 
-use crate::storage::index::Kept;
+use crate::storage::index::StoredRow;
 
 /// A key with its value, or with `None` if the row was removed.
-pub(super) type Change = (Vec<u8>, Option<Kept>);
+pub(super) type Change = (Vec<u8>, Option<StoredRow>);
 
 /// Merges two ascending sequences. A row in `over` hides the row with the same key in `under`.
 pub(super) fn layered(

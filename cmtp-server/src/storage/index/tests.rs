@@ -34,11 +34,11 @@ fn changes(entry: u64) -> Vec<(u64, Row)> {
     vec![(entry, Row { key: key(3), value }), (entry, Row { key: key(4), value: None })]
 }
 
-fn model(entries: u64) -> BTreeMap<Vec<u8>, Kept> {
+fn model(entries: u64) -> BTreeMap<Vec<u8>, StoredRow> {
     let mut model = BTreeMap::new();
     for (entry, Row { key, value }) in (0..entries).flat_map(changes) {
         match value {
-            Some(value) => model.insert(key, Kept { entry, value }),
+            Some(value) => model.insert(key, StoredRow { entry, value }),
             None => model.remove(&key),
         };
     }
@@ -209,7 +209,7 @@ fn used_bytes(image: &[u8]) -> Vec<usize> {
     (0..image.len()).filter(|at| image[*at] != 0).collect()
 }
 
-fn rows(index: &Index) -> io::Result<BTreeMap<Vec<u8>, Kept>> {
+fn rows(index: &Index) -> io::Result<BTreeMap<Vec<u8>, StoredRow>> {
     Ok(index.range(&[][..]..&[u8::MAX], usize::MAX)?.into_iter().collect())
 }
 

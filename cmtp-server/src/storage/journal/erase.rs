@@ -8,7 +8,7 @@ use cmtp_codec::journal::{Degree, Erasure, Record, read_links};
 use cmtp_codec::{Digest, Entry, Link, PublicKey, RedactedLayer};
 use tokio::sync::oneshot;
 
-use crate::storage::index::{Index, Kept, Row};
+use crate::storage::index::{Index, Row, StoredRow};
 use crate::storage::journal::Journal;
 use crate::storage::journal::messages::MoveRequest;
 
@@ -63,7 +63,7 @@ impl Journal {
     }
 
     /// Finishes the WAL file that holds `entry`, and waits until it has been moved to a segment.
-    pub(crate) async fn have_moved(&self, entry: u64) -> Result<(), DestroyError> {
+    pub(crate) async fn move_to_segment(&self, entry: u64) -> Result<(), DestroyError> {
         let (moved, is_moved) = oneshot::channel();
         self.batcher.request_move(MoveRequest { entry, moved });
         match tokio::time::timeout(MOVE_TIMEOUT, is_moved).await {
@@ -116,7 +116,7 @@ impl Pending {
 
     /// Returns all pending erasures in the index.
     pub(crate) fn all(index: &Index) -> io::Result<Vec<Self>> {
-        let read = |(key, stored): (Vec<u8>, Kept)| {
+        let read = |(key, stored): (Vec<u8>, StoredRow)| {
             let noted = u64::from_be_bytes(*key.last_chunk()?);
             let (is_forgotten, pieces) = stored.value.split_first()?;
             let pieces = pieces.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();

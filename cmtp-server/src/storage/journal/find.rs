@@ -22,7 +22,7 @@ pub(crate) enum Named {
 
 /// A finished message in the journal.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundMessage {
     /// Its entry indexes, in ascending order.
     pub(crate) pieces: Vec<u64>,
     /// Its last entry.
@@ -31,7 +31,7 @@ pub(crate) struct Found {
     pub(crate) noted: Vec<(u64, Degree)>,
 }
 
-impl Found {
+impl FoundMessage {
     /// The message's first entry.
     pub(crate) fn first(&self) -> u64 {
         self.pieces.first().copied().unwrap_or_default()
@@ -72,7 +72,7 @@ impl Journal {
     pub(crate) fn find_messages(
         &self,
         names: &[Named],
-    ) -> io::Result<Vec<Result<Found, FindError>>> {
+    ) -> io::Result<Vec<Result<FoundMessage, FindError>>> {
         let candidates = self.candidates(&names.iter().copied().collect())?;
         Ok(names.iter().map(|&named| candidates.find(named)).collect())
     }
@@ -123,7 +123,7 @@ struct Candidates {
 }
 
 impl Candidates {
-    fn find(&self, named: Named) -> Result<Found, FindError> {
+    fn find(&self, named: Named) -> Result<FoundMessage, FindError> {
         // [ERA-4] A node MUST NOT erase a note of its own.
         if let Named::Entry(index) = named
             && self.own.contains(&index)
@@ -137,7 +137,7 @@ impl Candidates {
             ([], _) => Err(FindError::Missing(named)),
             // [ERA-4] … nor a message that has not ended.
             (_, [(index, last)]) if !last.ends_message() => Err(FindError::Open(*index)),
-            ([pieces], [(_, last)]) => Ok(Found {
+            ([pieces], [(_, last)]) => Ok(FoundMessage {
                 pieces: pieces.iter().map(|(index, _)| *index).collect(),
                 last: *last,
                 noted: self.notes.get(&last.seal).cloned().unwrap_or_default(),

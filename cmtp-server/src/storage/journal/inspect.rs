@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use cmtp_client::hold_records;
+use cmtp_base::hold_records;
 use cmtp_codec::journal::{
     Commit, Degree, EncryptionKeys, Erasure, Expired, Expiry, Hidden, MessageReader, Record,
     RecordError, Sealers,

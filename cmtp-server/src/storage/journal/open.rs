@@ -13,7 +13,7 @@ use crate::storage::journal::batcher::{self, Batcher};
 use crate::storage::journal::committer::Committer;
 use crate::storage::journal::condition::Condition;
 use crate::storage::journal::mover::{Mover, MoverTask};
-use crate::storage::journal::recovery::FoundJournal;
+use crate::storage::journal::recovery::RecoveredJournal;
 use crate::storage::journal::reserve::Reserve;
 use crate::storage::journal::signer::CommitSigner;
 use crate::storage::journal::writer::Writer;
@@ -31,7 +31,8 @@ impl Journal {
         keys: Arc<NodeKeys>,
         visit: impl FnMut(&cmtp_codec::journal::Commit),
     ) -> Result<(Self, super::JournalReport), JournalOpenError> {
-        let found = FoundJournal::look(&config.folder, config.segment_bytes, &keys.public())?;
+        let found =
+            RecoveredJournal::recover(&config.folder, config.segment_bytes, &keys.public())?;
         found.read(0, visit)?;
         let report = found.report.clone();
         Ok((Self::start(config, keys, found)?, report))
@@ -44,9 +45,9 @@ impl Journal {
     pub(crate) fn start(
         config: &JournalConfig,
         keys: Arc<NodeKeys>,
-        found: FoundJournal,
+        found: RecoveredJournal,
     ) -> Result<Self, JournalOpenError> {
-        let FoundJournal { lock, store, moved, full, first, wal, report, .. } = found;
+        let RecoveredJournal { lock, store, moved, full, first, wal, report, .. } = found;
         for path in moved {
             fs::remove_file(&path).map_err(|source| JournalOpenError::Io { path, source })?;
         }
@@ -101,7 +102,7 @@ impl Journal {
             notes: Vec::new(),
             store: Arc::clone(&store),
             index: Arc::clone(&config.index),
-            learn: config.learn,
+            derive_rows: config.derive_rows,
             mover,
             spare_requested: false,
             spare,

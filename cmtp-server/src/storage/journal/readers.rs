@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use crate::pool::Pool;
-use crate::share::pot::{Account, Kind, Pot};
+use crate::share::pool::{Account, Kind, ResourcePool};
 
 /// [LIM-10] Runs a read once the address of `reader` has a share of the threads. The node's own
 /// reads have no address.
@@ -15,7 +15,7 @@ pub(super) async fn run<T: Send + 'static>(
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let slot = match reader {
-        Some(account) => Some(SLOTS.place(account).await),
+        Some(account) => Some(SLOTS.acquire_slot(account).await),
         None => None,
     };
     // The job owns the slot, because it runs to completion even if the request is cancelled.
@@ -27,7 +27,8 @@ pub(super) async fn run<T: Send + 'static>(
 }
 
 static READERS: Pool = Pool::new(|it| it.max_blocking_threads(THREADS).thread_name("journal-read"));
-static SLOTS: LazyLock<Pot> = LazyLock::new(|| Pot::new(Kind::Service, THREADS as u64));
+static SLOTS: LazyLock<ResourcePool> =
+    LazyLock::new(|| ResourcePool::new(Kind::Service, THREADS as u64));
 
 /// Number of reader threads. One address can use half of them.
 const THREADS: usize = 6;

@@ -22,7 +22,7 @@ use crate::storage::journal::wal::{self, UNFINISHED, WAL, Wal};
 use crate::storage::journal::{JournalOpenError, JournalReport};
 
 /// A locked journal after crash recovery, before its writer has started.
-pub(crate) struct FoundJournal {
+pub(crate) struct RecoveredJournal {
     dir: PathBuf,
     pub(super) lock: File,
     pub(super) report: JournalReport,
@@ -36,10 +36,10 @@ pub(crate) struct FoundJournal {
     pub(super) wal: Wal<File>,
 }
 
-impl FoundJournal {
+impl RecoveredJournal {
     /// Locks and recovers the journal, and locates its commits. Creates a WAL file if there is
     /// none. Does not read the records of segments.
-    pub(crate) fn look(
+    pub(crate) fn recover(
         dir: &Path,
         segment_bytes: u64,
         node: &PublicKey,

@@ -14,7 +14,7 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 
 use super::committer::{CommitError, Committer};
 use super::messages::PendingRecord;
-use super::recovery::FoundJournal;
+use super::recovery::RecoveredJournal;
 use super::segment::Segment;
 use super::signer::CommitSigner;
 use super::wal::{self, LogFile, Wal};
@@ -224,7 +224,7 @@ fn config(dir: &Path) -> JournalConfig {
         merge_delay: 60,
         metrics: JournalMetrics::default(),
         index: Arc::default(),
-        learn: |_, _, _| Ok(Vec::new()),
+        derive_rows: |_, _, _| Ok(Vec::new()),
     }
 }
 
@@ -333,7 +333,7 @@ async fn replay_skips_earlier_commits() {
     let mut damaged = std::fs::read(&records).unwrap();
     damaged[HEADER..].fill(0);
     std::fs::write(records, damaged).unwrap();
-    let found = FoundJournal::look(dir.path(), 64 << 10, &node).unwrap();
+    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &node).unwrap();
     let seals = found.seals();
     let last = recorded.len() as u64 - 1;
     for index in [0, 30, last] {
@@ -360,7 +360,7 @@ async fn startup_does_not_read_every_commit_offset() {
     let mut damaged = offsets.clone();
     damaged[40..48].fill(1);
     std::fs::write(&stored, &damaged).unwrap();
-    let found = FoundJournal::look(dir.path(), 64 << 10, &key().public()).unwrap();
+    let found = RecoveredJournal::recover(dir.path(), 64 << 10, &key().public()).unwrap();
     assert_eq!((found.report().entries, std::fs::read(&stored).unwrap()), (60, damaged));
     // Reads still find every commit, and repair the file.
     for (index, seal) in (0..).zip(recorded) {

@@ -28,7 +28,7 @@ use crate::storage::journal::mover::MoverTask;
 use crate::storage::journal::reserve::{Reserve, is_full};
 use crate::storage::journal::store::JournalStore;
 use crate::storage::journal::wal::{self, Spare, Wal};
-use crate::storage::journal::{JournalError, JournalMetrics, Learn};
+use crate::storage::journal::{DeriveRows, JournalError, JournalMetrics};
 use crate::storage::lock;
 
 /// State of the writer thread.
@@ -43,7 +43,7 @@ pub(crate) struct Writer {
     pub(crate) notes: Vec<PendingRecord>,
     pub(crate) store: Arc<JournalStore>,
     pub(crate) index: Arc<Index>,
-    pub(crate) learn: Learn,
+    pub(crate) derive_rows: DeriveRows,
     pub(crate) mover: Sender<MoverTask>,
     /// Whether a spare file was requested since the current WAL file was started.
     pub(crate) spare_requested: bool,
@@ -332,7 +332,7 @@ impl Writer {
         let mut rows: Vec<_> =
             changes.into_iter().map(|(offset, row)| (commit.first + offset, row)).collect();
         for (index, piece) in (commit.first..).zip(&commit.pieces) {
-            match (self.learn)(&self.index, index, piece) {
+            match (self.derive_rows)(&self.index, index, piece) {
                 Ok(derived) => rows.extend(derived.into_iter().map(|row| (index, row))),
                 Err(error) => self.index.distrust(&error),
             }
@@ -433,7 +433,7 @@ impl Writer {
     fn handle_error(&self, error: io::Error) -> JournalError {
         let shortage = match Errno::from_io_error(&error) {
             Some(Errno::NOSPC | Errno::DQUOT) => JournalError::Full,
-            _ if descriptors::are_missing(&error) => JournalError::NoDescriptor,
+            _ if descriptors::ran_out(&error) => JournalError::NoDescriptor,
             _ => return self.fail(&error),
         };
         if self.condition.set_shortage(shortage) {

@@ -17,11 +17,11 @@ use crate::storage::log::cosigners::{Cosigners, WitnessView};
 use crate::storage::log::directory::{CHECKPOINT, LogDir};
 use crate::storage::log::edge::Edge;
 use crate::storage::log::sequencer::READ_BATCH;
-use crate::storage::log::{Checkpointed, LogError};
+use crate::storage::log::{LogError, SignedTree};
 
 /// The checkpoints that the node is known to have signed, from its disk and from witnesses.
 #[derive(Debug, Default)]
-pub(crate) struct Past(Vec<KnownCheckpoint>);
+pub(crate) struct KnownCheckpoints(Vec<KnownCheckpoint>);
 
 #[derive(Debug)]
 struct KnownCheckpoint {
@@ -34,7 +34,7 @@ struct KnownCheckpoint {
     witness: Option<String>,
 }
 
-impl Past {
+impl KnownCheckpoints {
     /// Collects the checkpoints under `root`, and those that witnesses have of log `number` and
     /// later logs.
     pub(crate) fn gather(
@@ -87,7 +87,7 @@ impl Past {
         let text = match newest {
             Some((_, checkpoint)) => checkpoint.text(),
             None => {
-                let (size, nothing) = (journal.durable(), Checkpointed::nothing());
+                let (size, nothing) = (journal.durable(), SignedTree::nothing());
                 let dir = LogDir::new(PathBuf::new());
                 let root = root_at(size, journal, &dir, &nothing, &Edge::default())?;
                 let origin = keys.log_key(current)?.name().to_owned();
@@ -104,7 +104,7 @@ impl Past {
         number: u32,
         journal: &Follower,
         dir: &LogDir,
-        last: &Checkpointed,
+        last: &SignedTree,
         edge: &Edge,
     ) -> Result<(), LogError> {
         let entries = journal.durable();
@@ -140,7 +140,7 @@ fn root_at(
     size: u64,
     journal: &Follower,
     dir: &LogDir,
-    last: &Checkpointed,
+    last: &SignedTree,
     edge: &Edge,
 ) -> Result<Hash, LogError> {
     if size <= last.size {

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmtp_client::system_tls;
+use cmtp_base::system_tls;
 use cmtp_codec::Digest;
 use cmtp_codec::log::{Checkpoint, Growth, NoteSigner, SignedCheckpoint, VerifierKey};
 use ureq::Agent;

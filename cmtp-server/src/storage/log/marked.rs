@@ -9,7 +9,7 @@ use tlog_tiles::tlog::Hash;
 use crate::node_keys::NodeKeys;
 use crate::storage::log::continuity::newest;
 use crate::storage::log::directory::LogDir;
-use crate::storage::log::{Checkpointed, LogError, prove};
+use crate::storage::log::{LogError, SignedTree, prove};
 
 /// Returns the smallest marked tree that covers entry `index`, with a checkpoint of log `number`.
 /// If `size` is given, only a mark of that size matches.
@@ -20,7 +20,7 @@ pub(crate) fn marked_tree(
     number: u32,
     index: u64,
     size: Option<u64>,
-) -> Result<Option<Checkpointed>, LogError> {
+) -> Result<Option<SignedTree>, LogError> {
     let marks = keys.list().marks().filter(|mark| mark.size > index);
     let marks = marks.filter(|mark| size.is_none_or(|size| size == mark.size));
     let Some(mark) = marks.min_by_key(|mark| mark.size) else { return Ok(None) };
@@ -28,7 +28,7 @@ pub(crate) fn marked_tree(
     let origin = signer.public().name().to_owned();
     let checkpoint = Checkpoint { origin, size: mark.size, root: mark.root }.sign(&signer);
     let (size, root) = (mark.size, Hash(mark.root.0));
-    Ok(Some(Checkpointed { size, root, note: checkpoint.note().into() }))
+    Ok(Some(SignedTree { size, root, note: checkpoint.note().into() }))
 }
 
 /// Proves entry `index` against a marked tree, for the node whose logs are under `root`. Returns

@@ -20,7 +20,7 @@ use crate::storage::lock;
 use crate::storage::log::cosigners::Cosigners;
 use crate::storage::log::directory::LogDir;
 use crate::storage::log::edge::{Edge, TileFile};
-use crate::storage::log::{Checkpointed, LogError, consistency};
+use crate::storage::log::{LogError, SignedTree, consistency};
 
 /// State of the sequencer thread.
 pub(crate) struct Sequencer {
@@ -32,8 +32,8 @@ pub(crate) struct Sequencer {
     pub(crate) last_request: Instant,
     pub(crate) interval: Duration,
     pub(crate) edge: Edge,
-    pub(crate) last: Checkpointed,
-    pub(crate) published: watch::Sender<Checkpointed>,
+    pub(crate) last: SignedTree,
+    pub(crate) published: watch::Sender<SignedTree>,
     pub(crate) recent: Arc<Mutex<RecentSeals>>,
 }
 
@@ -131,7 +131,7 @@ impl Sequencer {
         // [LOG-25] Store it before anyone else sees it, so that no other tree of this size is
         // signed after a crash.
         self.dir.write_checkpoint(checkpoint.note())?;
-        self.last = Checkpointed { size, root, note: checkpoint.note().into() };
+        self.last = SignedTree { size, root, note: checkpoint.note().into() };
         let cosigned = self.cosign(&checkpoint);
         self.published.send_replace(self.last.clone());
         cosigned
@@ -205,14 +205,14 @@ impl Sequencer {
 pub(crate) fn restore(
     dir: &LogDir,
     journal: &Follower,
-    last: &Checkpointed,
+    last: &SignedTree,
 ) -> Result<Edge, LogError> {
     if journal.durable() < last.size {
         return Err(LogError::Smaller { size: last.size, entries: journal.durable() });
     }
     match from_files(dir, journal, last.size) {
         Ok(edge) if edge.root() == last.root => return Ok(edge),
-        Err(error) if descriptors::are_missing(&error) => return Err(error.into()),
+        Err(error) if descriptors::ran_out(&error) => return Err(error.into()),
         Ok(_) => tracing::warn!(
             "the transparency log's tiles do not match its checkpoint; rebuilding them"
         ),

@@ -23,16 +23,21 @@ fn journal(dir: &Path) -> Journal {
         merge_delay: 60,
         metrics: JournalMetrics::default(),
         index: Arc::default(),
-        learn: |_, _, _| Ok(Vec::new()),
+        derive_rows: |_, _, _| Ok(Vec::new()),
     };
     Journal::open(&config, key(), |_| {}).unwrap().0
 }
 
-fn open(dir: &Path, journal: &Journal) -> Result<Log, LogError> {
+fn open(dir: &Path, journal: &Journal) -> Result<TransparencyLog, LogError> {
     let interval = Duration::from_millis(10);
-    let past = Past::default();
+    let past = KnownCheckpoints::default();
     let config = LogConfig { number: 0, folder: &dir.join("log"), interval, past: &past };
-    Log::open(&config, key().log_signer(0).unwrap(), journal.follow(), Cosigners::default())
+    TransparencyLog::open(
+        &config,
+        key().log_signer(0).unwrap(),
+        journal.follow(),
+        Cosigners::default(),
+    )
 }
 
 async fn record(journal: &Journal, count: u32, mode: JournalMode) {
@@ -43,7 +48,7 @@ async fn record(journal: &Journal, count: u32, mode: JournalMode) {
     futures::future::join_all((0..count).map(record)).await;
 }
 
-fn growth(log: &Log, before: u64) -> Growth {
+fn growth(log: &TransparencyLog, before: u64) -> Growth {
     log.growth(&log.checkpoint(), before).unwrap()
 }
 

@@ -11,7 +11,7 @@ use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Opcode};
 
-use crate::storage::index::{Index, Kept, Row};
+use crate::storage::index::{Index, Row, StoredRow};
 use crate::storage::journal::caller_and_origin;
 
 /// The index record of a write.
@@ -41,7 +41,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
         },
         EntryType::OUTCOME if piece.begin != at => {
             let key = numbered(INTENTS, piece.begin);
-            let Some(Kept { value, .. }) = index.get(&key)? else { return Ok(Vec::new()) };
+            let Some(StoredRow { value, .. }) = index.get(&key)? else { return Ok(Vec::new()) };
             let (caller, origin) = value.split_at_checked(32).unwrap_or_default();
             let (Ok(caller), Ok(origin)) = (caller.try_into(), origin.try_into()) else {
                 return Ok(Vec::new());
@@ -68,7 +68,7 @@ pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row
                 let hashes = erasure.write.map(|(write, bytes)| erased_row(id, &write, &bytes));
                 let all = index
                     .range(&id_prefix(id)..&[&id_prefix(id)[..], &[ERASED]].concat(), usize::MAX)?;
-                let is_erased = |(_, stored): &(Vec<u8>, Kept)| {
+                let is_erased = |(_, stored): &(Vec<u8>, StoredRow)| {
                     let known = WriteRecord::read(&stored.value);
                     known.is_some_and(|it| it.pieces.iter().all(|at| erasure.pieces.contains(at)))
                 };
@@ -133,7 +133,7 @@ pub(super) fn erased(index: &Index, message_id: &[u8; 16]) -> io::Result<Vec<(Di
     let id_prefix = id_prefix(message_id);
     let (from, to) =
         ([&id_prefix[..], &[ERASED]].concat(), [&id_prefix[..], &[ERASED + 1]].concat());
-    let read = |(key, stored): (Vec<u8>, Kept)| {
+    let read = |(key, stored): (Vec<u8>, StoredRow)| {
         Some((Digest(*key.last_chunk()?), Digest(stored.value.try_into().ok()?)))
     };
     Ok(index.range(&from..&to, usize::MAX)?.into_iter().filter_map(read).collect())

@@ -27,11 +27,11 @@ fn journal(writes: &Writes, id: [u8; 16], origin: Digest, pieces: &[u64], has_ou
 fn an_id_is_claimed_once_and_freed_by_a_rejection() {
     // [IDM-1] [IDM-5]
     let writes = writes(9);
-    let claim = |origin| writes.claim((CALLER, HOME), id(10, 1), origin).unwrap();
+    let claim = |origin| writes.claim(CALLER, HOME, id(10, 1), origin).unwrap();
     let Claim::Fresh(claimed) = claim(L0) else { panic!("a new id is free") };
     assert!(matches!(claim(L0), Claim::Running(_)));
     assert!(matches!(claim(Digest::ZERO), Claim::Other));
-    let other = writes.claim((PublicKey([9; 32]), HOME), id(10, 1), L0).unwrap();
+    let other = writes.claim(PublicKey([9; 32]), HOME, id(10, 1), L0).unwrap();
     assert!(matches!(other, Claim::Fresh(_)), "another caller's ids are its own");
     drop(claimed);
     let Claim::Fresh(claimed) = claim(Digest::ZERO) else { panic!("a rejection claims no id") };
@@ -52,7 +52,7 @@ fn the_time_of_the_last_dropped_id_is_stored() {
     assert_eq!(writes.forgotten(), 10_000_000_000, "one microsecond before the other may go");
     writes.drop_expired(50_000_000_000).unwrap();
     assert_eq!(writes.forgotten(), 10_001_000_000);
-    let claim = |seconds| writes.claim((CALLER, HOME), id(seconds, 1), L0).unwrap();
+    let claim = |seconds| writes.claim(CALLER, HOME, id(seconds, 1), L0).unwrap();
     assert!(matches!(claim(10_001), Claim::Fresh(_)));
     assert!(matches!(claim(50_000), Claim::Recorded(_)));
     // The forgotten time survives a restart.
@@ -75,7 +75,7 @@ fn writes_wait_while_their_records_may_be_lost() {
 fn a_dispatched_write_is_never_executed_again() {
     // [IDM-2]
     let writes = writes(9);
-    let claim = |number| writes.claim((CALLER, HOME), id(10, number), L0).unwrap();
+    let claim = |number| writes.claim(CALLER, HOME, id(10, number), L0).unwrap();
     let Claim::Fresh(mut claimed) = claim(1) else { panic!("a new id is free") };
     claimed.dispatched(vec![3]);
     drop(claimed);
@@ -106,7 +106,7 @@ fn an_erased_write_is_never_executed_again() {
     let (write, bytes) = writes.hashes(&CALLER, &id(10, 1), &L0);
     writes.index.change([rows::erased_row(&id(10, 1), &write, &bytes)]);
     let claim =
-        |caller, number, origin| writes.claim((caller, HOME), id(10, number), origin).unwrap();
+        |caller, number, origin| writes.claim(caller, HOME, id(10, number), origin).unwrap();
     assert!(matches!(claim(CALLER, 1, L0), Claim::Erased));
     assert!(matches!(claim(CALLER, 1, Digest::ZERO), Claim::Other));
     assert!(matches!(claim(CALLER, 2, L0), Claim::Fresh(_)));
@@ -131,7 +131,7 @@ fn a_greedy_network_leaves_capacity_for_others() {
             persona[..8].copy_from_slice(&number.to_be_bytes());
             id[8..].copy_from_slice(&number.to_be_bytes());
             let address = address(host).parse().unwrap();
-            match writes.claim((PublicKey(persona), address), id, L0).unwrap() {
+            match writes.claim(PublicKey(persona), address, id, L0).unwrap() {
                 Claim::Fresh(claimed) => held.push(claimed),
                 Claim::Full => return false,
                 other => panic!("{other:?}"),
@@ -144,7 +144,7 @@ fn a_greedy_network_leaves_capacity_for_others() {
     assert_eq!(fill(|host| format!("2001:db8:1:{host:x}::1")), 256);
     assert_eq!(fill(|host| format!("2001:db8:{:x}::1", host + 2)), 0, "of the same provider");
     assert_eq!(fill(|_| "203.0.113.1".to_owned()), 128);
-    let claim = |number| writes.claim((CALLER, HOME), id(11, number), L0).unwrap();
+    let claim = |number| writes.claim(CALLER, HOME, id(11, number), L0).unwrap();
     assert!(matches!(claim(1), Claim::Fresh(_)));
     // A recorded write needs no capacity, and a finished write holds none.
     journal(&writes, id(11, 2), L0, &[7], true);

@@ -64,7 +64,7 @@ impl Door {
         let caller = Arc::new(self.caller.caller().map_err(Failure::usage)?);
         let mut config = GatewayConfig::default();
         config.scope = Scope { read: self.scope, write: self.write };
-        config.keeps_recent = self.open;
+        config.record_recent = self.open;
         config.warn = |warning| say!("cmtp: {warning}");
         let home = caller.home.as_ref();
         let socket = self.socket.or_else(|| Some(home?.file("door/socket")));

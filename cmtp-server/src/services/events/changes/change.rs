@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::clock::text_of;
 use crate::services::events::line;
 use crate::services::events::recent::Decoded;
-use crate::services::iam::standing::StreamRights;
+use crate::services::iam::recheck::StreamRights;
 use crate::services::registrar;
 use crate::services::state::{RecordedWrite, Written};
 

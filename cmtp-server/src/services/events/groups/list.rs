@@ -9,7 +9,7 @@ use crate::services::events::groups::Groups;
 use crate::services::events::groups::expiry::ExpiredRuns;
 use crate::services::events::groups::progress::GroupId;
 use crate::services::fields::{AFTER, text};
-use crate::services::iam::standing::Standing;
+use crate::services::iam::recheck::CallerRights;
 use crate::services::order::{View, key};
 use crate::services::service::{Call, Reply};
 
@@ -18,7 +18,7 @@ impl Groups {
     pub(in crate::services::events) fn list(
         &self,
         call: &Call<'_>,
-        standing: &Standing,
+        caller_rights: &CallerRights,
     ) -> Result<Reply, Refusal> {
         let (channel, index) = (key(call.target), self.store.rows().index());
         let view = View::durable(index);
@@ -28,7 +28,7 @@ impl Groups {
         let (mut listed, mut scanned, mut next) = (Vec::new(), 0, None);
         for (number, group) in groups.iter().enumerate() {
             let target = Fqmn::parse_target(&format!("{}:{channel}:{}", Opcode::E, group.name));
-            if !target.is_ok_and(|target| standing.is_forbidden(&target)) {
+            if !target.is_ok_and(|target| caller_rights.is_forbidden(&target)) {
                 let progress = group.progress(&view, expired)?;
                 let counts = match progress.counts {
                     Some(counts) => counts,

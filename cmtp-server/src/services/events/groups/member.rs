@@ -14,7 +14,7 @@ use crate::services::events::groups::{Groups, ReadAhead, delay};
 use crate::services::events::lines::{Event, SEGMENT};
 use crate::services::events::store::Signal;
 use crate::services::order::View;
-use crate::share::pot::Account;
+use crate::share::pool::Account;
 
 /// A member of a group. Dropping it frees its events.
 pub(super) struct Member {

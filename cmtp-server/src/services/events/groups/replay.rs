@@ -86,7 +86,7 @@ pub(crate) fn replay_expiry(index: &Index, expiry: &Expiry) -> io::Result<Vec<Ro
 }
 
 /// Migrates an older index that keys groups by name to keys by hash.
-pub(crate) fn take_over(rows: &Rows) -> io::Result<()> {
+pub(crate) fn migrate_named_rows(rows: &Rows) -> io::Result<()> {
     let index = rows.index();
     for row in index.all(BY_NAME) {
         let (key, stored) = row?;
@@ -124,7 +124,7 @@ mod tests {
         };
         let dead = row(&[b"x", &three[..]].concat(), &[0, 0, 0, 1]);
         index.merge([(5, dead), (6, row(b"p", &three))], 7);
-        take_over(&rows).unwrap();
+        migrate_named_rows(&rows).unwrap();
         let group = GroupId::page(&rows, "orders", None, 9).unwrap().pop().unwrap();
         assert_eq!(
             (&*group.name, group.progress(&View::durable(index), 0).unwrap().position),

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cmtp_client::outside_nonce;
-use cmtp_client::policy::Subject;
+use cmtp_base::outside_nonce;
 use cmtp_codec::PublicKey;
+use cmtp_policy::Subject;
 use cmtp_spec::limits;
 use serde_json::{Map, Value};
 

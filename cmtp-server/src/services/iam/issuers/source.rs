@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmtp_client::system_tls;
+use cmtp_base::system_tls;
 use cmtp_spec::limits;
 use tokio::sync::watch;
 use ureq::Agent;
@@ -309,7 +309,7 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
     let mut bytes = Vec::new();
     // [ISS-8] A node MUST reject a key set of more than `jwks-max` bytes.
     file.take(limits::JWKS_MAX + 1).read_to_end(&mut bytes).map_err(io)?;
-    let text = cmtp_client::text::decode(&bytes)
+    let text = cmtp_base::text::decode(&bytes)
         .map_err(|error| io(io::Error::other(format!("{error}; expected a JWK Set"))))?;
     KeySet::parse(text.as_bytes())
 }

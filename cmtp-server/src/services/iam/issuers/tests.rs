@@ -8,8 +8,8 @@ mod rfc;
 use std::fs;
 use std::path::Path;
 
-use cmtp_client::policy::Subject;
 use cmtp_codec::{PublicKey, SigningKey};
+use cmtp_policy::Subject;
 use cmtp_spec::limits;
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
@@ -406,12 +406,12 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ("no nonce", plain().without("nonce").token(), E::Nonce),
         (
             "another persona's nonce",
-            plain().claim("nonce", cmtp_client::outside_nonce(&PublicKey([1; 32]))).token(),
+            plain().claim("nonce", cmtp_base::outside_nonce(&PublicKey([1; 32]))).token(),
             E::Nonce,
         ),
         (
             "a padded nonce",
-            plain().claim("nonce", format!("{}=", cmtp_client::outside_nonce(&persona()))).token(),
+            plain().claim("nonce", format!("{}=", cmtp_base::outside_nonce(&persona()))).token(),
             E::Nonce,
         ),
         (
@@ -421,7 +421,7 @@ fn rejects_invalid_tokens_with_the_right_error() {
         ),
         (
             "a list of nonces",
-            plain().claim("nonce", json!([cmtp_client::outside_nonce(&persona())])).token(),
+            plain().claim("nonce", json!([cmtp_base::outside_nonce(&persona())])).token(),
             E::Nonce,
         ),
         // [ISS-13]

@@ -2,7 +2,7 @@
 //! modify them.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use cmtp_client::entropy::{self, NoEntropy};
+use cmtp_base::entropy::{self, NoEntropy};
 use cmtp_codec::session::Transcript;
 use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::limits;

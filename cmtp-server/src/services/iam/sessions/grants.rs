@@ -11,7 +11,7 @@ use cmtp_codec::PublicKey;
 use cmtp_codec::session::GrantName;
 use cmtp_spec::limits;
 
-use crate::clock::steady::{Reading, SteadyClock};
+use crate::clock::steady::{ClockReading, SteadyClock};
 use crate::services::iam::sessions::commitments::Commitments;
 use crate::services::iam::sessions::{SessionFault, StoredGrant};
 use crate::share::holders::Holders;
@@ -19,7 +19,7 @@ use crate::share::holders::Holders;
 /// Active grants and revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
-    limits: Most,
+    limits: GrantLimits,
     grants: HashMap<GrantName, ActiveGrant>,
     holders: Holders,
     /// Grants ordered by end time, for expiry.
@@ -41,13 +41,13 @@ pub(crate) struct Grants {
 
 /// Capacity limits of the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Most {
+pub(crate) struct GrantLimits {
     pub(crate) grants: u64,
     /// Maximum number of personas with a recovery commitment.
     pub(crate) personas: u64,
 }
 
-impl Default for Most {
+impl Default for GrantLimits {
     fn default() -> Self {
         Self { grants: limits::GRANTS_MAX, personas: limits::PERSONAS_MAX }
     }
@@ -63,7 +63,7 @@ struct ActiveGrant {
 }
 
 /// A grant as listed for the operator, with the source address of its consent.
-pub(crate) type Listed = (GrantName, Arc<StoredGrant>, Option<IpAddr>);
+pub(crate) type ListedGrant = (GrantName, Arc<StoredGrant>, Option<IpAddr>);
 
 /// The index of a journal entry. Journal order takes precedence over the order of application.
 type Index = u64;
@@ -95,7 +95,7 @@ pub(crate) enum Revoked {
 
 impl Grants {
     /// Sets the capacity limits.
-    pub(crate) fn with_room(self, limits: Most) -> Self {
+    pub(crate) fn with_limits(self, limits: GrantLimits) -> Self {
         Self { limits, ..self }
     }
 
@@ -139,7 +139,7 @@ impl Grants {
         after: Option<(u64, GrantName)>,
         now: u64,
         max: usize,
-    ) -> Vec<Listed> {
+    ) -> Vec<ListedGrant> {
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let listed = self.ends.range(range).filter_map(|(_, name)| {
             let ActiveGrant { grant, address, .. } = self.grants.get(name)?;
@@ -159,7 +159,7 @@ impl Grants {
         offered: u64,
         now: u64,
     ) -> Result<Option<Arc<StoredGrant>>, SessionFault> {
-        let reading = Reading { wall: now, monotonic: Instant::now() };
+        let reading = ClockReading { wall: now, monotonic: Instant::now() };
         let clock = self.clock.get_or_insert(SteadyClock::new(0, reading));
         let passed = clock.advance(reading, CLOCK_WAIT);
         self.drop_ended(passed);
@@ -179,7 +179,7 @@ impl Grants {
     /// [SES-14] Limits each holder to as many grants as remain free.
     fn has_capacity(&self, persona: &PublicKey, address: IpAddr) -> bool {
         let free = self.limits.grants.saturating_sub(self.grants.len() as u64);
-        self.holders.allow((*persona, Some(address)), free)
+        self.holders.allow(*persona, Some(address), free)
     }
 
     /// Returns whether there is capacity to track this persona's recovery commitment.
@@ -226,7 +226,7 @@ impl Grants {
         if ended_by <= Some(index) && !self.is_stolen(&grant.persona) {
             self.personas.entry(grant.persona).or_default().grants.insert(name);
             self.ends.insert((grant.ends, name));
-            self.holders.add((grant.persona, address));
+            self.holders.add(grant.persona, address);
             self.grants.insert(name, ActiveGrant { grant: Arc::new(grant), index, address });
         }
     }
@@ -270,7 +270,7 @@ impl Grants {
 
     fn remove(&mut self, name: GrantName) -> Option<Arc<StoredGrant>> {
         let ActiveGrant { grant, address, .. } = self.grants.remove(&name)?;
-        self.holders.remove((grant.persona, address));
+        self.holders.remove(grant.persona, address);
         if let Some(persona) = self.personas.get_mut(&grant.persona) {
             persona.grants.remove(&name);
             // [SES-14] A persona without grants needs no entry, unless it was revoked recently.
@@ -463,7 +463,8 @@ mod tests {
             grants.activate(GrantName([number; 16]), grant(number, 1, ends), Some(LOCAL), 0);
         }
         let page = |after| grants.page(after, 10 * SECOND, 2);
-        let names = |page: &[Listed]| page.iter().map(|(name, ..)| name.0[0]).collect::<Vec<_>>();
+        let names =
+            |page: &[ListedGrant]| page.iter().map(|(name, ..)| name.0[0]).collect::<Vec<_>>();
         let first = page(None);
         assert_eq!(names(&first), [1, 2]);
         assert_eq!((first[0].1.persona, first[0].2), (persona(1), Some(LOCAL)));
@@ -505,8 +506,8 @@ mod tests {
     #[test]
     fn enforces_capacity_limits() {
         // [SES-14]
-        let capacity = Most { grants: 64, personas: 12 };
-        let mut grants = Grants::default().with_room(capacity);
+        let capacity = GrantLimits { grants: 64, personas: 12 };
+        let mut grants = Grants::default().with_limits(capacity);
         let mut number = 0;
         // Sends consents from one address, cycling through the personas, until one is rejected.
         let mut fill = |grants: &mut Grants, address: &str, personas: Range<u8>| {

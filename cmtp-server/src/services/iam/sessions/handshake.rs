@@ -45,7 +45,7 @@ pub(crate) struct Handshake<'a> {
 }
 
 /// The result of handling a message.
-pub(crate) struct Made {
+pub(crate) struct HandshakeOutcome {
     pub(crate) reply: Reply,
     /// The grant to activate once the response is durable, and the time of its offer in
     /// microseconds since 1970.
@@ -60,13 +60,13 @@ impl Handshake<'_> {
         &self,
         target: SessionTarget,
         message: HandshakeMessage<'_>,
-    ) -> Result<Made, SessionFault> {
+    ) -> Result<HandshakeOutcome, SessionFault> {
         // [SES-10] A node stores nothing before consent, so these only need `&self`.
         match target {
-            SessionTarget::Hello => self.hello(message).map(Made::reply),
-            SessionTarget::Answer => self.answer(message).map(Made::reply),
+            SessionTarget::Hello => self.hello(message).map(HandshakeOutcome::reply),
+            SessionTarget::Answer => self.answer(message).map(HandshakeOutcome::reply),
             SessionTarget::Consent => self.consent(message),
-            SessionTarget::Renew => self.renew(message).map(Made::reply),
+            SessionTarget::Renew => self.renew(message).map(HandshakeOutcome::reply),
             SessionTarget::Revoke => self.revoke(message),
         }
     }
@@ -141,7 +141,7 @@ impl Handshake<'_> {
         self.reply_with_cookie(message.actor, transcript, &confirm, granted.to_bytes())
     }
 
-    fn consent(&self, message: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
+    fn consent(&self, message: HandshakeMessage<'_>) -> Result<HandshakeOutcome, SessionFault> {
         let (cookie, transcript) = self.resume(message, 4)?;
         read::<Consent>(message.body)?;
         let name = GrantName::of(transcript);
@@ -174,7 +174,7 @@ impl Handshake<'_> {
         let reply = self.issue(name, &grant, grant.begun, None)?;
         let granted = granted_field(&grant.to_granted());
         let reply = Reply { fields: [reply.fields, vec![granted]].concat(), ..reply };
-        Ok(Made { reply, grant: Some(((name, grant), cookie.created)), revoked: None })
+        Ok(HandshakeOutcome { reply, grant: Some(((name, grant), cookie.created)), revoked: None })
     }
 
     fn renew(&self, message: HandshakeMessage<'_>) -> Result<Reply, SessionFault> {
@@ -189,7 +189,7 @@ impl Handshake<'_> {
         self.issue(renew.grant, &grant, now, Some(now))
     }
 
-    fn revoke(&self, message: HandshakeMessage<'_>) -> Result<Made, SessionFault> {
+    fn revoke(&self, message: HandshakeMessage<'_>) -> Result<HandshakeOutcome, SessionFault> {
         let text =
             std::str::from_utf8(message.body).map_err(|_not_text| SessionFault::Malformed)?;
         let statement = Revocation::from_json(text).map_err(|error| {
@@ -204,7 +204,7 @@ impl Handshake<'_> {
         verified.map_err(|_other_key| SessionFault::Recovery)?;
         let body = serde_json::json!({ "persona": persona.to_string() }).to_string();
         let revoked = (!is_revoked).then_some(Revoked::Stolen(persona));
-        Ok(Made { reply: json(Vec::new(), body.into_bytes()), grant: None, revoked })
+        Ok(HandshakeOutcome { reply: json(Vec::new(), body.into_bytes()), grant: None, revoked })
     }
 
     /// Builds a signed reply, with the cookie that the client's next message must carry.
@@ -296,7 +296,7 @@ impl Handshake<'_> {
     }
 }
 
-impl Made {
+impl HandshakeOutcome {
     fn reply(reply: Reply) -> Self {
         Self { reply, grant: None, revoked: None }
     }

@@ -10,7 +10,7 @@ use cmtp_codec::{Digest, PublicKey};
 use cmtp_spec::EntryType;
 
 use crate::services::iam::sessions::{Grants, Revoked, grant_of_consent};
-use crate::storage::index::{Index, Kept, Row};
+use crate::storage::index::{Index, Row, StoredRow};
 
 /// The index row of a journal entry that affects sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Grants {
     ) -> io::Result<Result<Self, Unreadable>> {
         let mut grants = Self::default();
         for row in index.all(KEY_PREFIX) {
-            let (key, Kept { value, .. }) = row?;
+            let (key, StoredRow { value, .. }) = row?;
             let Some(at) = key.last_chunk().copied().map(u64::from_be_bytes) else { continue };
             match SessionRow::from_bytes(&value) {
                 SessionRow::Revocation(revoked) => {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cmtp_client::policy::Subject;
 use cmtp_codec::journal::{Record, read_links};
 use cmtp_codec::session::{GrantName, Granted, Issued, Message, Random, ScopeTexts, granted_of};
 use cmtp_codec::{Entry, Link, Pattern, PublicKey, Scope};
+use cmtp_policy::Subject;
 use cmtp_spec::{EntryType, Opcode, Status, Step, limits};
 
 use crate::config::SessionSettings;

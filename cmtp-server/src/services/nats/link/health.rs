@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_nats::connection::State;
 use async_nats::{Client, ConnectError, Event};
-use cmtp_client::printable;
+use cmtp_view::printable;
 use tokio::time::{sleep, timeout};
 
 use crate::services::nats::link::LinkState;

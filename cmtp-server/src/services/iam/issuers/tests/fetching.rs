@@ -195,9 +195,11 @@ fn follows_key_rotation_and_retains_keys_on_error() {
 /// Verifies a token as a login does: if it fails and triggers a fetch, verifies it again.
 fn log_in(issuers: &Issuers, seed: u8, kid: &str) -> Result<(), IssuerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let fetches = issuers.looks();
+    let fetches = issuers.fetch_count();
     match check(issuers, seed, kid) {
-        Err(_) if runtime.block_on(issuers.looked_since(fetches)) => check(issuers, seed, kid),
+        Err(_) if runtime.block_on(issuers.wait_for_fetches_since(fetches)) => {
+            check(issuers, seed, kid)
+        }
         result => result,
     }
 }

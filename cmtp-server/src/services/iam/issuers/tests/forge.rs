@@ -143,7 +143,7 @@ impl Forge {
         let claims = json!({
             "iss": "https://login.example", "aud": "cmtp-node-1", "sub": "alice",
             "iat": NOW - 100, "nbf": NOW - 100, "exp": NOW + 300,
-            "nonce": cmtp_client::outside_nonce(&persona()), "groups": ["staff"],
+            "nonce": cmtp_base::outside_nonce(&persona()), "groups": ["staff"],
         });
         let (Value::Object(header), Value::Object(claims)) = (json!({ "typ": "JWT" }), claims)
         else {

@@ -50,7 +50,7 @@ impl Page {
             LogSeen::Broken(broken) => {
                 // [QUI-28] Same handling as for a checkpoint that the node sends unprompted.
                 connection.close();
-                self.gateway.distrust(broken);
+                self.gateway.mark_log_broken(broken);
                 return Ok(json!({ "state": "bad", "text": self.alarm().await }));
             }
             LogSeen::Followed { before, .. } => ("open", restored(&before)),

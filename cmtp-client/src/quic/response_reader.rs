@@ -9,10 +9,10 @@ use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::message::answer::Answer;
 use crate::message::ending::Ending;
 use crate::message::error::CallError;
 use crate::message::request::PreparedRequest;
+use crate::message::response::Answer;
 use crate::message::verifier::{Chunk, ResponseVerifier};
 use crate::quic::authentication::Authentication;
 use crate::quic::exchange::Exchange;
@@ -76,7 +76,7 @@ impl ResponseReader {
                 }
             }
         });
-        in_time(request, response).await
+        with_response_timeout(request, response).await
     }
 
     /// Sets the timeout for the start of the response, counted from now.
@@ -215,7 +215,7 @@ impl ResponseReader {
 /// Awaits `response`, with the timeout of `request`.
 ///
 /// The future is passed pinned, because it is large and would otherwise be copied.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_response_timeout<T>(
     request: &PreparedRequest,
     response: Pin<&mut impl Future<Output = Result<T, CallError>>>,
 ) -> Result<T, CallError> {

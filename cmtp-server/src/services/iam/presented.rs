@@ -12,9 +12,9 @@ use crate::storage::lock;
 /// Verified tokens by digest. Clones share the map, so a stream sees renewed tokens that its
 /// connection presents later.
 #[derive(Clone, Default)]
-pub(crate) struct ShownTokens(Arc<Mutex<BTreeMap<Digest, Arc<Token>>>>);
+pub(crate) struct PresentedTokens(Arc<Mutex<BTreeMap<Digest, Arc<Token>>>>);
 
-impl ShownTokens {
+impl PresentedTokens {
     pub(crate) fn get(&self, digest: &Digest) -> Option<Arc<Token>> {
         lock(&self.0).get(digest).cloned()
     }

@@ -13,14 +13,14 @@ use crate::services::events::{channels, groups};
 use crate::services::iam::sessions::{self, Grants, Unreadable};
 use crate::services::{assembly, registrar, state};
 use crate::storage::index::{Index, Row};
-use crate::storage::journal::{Draft, FoundJournal, Pending, unfinished};
+use crate::storage::journal::{Draft, Pending, RecoveredJournal, unfinished};
 use crate::storage::ledger::RebuildError;
 use crate::storage::writes;
 
 /// Returns the index rows that follow from an entry, apart from those that its service supplies.
 ///
 /// Each subsystem that stores facts in the index contributes here.
-pub(crate) fn learn(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
+pub(crate) fn derive_rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     let mut rows = writes::rows(index, at, piece)?;
     rows.extend(unfinished::rows(index, at, piece)?);
     rows.extend(sessions::rows(at, piece));
@@ -55,7 +55,7 @@ fn service_rows(state_rows: &state::Rows, at: u64, piece: &Record) -> Vec<Row> {
 
 /// The state that a node recovers at startup.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct RecoveredState {
     pub(crate) notes: NodeNotes,
     pub(crate) grants: Grants,
     /// Recorded erasures whose keys may not be destroyed yet.
@@ -64,18 +64,18 @@ pub(crate) struct Known {
     pub(crate) unfinished: Vec<Vec<u64>>,
 }
 
-impl Known {
+impl RecoveredState {
     /// Applies the journal's remaining entries to the index, and reads the state from it.
     ///
     /// # Errors
     /// Returns [`RebuildError::Index`] if the index is damaged. Other errors concern the journal.
     pub(crate) fn read(
-        found: &FoundJournal,
+        found: &RecoveredJournal,
         state_rows: &state::Rows,
         now: u64,
     ) -> Result<Self, RebuildError> {
         let index = &**state_rows.index();
-        groups::take_over(state_rows)?;
+        groups::migrate_named_rows(state_rows)?;
         registrar::index_lookalikes(index)?;
         let mut erased = ErasedProgress { found, notes: None, start: index.next() };
         let mut forgotten = writes::forgotten(index)?;
@@ -123,7 +123,7 @@ fn apply_commit(
             index.merge(std::mem::take(&mut rows), index.next());
         }
         erased.hint_names(index, piece)?;
-        let mut derived = learn(index, at, piece)?;
+        let mut derived = derive_rows(index, at, piece)?;
         derived.retain(|row| match writes::id_of(&row.key) {
             // The id has expired.
             Some(id) if row.value.is_some() && writes::expiry(id) < now => {
@@ -154,7 +154,7 @@ fn apply_commit(
 /// Each is replayed at its own position, but its erasure note comes later. So the notes are
 /// collected in one scan ahead.
 struct ErasedProgress<'a> {
-    found: &'a FoundJournal,
+    found: &'a RecoveredJournal,
     /// Erasure notes, by the index of the erased write.
     notes: Option<HashMap<u64, Erasure>>,
     /// The first entry that this start replays.
