@@ -1,14 +1,11 @@
 //! Services: the built-in ones, and those added by a program that embeds the node.
 
 pub(crate) mod assembly;
-pub(crate) mod caller;
 pub(crate) mod events;
 pub(crate) mod evidence;
 mod fields;
 pub(crate) mod handler;
-pub(crate) mod http;
 pub(crate) mod iam;
-pub(crate) mod nats;
 pub(crate) mod operator;
 pub(crate) mod order;
 pub(crate) mod registrar;
@@ -16,6 +13,7 @@ pub(crate) mod routes;
 mod samples;
 pub(crate) mod service;
 pub(crate) mod state;
+pub(crate) mod upstream;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

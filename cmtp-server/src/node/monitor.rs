@@ -12,8 +12,8 @@ use crate::clock::now;
 use crate::node::warnings::Warnings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::metrics;
-use crate::services::nats::{AuditMetrics, BusMetrics};
 use crate::services::operator::NodeStatus;
+use crate::services::upstream::nats::{AuditMetrics, BusMetrics};
 use crate::storage::journal::{Disk, JournalMetrics};
 
 /// The source of a node's health and metrics reports.

@@ -15,9 +15,9 @@ use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::pipeline::live::LiveConfig;
 use crate::services::Local;
 use crate::services::iam::issuers::Issuers;
-use crate::services::nats::Bus;
 use crate::services::registrar::Names;
 use crate::services::routes::Routes;
+use crate::services::upstream::nats::Bus;
 use crate::storage::journal::Draft;
 use crate::storage::ledger::RebuildError;
 

@@ -21,9 +21,9 @@ use crate::refusal::{Refusal, mark_dispatched};
 use crate::services::assembly::Invocation;
 use crate::services::events::implied::Implied;
 use crate::services::handler::Handler;
-use crate::services::nats;
 use crate::services::routes::Route;
 use crate::services::service::{Call, Reply};
+use crate::services::upstream::nats;
 use crate::storage::writes::Claimed;
 
 impl Exchange<'_, '_> {

@@ -11,12 +11,12 @@ use crate::services::events::channels::Channels;
 use crate::services::events::implied::{self, Implied};
 use crate::services::evidence::log::LogService;
 use crate::services::fields;
-use crate::services::http::HttpService;
 use crate::services::iam::recheck::CallerRights;
 use crate::services::order::Command;
 use crate::services::registrar::{Names, Registrar};
 use crate::services::service::{Call, Reply, Service};
 use crate::services::state::{self, State};
+use crate::services::upstream::http::HttpService;
 use crate::share::pool::Portion;
 
 /// A service, tagged with the special handling that it needs from the pipeline.

@@ -10,8 +10,9 @@ use crate::config::{Config, Destination, HttpRouteError, RouteConfig, read_spell
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::handler::Handler;
-use crate::services::http::{HttpService, reject_query};
-use crate::services::{Local, Services, nats};
+use crate::services::upstream::http::{HttpService, reject_query};
+use crate::services::upstream::nats;
+use crate::services::{Local, Services};
 
 /// The route table. The first route that matches a target wins.
 pub(crate) struct Routes(Vec<Route>);

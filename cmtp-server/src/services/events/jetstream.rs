@@ -21,8 +21,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::config::AuditSettings;
-use crate::services::nats::link::Link;
-use crate::services::nats::{AuditMetrics, Bus};
+use crate::services::upstream::nats::link::Link;
+use crate::services::upstream::nats::{AuditMetrics, Bus};
 use crate::storage::journal::{EntryBytes, Follower};
 
 /// Publishes the journal's durable entries in order, each exactly once.

@@ -10,10 +10,10 @@ use async_nats::{Client, ConnectError, Event};
 use cmtp_view::printable;
 use tokio::time::{sleep, timeout};
 
-use crate::services::nats::link::LinkState;
-use crate::services::nats::server_fault::ServerFault;
-use crate::services::nats::streams;
-use crate::services::nats::troubles::TroubleKind;
+use crate::services::upstream::nats::link::LinkState;
+use crate::services::upstream::nats::server_fault::ServerFault;
+use crate::services::upstream::nats::streams;
+use crate::services::upstream::nats::troubles::TroubleKind;
 
 impl LinkState {
     /// Handles a connection event from the client.
@@ -281,8 +281,8 @@ mod tests {
     use async_nats::{ClientError, ServerError};
 
     use super::*;
-    use crate::services::nats::BusMetrics;
-    use crate::services::nats::endpoint::NatsEndpoint;
+    use crate::services::upstream::nats::BusMetrics;
+    use crate::services::upstream::nats::endpoint::NatsEndpoint;
 
     /// Returns the `/healthz` text after `events`, and whether the inbox is denied.
     fn after(events: &[Event]) -> (String, bool) {

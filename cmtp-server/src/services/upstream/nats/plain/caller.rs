@@ -6,7 +6,7 @@ use cmtp_spec::{headers, uses};
 use data_encoding::{BASE64, HEXLOWER};
 
 use crate::node_keys::NodeKeys;
-use crate::services::caller::CallerHeaders;
+use crate::services::upstream::caller::CallerHeaders;
 
 impl CallerHeaders<'_> {
     /// [NAT-23] Sets each header once, replacing any existing value. If `keys` is given, also signs

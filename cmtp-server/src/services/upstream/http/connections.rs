@@ -12,9 +12,9 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::time::{Instant, timeout};
 
-use crate::services::http::failure::HttpFailure;
-use crate::services::http::server::{Sender, Server};
 use crate::services::service::Call;
+use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::server::{Sender, Server};
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
 /// The connection pool of one route.

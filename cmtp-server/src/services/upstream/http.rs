@@ -26,14 +26,14 @@ use crate::clock;
 use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::caller::{CallerHeaders, ascii};
-use crate::services::http::connections::Connections;
-use crate::services::http::headers::HeaderFilter;
-use crate::services::http::request::{RequestLine, RequestMapper};
-use crate::services::http::response::{RequestInfo, ResponseReader};
-use crate::services::http::server::Server;
-use crate::services::http::signature::Signer;
 use crate::services::service::{Call, Reply};
+use crate::services::upstream::caller::{CallerHeaders, ascii};
+use crate::services::upstream::http::connections::Connections;
+use crate::services::upstream::http::headers::HeaderFilter;
+use crate::services::upstream::http::request::{RequestLine, RequestMapper};
+use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
+use crate::services::upstream::http::server::Server;
+use crate::services::upstream::http::signature::Signer;
 use crate::share::pool::Portion;
 
 /// The handler of a route to an HTTP service.

@@ -17,7 +17,7 @@ use prometheus_client::metrics::counter::Counter;
 use crate::clock;
 use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
-use crate::services::nats::{ERROR_CODE, ERROR_TEXT};
+use crate::services::upstream::nats::{ERROR_CODE, ERROR_TEXT};
 
 /// Derives the keys of layered routes, and distributes them to the actors that a route pins.
 ///

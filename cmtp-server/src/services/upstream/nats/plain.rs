@@ -12,9 +12,9 @@ use futures::future::BoxFuture;
 
 use crate::config::{RouteConfig, is_passable};
 use crate::refusal::Refusal;
-use crate::services::caller::CallerHeaders;
-use crate::services::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
 use crate::services::service::{Call, Reply, Service, is_for_service};
+use crate::services::upstream::caller::CallerHeaders;
+use crate::services::upstream::nats::{Bus, ERROR_CODE, ERROR_TEXT, RequestFailure};
 
 /// The handler of a route to a plain service.
 pub(crate) struct Plain {

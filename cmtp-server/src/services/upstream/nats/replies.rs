@@ -7,7 +7,7 @@ use async_nats::{Message, Subject};
 use cmtp_spec::limits;
 use tokio::sync::oneshot;
 
-use crate::services::nats::BusMetrics;
+use crate::services::upstream::nats::BusMetrics;
 
 /// The table of pending replies, with one slot per request.
 ///

@@ -14,10 +14,10 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
 use tokio::time::{Instant, sleep_until};
 
 use crate::refusal::{Refusal, ServiceResponse};
-use crate::services::http::connections::{Exchange, Lease};
-use crate::services::http::failure::HttpFailure;
-use crate::services::http::headers::HeaderFilter;
 use crate::services::service::{Reply, Segments};
+use crate::services::upstream::http::connections::{Exchange, Lease};
+use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::headers::HeaderFilter;
 use crate::share::pool::Portion;
 
 /// Reads the responses of one route.

@@ -25,11 +25,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::services::nats::endpoint::NatsEndpoint;
-use crate::services::nats::keys::{self, KeyIssuer};
-use crate::services::nats::replies::{Forbidden, Replies, acknowledging_stream};
-use crate::services::nats::troubles::TroubleKind;
-use crate::services::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, RequestFailure};
+use crate::services::upstream::nats::endpoint::NatsEndpoint;
+use crate::services::upstream::nats::keys::{self, KeyIssuer};
+use crate::services::upstream::nats::replies::{Forbidden, Replies, acknowledging_stream};
+use crate::services::upstream::nats::troubles::TroubleKind;
+use crate::services::upstream::nats::{BusMetrics, PING_INTERVAL, REPLIES_MAX, RequestFailure};
 
 /// A connection to NATS. Dropping it closes the connection.
 pub(crate) struct Link {

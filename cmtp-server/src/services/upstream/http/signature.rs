@@ -9,7 +9,7 @@ use data_encoding::BASE64;
 use hyper::header::{HeaderMap, HeaderValue};
 
 use crate::node_keys::HttpKey;
-use crate::services::http::request::RequestLine;
+use crate::services::upstream::http::request::RequestLine;
 
 /// A key for signing requests.
 pub(super) enum Signer {

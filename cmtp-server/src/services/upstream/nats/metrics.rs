@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::services::nats::troubles::{TroubleKind, Troubles};
+use crate::services::upstream::nats::troubles::{TroubleKind, Troubles};
 
 /// Metrics for NATS connections and undelivered replies. Clones share the counters.
 #[derive(Clone, Debug, Default)]

@@ -18,9 +18,9 @@ use crate::clock;
 use crate::config::RouteConfig;
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::nats::keys::RouteKeys;
-use crate::services::nats::{Bus, ERROR_CODE, RequestFailure};
 use crate::services::service::{Call, Dispatched, Reply, Service};
+use crate::services::upstream::nats::keys::RouteKeys;
+use crate::services::upstream::nats::{Bus, ERROR_CODE, RequestFailure};
 
 /// The handler of a route to a layered service.
 pub(crate) struct Layered {

@@ -29,9 +29,9 @@ pub(crate) use self::plain::Plain;
 use crate::config::{self, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
-use crate::services::nats::endpoint::NatsEndpoint;
-use crate::services::nats::keys::KeyIssuer;
-use crate::services::nats::link::Link;
+use crate::services::upstream::nats::endpoint::NatsEndpoint;
+use crate::services::upstream::nats::keys::KeyIssuer;
+use crate::services::upstream::nats::link::Link;
 
 /// The node's connections to NATS. Clones share them.
 ///

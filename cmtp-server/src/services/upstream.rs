@@ -1,0 +1,5 @@
+//! Services outside the node, and the headers that tell them who called.
+
+pub(crate) mod caller;
+pub(crate) mod http;
+pub(crate) mod nats;
