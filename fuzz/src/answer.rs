@@ -1,4 +1,4 @@
-//! Answers: what a client makes of the frames that come back to a request of its own.
+//! Responses: client-side parsing and verification of the frames that a node returns.
 
 use bytes::{Bytes, BytesMut};
 
@@ -12,14 +12,17 @@ use crate::chain::Change;
 use crate::node::NODE;
 use crate::stored::reseal;
 
-/// Reads bytes as an exchange: what the client sent, and behind its origin what the node sent; the first six bytes are a
-/// change to the latter.
+/// Parses bytes as an exchange: the client's origin, then the node's response. The first six bytes
+/// describe a mutation of the response.
 ///
-/// - `[QUI-20]` Judging ends in a verdict or a reason. What holds goes on from the client's own origin and has no part
-///   withheld, it is saved and read back alike, and it holds for no other origin.
-/// - `[RCP-7]` Without the node's key list nothing with R0 holds for who trusts the node.
-/// - What was accepted and does not hold does hold once the node seals it, and is authentic, however bodies are cut.
-/// - `[HSH-5]` Once a byte of that is changed, it is refused, or says the same as before.
+/// - `[QUI-20]` Verification returns a verdict or an error. A valid response continues the client's
+///   own origin, has no withheld part, survives a save and reload, and is invalid for any other
+///   origin.
+/// - `[RCP-7]` Without the node's key list, a response with R0 is invalid for a client that pins
+///   the node.
+/// - A response that parses but is invalid becomes authentic once the node seals it, however its
+///   bodies are split.
+/// - `[HSH-5]` After a one-byte mutation, that response is rejected or has the same content.
 pub fn answer(data: &[u8]) {
     let Some((change, bytes)) = data.split_first_chunk::<6>() else { return };
     let Some((origin, answer)) = read_origin(bytes) else { return };
@@ -38,7 +41,7 @@ pub fn answer(data: &[u8]) {
     check_resealed(&origin, message, change_of(*change), usize::from(change[5]) + 1);
 }
 
-/// What the client holds against an answer.
+/// The trust anchor that the client verifies a response against.
 #[derive(Clone, Copy)]
 enum Pin {
     Nothing,
@@ -46,7 +49,7 @@ enum Pin {
     RootAndList,
 }
 
-/// The first origin of a request stream, and what comes behind it.
+/// Returns the first origin of a request stream, and the remaining bytes.
 fn read_origin(bytes: &[u8]) -> Option<(Layer, &[u8])> {
     let mut assembler = Assembler::new(Source::Request, BODY_MAX);
     let mut reader = FrameReader::new(0);
@@ -60,7 +63,7 @@ fn read_origin(bytes: &[u8]) -> Option<(Layer, &[u8])> {
     None
 }
 
-/// The whole exchange, as the client that sent `origin` puts it together.
+/// Assembles the whole exchange like the client that sent `origin`.
 fn read_answer(origin: &Layer, bytes: &[u8]) -> Option<Message> {
     let mut assembler = Assembler::new(Source::Answer, BODY_MAX);
     let mut reader = FrameReader::new(0);
@@ -83,7 +86,7 @@ fn read_answer(origin: &Layer, bytes: &[u8]) -> Option<Message> {
     assert!(seal.keys.is_none() && seal.heads.is_none());
     let mut origin = origin.clone();
     if seal.body_unread {
-        // [FRM-17] The item MUST NOT come where the origin had no body.
+        // [FRM-17] The item MUST NOT appear if the origin had no body.
         origin.data()?;
         origin.close_unread();
     }
@@ -104,7 +107,7 @@ fn judge(message: &Message, pin: Pin) -> Option<Verified<Replay>> {
         Pin::Nothing => None,
         Pin::RootAlone => Some(&NODE.root),
         Pin::RootAndList => {
-            // [STO-5] The node's key list as it was shown on the connection.
+            // [STO-5] The key list that the node presented on the connection.
             message.seal.keys = Some(NODE.keys.clone());
             Some(&NODE.root)
         }
@@ -123,7 +126,7 @@ fn check_accepted(replay: &Verified<Replay>, pin: Pin) {
     assert_eq!(replay.heads.len(), message.links.len());
     let is_authentic = matches!(pin, Pin::RootAndList) && !message.seal.unlogged;
     assert_eq!(replay.verdict == Verdict::Authentic, is_authentic);
-    // The origin is there, so that its opcode is known.
+    // The origin is present, so its opcode is known.
     assert_ne!(replay.process, ProcessVerdict::NotChecked);
     if let ProcessVerdict::Breaks(deviation) = &replay.process {
         assert!(!deviation.to_string().is_empty());
@@ -136,18 +139,19 @@ fn check_accepted(replay: &Verified<Replay>, pin: Pin) {
     assert_eq!(again.process, replay.process);
 }
 
-/// The origin of another request that asks for the same.
+/// Returns the origin of a different request with the same content.
 fn salted_anew(origin: &Layer) -> Layer {
     let Salt(mut salt) = origin.public_salt;
     salt[0] ^= 1;
     Layer { public_salt: Salt(salt), ..origin.clone() }
 }
 
-/// Has the node seal the exchange, and sends it again: as it is, with bodies cut otherwise, and with a change.
+/// Has the node seal the exchange, then replays it unchanged, with bodies split differently, and
+/// mutated.
 fn check_resealed(origin: &Layer, message: Message, change: Change, piece: usize) {
     let recorded = message.seal.recorded;
     let mut sealed = reseal(message).expect("no core stands in an answer");
-    // A proof would be of what was sealed before.
+    // An existing proof would cover the previous seal.
     (sealed.seal.recorded, sealed.seal.proof) = (recorded, None);
     let first = sealed.links[0].layer().expect("the origin is the client's own");
     let known = if sealed.seal.body_unread {
@@ -165,7 +169,7 @@ fn check_resealed(origin: &Layer, message: Message, change: Change, piece: usize
 
     let Some(read) = read_answer(&known, &change.apply(&stream)) else { return };
     let Some(other) = judge(&read, Pin::RootAndList) else { return };
-    // What says nothing of the exchange may differ: SEAL's items but for R0.
+    // Only SEAL's items other than R0 may differ: they say nothing about the exchange.
     assert_eq!((&other.heads, other.verdict), (&replay.heads, replay.verdict));
     assert_eq!(other.message.links, replay.message.links);
     assert_eq!(other.process, replay.process);
@@ -177,7 +181,7 @@ fn check_resealed(origin: &Layer, message: Message, change: Change, piece: usize
     assert_eq!(seals(&other), seals(&replay));
 }
 
-/// What a node sends, all behind the origin, with bodies in pieces of so many bytes.
+/// Encodes everything after the origin as a node does, with bodies in chunks of `piece` bytes.
 fn encode_answer(message: &Message, piece: usize) -> Vec<u8> {
     let mut out = BytesMut::new();
     let mut interims = message.interims.iter().peekable();

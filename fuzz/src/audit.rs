@@ -1,4 +1,4 @@
-//! What an auditor makes of a journal.
+//! Journal audits.
 
 use bytes::BytesMut;
 
@@ -11,12 +11,13 @@ use cmtp_spec::{EntryFlags, EntryType, JournalMode, Opcode, Status};
 use crate::node::NODE;
 use crate::stored::reseal;
 
-/// Takes bytes as a report, as a bundle of a log, as a commit's body, and as a stored message whose place and bit of a change come first.
+/// Parses bytes as a report, a log bundle, a commit body, and a stored message that is prefixed
+/// with the position and bit of a mutation.
 ///
-/// - What is read as a bundle is written as it was read.
-/// - Any commit ends in findings, each at an entry of it.
-/// - `[AUD-2]` `[AUD-5]` A message that the node sealed and journalled is found sound, but for its process and its clock;
-///   with a bit of its record or its entry turned it is found at its own index.
+/// - A bundle that parses encodes to the same bytes.
+/// - Auditing any commit terminates, and each finding refers to one of its entries.
+/// - `[AUD-2]` `[AUD-5]` A message that the node sealed and journalled is sound, apart from its
+///   process and its clock. A flipped bit in its record or entry is reported at its own index.
 pub fn audit(data: &[u8]) {
     if let Ok(note) = std::str::from_utf8(data)
         && let Some((_, lines)) = read_report(note)
@@ -60,7 +61,7 @@ pub fn audit(data: &[u8]) {
     assert_eq!(entries, last);
     let first =
         changed.iter().filter(|(_, kind)| !is_known(kind)).filter_map(|(index, _)| *index).min();
-    // An entry that was changed is found where its commit begins.
+    // A modified entry is reported at the start of its commit.
     let expected = if side % 3 == 2 { 0 } else { place as u64 };
     assert!(first == Some(expected) || all.iter().any(|(index, _)| *index <= first), "{changed:?}");
 }
@@ -79,7 +80,7 @@ fn found(commit: &Commit) -> (Vec<(Option<u64>, &'static str)>, u64) {
     (findings.iter().map(|it| (it.index, it.what.kind())).collect(), summary.entries)
 }
 
-/// A message as the node journals it; `None` where it has a seal that covers nothing new.
+/// Journals a message as the node does. Returns `None` if one of its seals covers nothing new.
 fn journalled(message: &Message) -> Option<Commit> {
     let origin = log_origin(&NODE.root, 0);
     let note = piece(

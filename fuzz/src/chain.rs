@@ -1,4 +1,4 @@
-//! Messages made by the public API, and what becomes of them once something is changed.
+//! Messages built with the public API, and the effect of mutating them.
 
 use arbitrary::{Arbitrary, Unstructured};
 
@@ -9,12 +9,12 @@ use cmtp_spec::{FieldIndex, LayerFlags, Status, Step};
 
 use crate::node::{Commit, NODE};
 
-/// Makes a message as the input plans it, stores it, and reads and judges it again.
+/// Builds the message that the input describes, stores it, reads it back and verifies it.
 ///
-/// - What a maker's check lets pass a reader accepts, and the other way round.
-/// - `[RCP-7]` The message is consistent, and authentic for the node's root key and for no other.
-/// - `[STO-8]` Whatever is withheld, the heads stay, and so does the verdict.
-/// - `[HSH-5]` Once a byte is changed, nothing that is authentic says anything else than before.
+/// - The writer's checks and the reader accept the same messages.
+/// - `[RCP-7]` The message is consistent, and authentic for the node's root key only.
+/// - `[STO-8]` Withholding any part preserves the heads and the verdict.
+/// - `[HSH-5]` After a one-byte mutation, a message that is still authentic has the same content.
 pub fn chain(data: &[u8]) {
     let Ok(plan) = Plan::arbitrary_take_rest(Unstructured::new(data)) else { return };
     let (message, heads) = plan.build();
@@ -49,7 +49,7 @@ pub fn chain(data: &[u8]) {
     check_changed(&plan.change, &redacted);
 }
 
-/// A message to be made.
+/// Description of a message to build.
 #[derive(Arbitrary, Debug)]
 struct Plan {
     target: u8,
@@ -93,7 +93,7 @@ enum FieldPlan {
 enum BodyPlan {
     Absent,
     Bytes(Vec<u8>),
-    /// Whole BODY frames, and some bytes more or less.
+    /// A number of full BODY frames, plus or minus a few bytes.
     Frames(u8, i8),
 }
 
@@ -104,7 +104,7 @@ enum Part {
     Layer(u8),
 }
 
-/// What is done to a file or a stream.
+/// A mutation of a file or stream.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub(crate) enum Change {
     Flip { at: u32, bits: u8 },
@@ -115,7 +115,7 @@ pub(crate) enum Change {
 }
 
 impl Plan {
-    /// The message, with a verdict of at least *consistent*, and its heads.
+    /// Returns the message, whose verdict is at least *consistent*, and its heads.
     fn build(&self) -> (Message, Vec<cmtp_codec::Digest>) {
         let mut chain = Chain::default();
         let (mut links, mut heads, mut interims) = (Vec::new(), Vec::new(), Vec::new());
@@ -167,11 +167,11 @@ impl Plan {
 
 impl LayerPlan {
     fn step(&self) -> Step {
-        // Mostly a step of the registry; the others have to live, too.
+        // Usually a registered step, but unregistered ones must work too.
         Step::ALL.get(usize::from(self.step)).copied().unwrap_or(Step(u16::from(self.step) << 4))
     }
 
-    /// The layer with what is planned for it, which need not be allowed.
+    /// Fills the layer with the planned content, which may be invalid.
     fn fill(&self, mut layer: Layer) -> Layer {
         layer.flags = LayerFlags(u16::from(self.flags));
         layer.time = self.time.value();
@@ -195,7 +195,7 @@ impl LayerPlan {
         }
     }
 
-    /// Appends the layer, if the chain takes it.
+    /// Appends the layer if the chain accepts it.
     fn link(&self, chain: &mut Chain, mut layer: Layer) -> Option<Link> {
         let appended = if self.is_signed {
             chain.append_signed(&mut layer, &NODE.signer)
@@ -245,7 +245,7 @@ impl Part {
 }
 
 impl Change {
-    /// The bytes, of which there is at least one, with the change.
+    /// Returns the mutated bytes. `file` must not be empty.
     pub(crate) fn apply(self, file: &[u8]) -> Vec<u8> {
         let place = |at: u32| at as usize % file.len();
         let mut changed = file.to_vec();
@@ -260,7 +260,7 @@ impl Change {
     }
 }
 
-/// Whether a part is gone, or never was there.
+/// Returns whether a part is withheld or was never present.
 pub(crate) fn is_withheld(message: &Message, part: Withheld) -> bool {
     let layer = |number: usize| message.links.get(number).and_then(Link::layer);
     match part {
@@ -285,7 +285,7 @@ fn check_changed(change: &Change, message: &Message) {
         assert!(message.seal.unlogged);
         return;
     }
-    // F is over the layers; of SEAL's items `proof`, `recorded` and `heads` stand outside of it, and of R0.
+    // F covers the layers. Neither F nor R0 covers SEAL's `proof`, `recorded` and `heads`.
     assert_eq!(replay.message.links, message.links);
     assert_eq!(replay.message.interims, message.interims);
     let seal = &replay.message.seal;
@@ -294,7 +294,7 @@ fn check_changed(change: &Change, message: &Message) {
     assert_ne!(*seal, message.seal);
 }
 
-/// One that is no target is among them: what a layer says is not what a chain checks.
+/// Includes an invalid target, because a chain does not validate layer content.
 const TARGETS: [&str; 6] = [
     "0xS:0x001:hello_world",
     "0xEW:0xR:helloworld.mcom:Transferred",
@@ -304,5 +304,5 @@ const TARGETS: [&str; 6] = [
     "hello",
 ];
 
-/// So many fit into a message whatever their steps are.
+/// Number of layers that always fit in a message, whatever their steps.
 const LAYERS: usize = 20;

@@ -1,4 +1,4 @@
-//! Bus envelopes: what is accepted, and what a change of it does.
+//! NATS envelopes: parsing, and the effect of mutations.
 
 use bytes::Bytes;
 
@@ -9,11 +9,12 @@ use cmtp_spec::{BusAuth, BusKind, Status, limits};
 
 use crate::node::NODE;
 
-/// Reads bytes as an envelope; the first two say where, and by which bit, it is changed.
+/// Parses bytes as an envelope. The first two bytes select the position and bit to flip.
 ///
-/// - `[CNV-5]` What is accepted is written as it was read.
-/// - A request, an answer, an ask and keys end in a value or a reason; what is accepted has the shape that its rules say.
-/// - Tagged here it verifies; with any one bit changed it never does.
+/// - `[CNV-5]` An envelope that parses encodes to the same bytes.
+/// - Parsing a request, answer, ask or keys payload returns a value or an error. An accepted value
+///   has the shape that its rules require.
+/// - A freshly tagged envelope verifies, and never does after one bit is flipped.
 pub fn envelope(data: &[u8]) {
     let Some((change, data)) = data.split_first_chunk::<2>() else { return };
     let data = Bytes::copy_from_slice(data);
@@ -29,7 +30,7 @@ pub fn envelope(data: &[u8]) {
     }
 }
 
-/// Reads the payload by its kind; the head that a tag of it is for.
+/// Parses the payload by its kind, and returns the head that its tag covers.
 fn read(envelope: &Envelope) -> Digest {
     let unverified =
         || Envelope::decode(envelope.to_bytes(), BODY_MAX).expect("a codec reads what it wrote");
@@ -55,7 +56,7 @@ fn read(envelope: &Envelope) -> Digest {
                 let layer = answer.untrusted().layer();
                 assert_eq!(layer.actor, envelope.sender);
                 assert!(layer.status >= Status::OK);
-                // Nobody has made an answer that continues an empty chain.
+                // No valid response continues an empty chain.
                 assert!(
                     answer.clone().verify(Chain::EMPTY, Proof::Mac(&MacKey::new([1; 32]))).is_err()
                 );
@@ -79,7 +80,7 @@ fn read(envelope: &Envelope) -> Digest {
     }
 }
 
-/// The same payload, with the tags that the kind can have.
+/// Returns the same payload under each tag that its kind allows.
 fn made(envelope: Envelope, head: Digest) -> Vec<Envelope> {
     let Envelope { kind, key_id, sender, payload, .. } = envelope;
     let signed_id = if kind == BusKind::ANSWER { KeyId::ZERO } else { key_id };
@@ -105,7 +106,7 @@ fn tag(envelope: &Envelope, head: Digest, [place, bit]: [u8; 2]) {
     assert!(came.clone().verify(head, Proof::NoneWanted).is_err());
     assert!(came.verify(Digest::of(&bytes), proof()).is_err());
     let mut changed = bytes.to_vec();
-    // The first 256 bytes hold header and tag, and all of most payloads.
+    // The first 256 bytes cover the header, the tag, and most payloads in full.
     let at = usize::from(place) % changed.len();
     changed[at] ^= 1 << (bit % 8);
     if let Ok(changed) = Envelope::decode(changed, BODY_MAX) {
@@ -113,7 +114,7 @@ fn tag(envelope: &Envelope, head: Digest, [place, bit]: [u8; 2]) {
     }
 }
 
-/// An ask that is always the same.
+/// Returns a fixed ask envelope.
 fn ask() -> Envelope {
     let ask = Ask { node: NODE.root, instance: KeyId([1; 16]), sealing_key: [9; 32], time: 0 };
     ask.sign(KeyId([2; 16]), &NODE.signer)

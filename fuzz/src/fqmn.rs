@@ -1,16 +1,17 @@
-//! Names: targets, arguments, subjects, patterns and what people type.
+//! Names: targets, arguments, subjects, patterns and user input.
 
 use cmtp_codec::{
     Element, Fqmn, FqmnError, Pattern, PatternError, check_subject, encode_segment, subject,
 };
 use cmtp_spec::{Opcode, binding, limits};
 
-/// Reads lines of text as names of every kind, each by itself and each two together.
+/// Parses lines of text as every kind of name, singly and in pairs.
 ///
-/// - `[FQN-1]` There is one text for each FQMN: what parses is written as it was read, and its parts make it up.
-/// - `[FQN-10]` The subject depends on the target alone, and two targets have two.
-/// - `[ADM-7]` The pattern that a target is covers it, and so do those that are wider; no other does.
-/// - Sugar ends in something that parses by itself. An error names a place in the text.
+/// - `[FQN-1]` Each FQMN has one text form: it prints as it was parsed, and its parts recompose it.
+/// - `[FQN-10]` The subject depends only on the target, and distinct targets have distinct
+///   subjects.
+/// - `[ADM-7]` A target is covered by itself as a pattern and by wider patterns, and by no others.
+/// - Sugar expands to text that parses on its own. An error names a position in the text.
 pub fn fqmn(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     let lines: Vec<_> = text.split('\n').take(LINES).collect();
@@ -104,7 +105,7 @@ fn check_fqmn(fqmn: &Fqmn, text: &str) {
     }
 }
 
-/// The inverse of the mapping: where there is one, no two targets have the same subject.
+/// Inverts the subject mapping. If an inverse exists, no two targets share a subject.
 fn target_of(subject: &str) -> String {
     let mut tokens = subject.strip_prefix(binding::SUBJECT_PREFIX).expect("the prefix").split('.');
     let letters = tokens.next().expect("the first opcode").to_ascii_uppercase();
@@ -144,7 +145,7 @@ fn check_two(one: &str, other: &str) {
     }
 }
 
-/// Chapter 10 as it is written.
+/// A literal implementation of chapter 10.
 fn covers(wanted: &[&str], given: &[&str]) -> bool {
     match (wanted, given) {
         ([], []) => true,
@@ -170,5 +171,5 @@ fn is_write_form(element: &str) -> bool {
     Opcode::from_name(element).is_some() && element.ends_with('W')
 }
 
-/// Each is checked with the next.
+/// Maximum number of lines. Each is checked against the next.
 const LINES: usize = 8;

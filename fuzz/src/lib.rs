@@ -1,10 +1,11 @@
-//! Properties that the codec keeps for any input, each a plain function that panics where one does not hold.
+//! Codec properties that must be true for any input. Each is a plain function that panics on a
+//! violation.
 //!
-//! Nothing here looks for inputs: `fuzz_targets/` hands them over from libFuzzer, and `tests/tests/fuzz_replay.rs`,
-//! on stable, from the seeds of `seeds.py` and the files of `regressions/`.
+//! This library generates no inputs. `fuzz_targets/` passes them in from libFuzzer. On stable,
+//! `tests/tests/fuzz_replay.rs` passes in the seeds of `seeds.py` and the files in `regressions/`.
 //!
-//! Start from [`message`] (bytes of a stream), [`answer`] (a whole exchange), [`stored`] (bytes of a file), [`audit`] (a journal) or [`envelope`] (bytes from a bus); [`chain`] makes
-//! messages itself.
+//! Start with [`message`] (stream bytes), [`answer`] (a whole exchange), [`stored`] (file bytes),
+//! [`audit`] (a journal) or [`envelope`] (NATS bytes). [`chain`] builds its own messages.
 #![forbid(unsafe_code)]
 
 mod answer;

@@ -1,4 +1,4 @@
-//! Streams: however bytes are cut on their way, the same frames, parts and errors come out.
+//! Streams: frames, parts and errors do not depend on how the bytes are split in transit.
 
 use std::iter;
 
@@ -8,12 +8,12 @@ use cmtp_codec::{
     Assembler, Body, Chain, DecodeError, DecodeErrorKind, Frame, FrameReader, Link, Part, Source,
 };
 
-/// Reads a stream in one piece, in several, and, where it is short, byte by byte; the first four bytes are sizes of pieces,
-/// less one, taken in turn.
+/// Reads a stream whole, in chunks and, if it is short, byte by byte. The first four bytes are the
+/// chunk sizes minus one, used in rotation.
 ///
-/// - `[CNV-4]` Frames, the error and where it stands don't depend on the cuts, and *need more* is an answer that
-///   stays until more is there.
-/// - What an assembler accepts is within its limits and in its places, and can be hashed.
+/// - `[CNV-4]` The frames, the error and its position do not depend on the splits. The result *need
+///   more* persists until more bytes arrive.
+/// - Parts that an assembler accepts are within its limits, correctly positioned, and hashable.
 pub fn message(data: &[u8]) {
     let Some((sizes, bytes)) = data.split_first_chunk::<4>() else { return };
     let whole = Reading::of(iter::once(bytes), Push::Owned);
@@ -41,14 +41,14 @@ fn cut<'a>(mut bytes: &'a [u8], sizes: &[u8]) -> Vec<&'a [u8]> {
     pieces
 }
 
-/// How bytes are given to a reader.
+/// Method of feeding bytes to a reader.
 #[derive(Clone, Copy)]
 enum Push {
     Copied,
     Owned,
 }
 
-/// All that a reader says of a stream.
+/// A reader's complete output for a stream.
 #[derive(Debug, PartialEq)]
 struct Reading {
     frames: Vec<Frame>,
@@ -109,7 +109,8 @@ fn assemble(source: Source, reading: &Reading) {
                 links += 1;
                 assert!(source != Source::Request || links == 1);
                 check_link(&link, source);
-                // A core names its place and a signature its signer, so that not every link continues the chain.
+                // A core names its position and a signature its signer, so not every link continues
+                // the chain.
                 if chain.push(&link).is_err() {
                     chain = Chain::default();
                 }
@@ -144,7 +145,7 @@ fn check_link(link: &Link, source: Source) {
     }
 }
 
-/// Every cut of a longer stream would make an input slow.
+/// Maximum length for byte-by-byte reading, which would be slow on longer streams.
 const SHORT: usize = 1_024;
 
 /// Small, so that inputs reach it.

@@ -1,4 +1,4 @@
-//! A node and its peers that are always the same, so that an input decides everything else.
+//! A fixed node and fixed peers, so that the input determines everything else.
 
 use std::sync::LazyLock;
 
@@ -10,15 +10,15 @@ use cmtp_codec::{
 };
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, JournalMode, KeyUse, Opcode};
 
-/// The keys of everybody in a message.
+/// The keys of all parties to a message.
 pub(crate) struct Node {
-    /// Who the node is.
+    /// The node's identity.
     pub(crate) root: PublicKey,
     /// Its layer key.
     pub(crate) layer: SigningKey,
-    /// Who signs a layer, from the caller on.
+    /// The key of the caller and of any later layer signer.
     pub(crate) signer: SigningKey,
-    /// The list of the layer key.
+    /// The key list that contains the layer key.
     pub(crate) keys: KeyList,
 }
 
@@ -35,7 +35,7 @@ pub(crate) static NODE: LazyLock<Node> = LazyLock::new(|| {
     Node { root: root.public(), layer, signer: key(3), keys }
 });
 
-/// The commit that an entry stands in.
+/// The commit that contains an entry.
 #[derive(Arbitrary, Clone, Copy, Debug, Default)]
 pub(crate) struct Commit {
     count: u8,
@@ -51,7 +51,7 @@ impl Node {
     pub(crate) fn seal(&self, chain: &Chain, links: &[Link], commit: Commit) -> Seal {
         let key = self.layer.public();
         let mut seal = Seal::new(key, chain.seal(&key));
-        // [RCP-14] The entry type of an INTERIM MUST be `segment`, that of a SEAL another.
+        // [RCP-14] The entry type MUST be `segment` in an INTERIM, and any other type in a SEAL.
         let entry_type = match EntryType(commit.entry_type) {
             EntryType::SEGMENT => EntryType(u8::MAX),
             other => other,
@@ -82,7 +82,7 @@ impl Node {
         let count = u32::from(commit.count % 16) + 1;
         let offset = u32::from(commit.offset) % count;
         let mode = JournalMode(commit.mode % 8);
-        // [RCP-3] [RCP-14] What goes with the mode.
+        // [RCP-3] [RCP-14] Values that depend on the journal mode.
         let is_logged = mode == JournalMode::WAL;
         let is_async = if mode == JournalMode::ASYNC { EntryFlags::ASYNC.0 } else { 0 };
         let mut receipt = Receipt {

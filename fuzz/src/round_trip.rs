@@ -1,4 +1,4 @@
-//! What is accepted: it is the one encoding of its value.
+//! Canonical encoding: accepted bytes are the only encoding of their value.
 
 use bytes::BytesMut;
 
@@ -6,11 +6,12 @@ use cmtp_codec::{
     Assembler, Frame, FrameReader, KeyList, Link, Part, PublicKey, Receipt, Seal, Source,
 };
 
-/// Reads bytes as everything that has an encoding of its own.
+/// Parses bytes as every type that has its own encoding.
 ///
-/// - `[CNV-5]` What is accepted encodes to the bytes that it was read from; skipped frames and items excepted.
-/// - `[FRM-10]` A body's cuts on a stream are no part of the message: a layer encodes to something that reads the same.
-/// - What a reader accepts passes the check of a maker.
+/// - `[CNV-5]` An accepted value encodes to the same bytes, except for skipped frames and items.
+/// - `[FRM-10]` Body splits on a stream are not part of the message: a layer encodes to bytes that
+///   parse to the same layer.
+/// - Anything that a reader accepts passes the writer's checks.
 pub fn round_trip(data: &[u8]) {
     frames(data);
     for source in [Source::Request, Source::Answer, Source::Stored] {
@@ -21,7 +22,7 @@ pub fn round_trip(data: &[u8]) {
     }
     if let Ok(keys) = KeyList::from_bytes(data.to_vec()) {
         assert_eq!(keys.to_bytes(), data);
-        // Whether the root signed it is another matter.
+        // The root signature need not be valid.
         let _verdict = keys.verify();
     }
     if let Ok(text) = str::from_utf8(data)
@@ -95,7 +96,7 @@ fn parts(source: Source, data: &[u8]) {
         .iter()
         .any(|part| matches!(part, Part::Interim(seal) | Part::Seal(seal) if seal.skipped));
     if source == Source::Stored && taken.skipped == 0 {
-        // [STO-3] In a file the cuts are given. [STO-2] Skipped items are refused.
+        // [STO-3] Splits are fixed in a file. [STO-2] Skipped items are rejected.
         assert!(!skipping);
         assert_eq!(encoded, data[..taken.bytes]);
     }
@@ -106,14 +107,14 @@ fn parts(source: Source, data: &[u8]) {
     }
 }
 
-/// What the parts that were read took of the input.
+/// The input that the parsed parts consumed.
 #[derive(Debug, Default, PartialEq)]
 struct Taken {
     bytes: usize,
     skipped: u64,
 }
 
-/// Reads as far as the bytes hold.
+/// Parses parts for as long as the bytes are valid.
 fn read_parts(source: Source, data: &[u8]) -> (Vec<Part>, Taken) {
     let mut reader = FrameReader::new(0);
     reader.push(data);

@@ -1,4 +1,4 @@
-//! Files: what is accepted, judged and redacted.
+//! Stored messages: parsing, verification and redaction.
 
 use bytes::Bytes;
 
@@ -10,12 +10,12 @@ use cmtp_spec::{FieldIndex, KeyUse, LayerFlags, Step, uses};
 use crate::chain::is_withheld;
 use crate::node::{Commit, NODE};
 
-/// Reads bytes as a stored message.
+/// Parses bytes as a stored message.
 ///
-/// - `[CNV-5]` What is accepted is written as it was read.
-/// - Judging ends in a verdict or a reason, with or without a pin; the heads are those of the layers.
-/// - `[STO-8]` Withholding never changes heads or verdict.
-/// - What was accepted and does not hold does hold once the node seals it.
+/// - `[CNV-5]` A message that parses encodes to the same bytes.
+/// - Verification returns a verdict or an error, with or without a pin. The heads match the layers.
+/// - `[STO-8]` Withholding never changes the heads or the verdict.
+/// - A message that parses but is invalid becomes valid once the node seals it.
 pub fn stored(data: &[u8]) {
     let file = Bytes::copy_from_slice(data);
     let message = match Unverified::from_stored(file.clone()) {
@@ -32,7 +32,8 @@ pub fn stored(data: &[u8]) {
             let seal = &replay.message.seal;
             let mut listed = seal.keys.iter().flat_map(|keys| &keys.keys);
             let is_marked = listed.any(|listed| listed.key_use == KeyUse::MARK);
-            // [RCP-7] Nor one with `unlogged`. [RCP-16] A mark may ask for a proof.
+            // [RCP-7] A message with `unlogged` is never authentic. [RCP-16] A mark may require a
+            // proof.
             let is_authentic = replay.verdict == Verdict::Authentic;
             assert!(if seal.unlogged { !is_authentic } else { is_authentic || is_marked });
         }
@@ -50,7 +51,7 @@ pub fn stored(data: &[u8]) {
     withhold(&replay);
 }
 
-/// Withholds each part by itself, and all of them.
+/// Withholds each part in turn, then all of them.
 fn withhold(replay: &Verified<cmtp_codec::Replay>) {
     assert_eq!(replay.heads.len(), replay.message.links.len());
     let mut parts = Vec::new();
@@ -60,7 +61,7 @@ fn withhold(replay: &Verified<cmtp_codec::Replay>) {
         parts.push(Withheld::Body(layer));
         parts.push(Withheld::Layer(layer));
     }
-    // The origin's opcode is in R0, too; without R0 a pin would still be the same.
+    // R0 also contains the origin's opcode. Without R0, the pin would still be the same.
     let pin = (replay.verdict == Verdict::Authentic).then_some(NODE.root);
     for parts in parts.chunks(1).chain([parts.as_slice()]) {
         let redacted = replay.withhold(parts).into_untrusted();
@@ -77,7 +78,8 @@ fn withhold(replay: &Verified<cmtp_codec::Replay>) {
     assert_eq!(again.heads, replay.heads);
 }
 
-/// The message with the hashes, signatures and receipts that it would need; `None` where a core breaks a rule by itself.
+/// Returns the message with correct hashes, signatures and receipts, or `None` if a core is itself
+/// invalid.
 pub(crate) fn reseal(mut message: Message) -> Option<Message> {
     let commit = Commit::default();
     let mut chain = Chain::default();
@@ -136,6 +138,6 @@ fn resign(link: &mut Link, chain: &Chain) {
     }
 }
 
-/// More would make an input slow and show nothing new.
+/// More links would slow the fuzzer down without finding anything new.
 const LINKS: usize = 4;
 const FIELDS: usize = 4;

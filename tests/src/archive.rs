@@ -1,4 +1,4 @@
-//! Makes a journal and its log as a node would have left them, much faster than a node that answers calls.
+//! Generates a journal and its log as a node would write them, but much faster than real calls.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,35 +16,35 @@ use cmtp_spec::{
     EntryFlags, EntryType, FieldIndex, JournalMode, KeyUse, LayerFlags, Opcode, Status, Step,
 };
 
-/// What is to be made.
+/// Parameters of the journal to generate.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Entries, about.
+    /// Approximate number of entries.
     pub entries: u64,
-    /// Entries of a file, at least; its last commit is whole.
+    /// Minimum number of entries per file. A file ends with a complete commit.
     pub file_entries: u64,
-    /// Entries of a commit at most.
+    /// Maximum number of entries per commit.
     pub commit_entries: u64,
-    /// As an archive with its keys apart, else as a node's data folder.
+    /// Whether to generate an archive with separate keys instead of a node's data directory.
     pub is_archive: bool,
 }
 
-/// A journal and a log in a folder.
+/// A journal and a log in a directory.
 #[derive(Debug)]
 pub struct Archive {
-    /// Where it is.
+    /// The directory.
     pub folder: PathBuf,
-    /// The keys of its records, where it is an archive.
+    /// Path of the record keys, if this is an archive.
     pub keys: PathBuf,
     /// The node's root key.
     pub node: PublicKey,
     /// The first index of each file.
     pub files: Vec<u64>,
-    /// Entries of all.
+    /// Total number of entries.
     pub entries: u64,
 }
 
-/// A node that writes without anybody asking.
+/// A simulated node that writes a journal without receiving requests.
 pub struct Maker {
     folder: PathBuf,
     plan: Plan,
@@ -66,18 +66,18 @@ pub struct Maker {
     bundle: Vec<u8>,
 }
 
-/// What an admit layer says, and whether policies said so.
+/// The content of an admit layer, including its policy decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged<'a> {
-    /// What is asked for.
+    /// The requested target.
     pub target: &'static str,
-    /// 200, or what the admit layer refuses with.
+    /// 200, or the status that the admit layer rejects with.
     pub status: Status,
     /// The digest of the policies.
     pub digest: Digest,
     /// The field `policies`.
     pub named: Option<&'a str>,
-    /// What the target stands for, where it is a name.
+    /// The result of resolving the target, if it is a name.
     pub name: Option<&'a str>,
 }
 
@@ -88,7 +88,7 @@ struct Files {
 }
 
 impl Archive {
-    /// Makes one in `folder`.
+    /// Generates an archive in `folder`.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -102,7 +102,7 @@ impl Archive {
 }
 
 impl Maker {
-    /// Begins with what a node notes first.
+    /// Starts a journal with a node's initial notes.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -110,7 +110,7 @@ impl Maker {
         Self::with_seeds(folder, plan, [[1; 32], [2; 32]])
     }
 
-    /// The same for a node whose root key and log key have these seeds.
+    /// Like [`Maker::new`], with these seeds for the root key and the log key.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -166,7 +166,7 @@ impl Maker {
         &self.node
     }
 
-    /// Adds the next message: a read, a refusal, a write with its intent, a stream.
+    /// Adds the next message in a mix of reads, rejections, writes with their intents, and streams.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -190,7 +190,7 @@ impl Maker {
         message.piece(self, entry_type);
     }
 
-    /// Adds a message that was judged so.
+    /// Adds a message with this admission decision.
     pub fn judged(&mut self, judged: &Judged<'_>) {
         self.serial += 1;
         let mut message = Begun::new(self, judged.target);
@@ -211,7 +211,8 @@ impl Maker {
         message.piece(self, EntryType::EXCHANGE);
     }
 
-    /// Adds a read that the node answered so many microseconds before, with a commit of another after each of them.
+    /// Adds a read that is journalled late. After each delay in `later`, in microseconds, another
+    /// message is committed first.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -228,7 +229,7 @@ impl Maker {
         message.piece(self, EntryType::EXCHANGE);
     }
 
-    /// Adds a read that was served without a word of who is admitted.
+    /// Adds a read that was served without an admit layer.
     pub fn read_unadmitted(&mut self) {
         let mut message = Begun::new(self, "0xS:echo");
         message.layer(self, Step::SERVE, Status::OK);
@@ -240,7 +241,7 @@ impl Maker {
         self.last
     }
 
-    /// Adds a write; with `ends`, its outcome, too.
+    /// Adds a write. With `ends`, also adds its outcome.
     pub fn write(&mut self, ends: bool) {
         let mut message = Begun::new(self, "0xSW:orders");
         message.layer(self, Step::ADMIT, Status::NONE);
@@ -253,7 +254,7 @@ impl Maker {
         }
     }
 
-    /// Adds a write of `value` to a key of State that nobody wrote before.
+    /// Adds a write of `value` to a new State key.
     pub fn keep(&mut self, key: &str, value: &[u8]) {
         self.serial += 1;
         let mut message = Begun::with_body(self, &format!("0xSW:{key}"), Some(value));
@@ -294,7 +295,7 @@ impl Maker {
         self.commit();
     }
 
-    /// Adds a streamed answer.
+    /// Adds a streamed response.
     pub fn stream(&mut self) {
         let mut message = Begun::new(self, "0xS:clock");
         message.layer(self, Step::ADMIT, Status::NONE);
@@ -305,7 +306,7 @@ impl Maker {
         message.piece(self, EntryType::EXCHANGE);
     }
 
-    /// Adds a note of the node's own.
+    /// Adds a note from the node itself.
     pub fn note(&mut self, entry_type: EntryType, content: &[u8]) {
         let seal = Digest::of(content);
         let entry = Entry { seal, ..Self::entry(entry_type) };
@@ -313,12 +314,12 @@ impl Maker {
         self.commit();
     }
 
-    /// Adds any entry, such as one that says that a message was erased.
+    /// Adds an arbitrary entry, such as an erasure record.
     pub fn entry_of(&mut self, entry: Entry) {
         self.add(entry, None, &[], &[]);
     }
 
-    /// What all entries begin as.
+    /// Returns a blank entry of this type.
     pub const fn entry(entry_type: EntryType) -> Entry {
         Entry {
             entry_type,
@@ -332,7 +333,7 @@ impl Maker {
         }
     }
 
-    /// Ends the last file, and signs the checkpoint.
+    /// Closes the last file and signs the checkpoint.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -358,7 +359,7 @@ impl Maker {
         Archive { folder: self.folder, keys, node: self.node.public(), files, entries: size }
     }
 
-    /// Commits what was added.
+    /// Commits the pending entries.
     ///
     /// # Panics
     /// If a file can't be written.
@@ -389,7 +390,7 @@ impl Maker {
             .is_none_or(|(first, _)| self.next - first >= self.plan.file_entries);
         if begins {
             let files = Files::create(&self.folder, &self.node.public(), self.next, self.plan);
-            // Not more files are open than need be.
+            // Close files that are no longer needed.
             if let Some(files) = self.files.last_entry().and_then(|mut last| last.get_mut().take())
             {
                 files.finish();
@@ -419,10 +420,10 @@ impl Maker {
         self.next += commit.pieces.len() as u64;
     }
 
-    /// Hides a piece, and commits once there are enough; the index that it has.
+    /// Encrypts a piece and returns its index. Commits once enough pieces are pending.
     fn add(&mut self, entry: Entry, begin: Option<u64>, cores: &[u8], content: &[u8]) -> u64 {
         let index = self.push(entry, begin, cores, content);
-        // Commits of many sizes.
+        // Vary the commit size.
         if self.pieces.len() as u64 > self.serial * 7 % self.plan.commit_entries {
             self.commit();
         }
@@ -442,7 +443,7 @@ impl Maker {
     }
 }
 
-/// A message that is being made.
+/// A message under construction.
 struct Begun {
     chain: Chain,
     target: String,
@@ -589,5 +590,5 @@ fn keys_path(folder: &Path) -> PathBuf {
     folder.join("record-keys")
 }
 
-/// Bytes before the first key of a file of keys.
+/// Header size of a key file, in bytes.
 pub const KEYS_HEADER: usize = HEADER;

@@ -1,4 +1,4 @@
-//! A clock that tests set, for whole processes: libfaketime stands between them and the machine's.
+//! A fake clock for whole processes, based on libfaketime.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The true time.
+    /// Creates a clock at the real time.
     ///
     /// # Panics
     /// Without libfaketime, which `tests/run` installs.
@@ -29,18 +29,19 @@ impl Clock {
         clock
     }
 
-    /// To so much before or after the true time, such as `-1h`, or to a time: `@1970-01-01 00:01:00`.
+    /// Sets an offset from the real time, such as `-1h`, or an absolute time:
+    /// `@1970-01-01 00:01:00`.
     ///
     /// # Panics
     /// If it can't be written.
     pub fn set(&self, time: &str) {
-        // At once, so that nobody reads half of it.
+        // Replace the file atomically, so that no reader sees a partial write.
         let (new, file) = (self.folder.path().join("new"), self.folder.path().join("time"));
         fs::write(&new, format!("{time}\n")).expect("the time is written");
         fs::rename(new, file).expect("the time is set");
     }
 
-    /// What a process has to have in its environment to live by it.
+    /// Returns the environment variables that make a process use this clock.
     pub fn variables(&self) -> [String; 4] {
         [
             format!("LD_PRELOAD={}", self.library.display()),
@@ -50,7 +51,7 @@ impl Clock {
         ]
     }
 
-    /// A node that lives by it.
+    /// Starts a node that uses this clock.
     ///
     /// # Panics
     /// If its configuration can't be written.
@@ -58,7 +59,7 @@ impl Clock {
         self.start_wrapped(data, config, &[])
     }
 
-    /// The same by way of `wrapper`, a command that is given the node's.
+    /// Like [`Clock::start`], with `wrapper` as a command prefix.
     ///
     /// # Panics
     /// If its configuration can't be written.
@@ -68,7 +69,7 @@ impl Clock {
         Node::try_start_in(data, config, &[wrapper, &["env"], &variables[..]].concat())
     }
 
-    /// A person's command that lives by it.
+    /// Runs `cmtp` with this clock.
     ///
     /// # Panics
     /// If it does not start.
@@ -88,5 +89,5 @@ impl Default for Clock {
     }
 }
 
-/// In Python's package of libfaketime.
+/// Path inside the libfaketime Python package.
 const LIBRARY: &str = "vendor/libfaketime/src/libfaketime.so.1";

@@ -1,4 +1,4 @@
-//! A node that is none: it has the keys of one, and says in the handshake whatever a test has it say.
+//! A fake node. It has a node's keys, and a test controls its handshake messages.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::wire::{now, salt};
 
-/// A node's end that a test plays.
+/// A node endpoint that a test controls.
 #[derive(Debug)]
 pub struct ForgedNode {
     endpoint: Endpoint,
@@ -29,7 +29,7 @@ pub struct ForgedNode {
     keys: KeyList,
 }
 
-/// A client's connection to it.
+/// A client's connection to a fake node.
 #[derive(Debug)]
 pub struct ForgedConnection<'a> {
     node: &'a ForgedNode,
@@ -37,21 +37,21 @@ pub struct ForgedConnection<'a> {
     _control: SendStream,
 }
 
-/// A request as it came, and the stream for its answer.
+/// A received request and its response stream.
 #[derive(Debug)]
 pub struct ForgedRequest {
     /// The origin.
     pub origin: Layer,
-    /// Of the token that it shows.
+    /// Digest of the presented token.
     token: Digest,
     send: SendStream,
 }
 
 impl ForgedNode {
-    /// Listens with the root key for TLS, under this key list.
+    /// Listens with this key list, using the root key for TLS.
     ///
     /// # Panics
-    /// If there is no socket, or no certificate.
+    /// If the socket or the certificate can't be created.
     pub fn listen(root: SigningKey, keys: KeyList) -> Self {
         let pkcs8 = PrivatePkcs8KeyDer::from(root.to_pkcs8().expect("a key"));
         let pair = KeyPair::try_from(&pkcs8).expect("a key pair");
@@ -71,7 +71,7 @@ impl ForgedNode {
         Self { endpoint: endpoint.expect("a socket"), root, keys }
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     ///
     /// # Panics
     /// If the socket has no address.
@@ -84,10 +84,10 @@ impl ForgedNode {
         &self.root
     }
 
-    /// The next connection, begun as a node begins it.
+    /// Accepts the next connection and sets it up as a node does.
     ///
     /// # Panics
-    /// If none comes.
+    /// If no connection arrives.
     pub async fn accept(&self) -> ForgedConnection<'_> {
         let incoming = self.endpoint.accept().await.expect("a client");
         let quic = incoming.await.expect("a connection");
@@ -101,7 +101,7 @@ impl ForgedNode {
 }
 
 impl ForgedConnection<'_> {
-    /// The next request; `None` where the client has gone.
+    /// Returns the next request, or `None` if the client has disconnected.
     ///
     /// # Panics
     /// If it breaks a rule.
@@ -121,26 +121,26 @@ impl ForgedConnection<'_> {
         Some(ForgedRequest { origin: origin.expect("an origin"), token, send })
     }
 
-    /// Between whom a handshake is here, and where.
+    /// Returns the parties to a handshake on this connection.
     pub fn parties(&self, persona: PublicKey) -> Parties {
         let exporter = self.exporter(binding::EXPORTER_LABEL_SESSION);
         Parties { exporter, node: self.node.root.public(), persona }
     }
 
-    /// Refuses a request as a node does that was shown no token.
+    /// Rejects a request as a node does if no token was presented.
     ///
     /// # Panics
-    /// If the client has gone.
+    /// If the client has disconnected.
     pub async fn refuse(&self, request: ForgedRequest) {
         let remedy = Field::bytes(FieldIndex::REMEDY, remedies::CREATE_IDENTITY.0);
         let admit = self.admit(&request).with_status(Status::IDENTITY_REQUIRED).with_public(remedy);
         self.seal(request, vec![admit], false).await;
     }
 
-    /// Answers a request with a message, and what stands beside it; a write also with its commit and a receipt.
+    /// Responds with a message and its fields. A write also gets a commit and a receipt.
     ///
     /// # Panics
-    /// If the client has gone.
+    /// If the client has disconnected.
     pub async fn answer(&self, request: ForgedRequest, body: &[u8], fields: Vec<Field>) {
         let policies = Field::bytes(FieldIndex::POLICIES, binding::SESSION_PATTERN);
         let content = Field::bytes(FieldIndex::CONTENT_TYPE, "application/json");
@@ -173,7 +173,7 @@ impl ForgedConnection<'_> {
             seal.receipt = Some(self.receipt(&origin, chain.length(), seal.hash));
         }
         Frame::Seal(Box::new(seal)).encode(&mut bytes);
-        // A client that has heard enough may have gone.
+        // The client may have disconnected early.
         let _gone = send.write_all(&bytes).await;
         let _gone = send.finish();
     }
@@ -191,7 +191,7 @@ impl ForgedConnection<'_> {
         Layer::new(step, self.node.root.public(), now(), salt())
     }
 
-    /// R0 of a commit of one.
+    /// Returns R0 for a single-entry commit.
     fn receipt(&self, origin: &Layer, layers: u32, seal: Digest) -> Receipt {
         let (time, message_id) = (now(), origin.fixed(FieldIndex::MESSAGE_ID).expect("an id"));
         let opcode = target(origin).opcode();

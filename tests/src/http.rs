@@ -1,13 +1,13 @@
-//! What a node serves over HTTP, fetched by hand; and services that speak it.
+//! A minimal client for a node's HTTP endpoints, and HTTP test services.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-/// Head and body of the answer to a GET.
+/// Sends a GET and returns the response head and body.
 ///
 /// # Errors
-/// What broke the connection; an answer that ends too early, too.
+/// If the connection fails or the response is truncated.
 pub fn get(port: u16, path: &str) -> io::Result<(String, Vec<u8>)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
@@ -24,19 +24,19 @@ pub fn get(port: u16, path: &str) -> io::Result<(String, Vec<u8>)> {
     Ok((head, body))
 }
 
-/// A service that speaks HTTP, in a process that ends with its test.
+/// An HTTP service, in a process that is killed on drop.
 #[derive(Debug)]
 pub struct Service {
     child: Child,
-    /// What it says where it listens.
+    /// The line that announces its listening address.
     pub place: String,
 }
 
 impl Service {
-    /// Starts it, and waits for the line that says where it listens.
+    /// Starts the service and waits for its listening address.
     ///
     /// # Panics
-    /// If it ends before.
+    /// If it exits first.
     pub fn start(command: &mut Command) -> Self {
         let child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let mut child = child.unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -47,7 +47,7 @@ impl Service {
         Self { child, place }
     }
 
-    /// The last number of its line that is no part of an address.
+    /// Returns the last number in that line that is not part of an address.
     ///
     /// # Panics
     /// If there is none.
@@ -61,7 +61,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ended = self.child.kill();
         let _ended = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! An outside issuer: its keys, its tokens, and a server for the keys.
+//! A test identity provider: keys, tokens and a JWKS server.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -17,17 +17,17 @@ fn key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a key")
 }
 
-/// A key set: the key of this seed, and one that no node may take.
+/// Returns a key set with the key for this seed and a key that nodes must not accept.
 pub fn keys_of(seed: u8) -> String {
     let x = BASE64URL_NOPAD.encode(key(seed).public_key().as_ref());
     let good = json!({ "kid": "k1", "kty": "OKP", "crv": "Ed25519", "x": x, "use": "sig" });
     json!({ "keys": [good, { "kid": "k2", "kty": "oct", "k": "c2VjcmV0" }] }).to_string()
 }
 
-/// A token for a persona under the key of this seed, with one claim of the caller's choice.
+/// Returns a token for `persona` with one custom claim, signed by the key for this seed.
 ///
 /// # Panics
-/// If the persona is no DID.
+/// If `persona` is not a DID.
 pub fn token_of(seed: u8, persona: &str, claim: &str, value: Value) -> String {
     let now = now() / 1_000_000;
     let persona: PublicKey = persona.parse().expect("a DID");
@@ -42,7 +42,7 @@ pub fn token_of(seed: u8, persona: &str, claim: &str, value: Value) -> String {
     format!("{signed}.{}", BASE64URL_NOPAD.encode(signature.as_ref()))
 }
 
-/// What a node's configuration says of it; `jwks` is where its keys are.
+/// Returns the node configuration for this provider. `jwks` is the location of its keys.
 pub fn issuer(jwks: &str) -> String {
     format!(
         "[[issuer]]\nname = \"corp\"\niss = \"https://login.example\"\naudience = \"cmtp-node-1\"\nalgorithms = [\"EdDSA\"]\n\
@@ -50,19 +50,19 @@ pub fn issuer(jwks: &str) -> String {
     )
 }
 
-/// An HTTP server that gives one text, which can be changed.
+/// An HTTP server that serves one replaceable text.
 #[derive(Debug)]
 pub struct KeyServer {
-    /// Where the text is.
+    /// URL of the text.
     pub url: String,
     text: Arc<Mutex<Option<String>>>,
 }
 
 impl KeyServer {
-    /// One that gives `keys`, for as long as the process runs.
+    /// Starts a server that serves `keys` until the process exits.
     ///
     /// # Panics
-    /// If there is no port.
+    /// If no port is available.
     pub fn new(keys: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}/jwks", listener.local_addr().expect("its number"));
@@ -87,7 +87,7 @@ impl KeyServer {
         Self { url, text }
     }
 
-    /// Gives another text from now on; `None` closes each connection without an answer.
+    /// Replaces the text. With `None`, the server closes each connection without a response.
     pub fn set(&self, text: Option<String>) {
         *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text;
     }

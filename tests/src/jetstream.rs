@@ -11,31 +11,32 @@ use tempfile::NamedTempFile;
 
 use crate::{Home, NatsServer, Node, reserve_port, signal, stop, until};
 
-/// A server with the stream `SHOP`, which has the subjects `shop.>`. Whatever fails here panics.
+/// A server with the stream `SHOP`, which has the subjects `shop.>`. All methods panic on failure.
 pub struct Shop {
-    /// It keeps the stream where it is killed.
+    /// The server. The stream survives if it is killed.
     pub server: NatsServer,
     /// The other servers of a cluster.
     pub peers: Vec<NatsServer>,
-    /// The home of the commands, and the folder of the servers' files.
+    /// The home of the commands, which also contains the servers' files.
     pub home: Home,
     token: String,
 }
 
 impl Shop {
-    /// With somebody who may do everything with the node's events, and read its State.
+    /// Starts a server, with a caller that has full access to the node's events and can read State.
     pub async fn new(node: &Node) -> Self {
         Self::with(node, "", stream::Config::default()).await
     }
 
-    /// With `settings` in the server's `jetstream` block, and the stream configured as in `config`.
+    /// Like [`Shop::new`], with `settings` in the server's `jetstream` block and `config` for the
+    /// stream.
     pub async fn with(node: &Node, settings: &str, config: stream::Config) -> Self {
         let home = Home::new();
         let server = serve(&home, "only", settings, "");
         Self::open(node, home, vec![server], config).await
     }
 
-    /// With three servers, and three replicas of the stream.
+    /// Like [`Shop::new`], with three servers and three replicas of the stream.
     pub async fn cluster(node: &Node) -> Self {
         let home = Home::new();
         let ports = [(); 3].map(|()| reserve_port());
@@ -69,7 +70,7 @@ impl Shop {
         shop
     }
 
-    /// On a connection of its own.
+    /// Returns a JetStream context on a new connection.
     pub async fn context(&self) -> Context {
         jetstream::new(async_nats::connect(&self.server.url).await.expect("the server runs"))
     }
@@ -87,7 +88,7 @@ impl Shop {
         command
     }
 
-    /// All messages of a subject, as they come; a minute is waited for each.
+    /// Streams all messages of a subject, waiting up to a minute for each.
     pub async fn messages(&self, subject: &str) -> impl Stream<Item = Message> + Unpin + use<> {
         let config = OrderedConfig { filter_subject: subject.to_owned(), ..Default::default() };
         let consumer = self.context().await.create_consumer_on_stream(config, "SHOP").await;
@@ -109,7 +110,8 @@ fn serve(home: &Home, name: &str, settings: &str, rest: &str) -> NatsServer {
     NatsServer::start_with(&["--config", &file.to_string_lossy()])
 }
 
-/// A command in the background, such as an export, with its standard error. It is killed when dropped. Whatever fails here panics.
+/// A background command, such as an export, with its standard error. It is killed on drop. All
+/// methods panic on failure.
 pub struct Bridge {
     child: Child,
     log: NamedTempFile,

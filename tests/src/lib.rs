@@ -1,6 +1,6 @@
-//! What tests across crates share: real processes of the node, the command line and nats-server.
+//! Shared helpers for cross-crate tests: real node, command-line and nats-server processes.
 //!
-//! Nothing here waits for a time: a process is ready when it says so.
+//! Startup uses no fixed delays: each process reports when it is ready.
 
 pub mod archive;
 pub mod clock;
@@ -48,21 +48,21 @@ pub struct Node {
     /// `did:key:…`.
     pub did: String,
     data: PathBuf,
-    /// Removes the data directory, where it is this test's.
+    /// Removes the data directory on drop, if this node owns it.
     _folder: Option<TempDir>,
     wrapper: Vec<String>,
 }
 
 impl Node {
-    /// Starts a node with this configuration (TOML) on top of the free port.
+    /// Starts a node on a free port with this TOML configuration.
     ///
     /// # Panics
-    /// If the node does not come up; what it said on stderr stands in the test's output.
+    /// If the node does not start. Its stderr is in the test's output.
     pub fn start(config: &str) -> Self {
         Self::start_wrapped(config, &[])
     }
 
-    /// The same by way of `wrapper`, such as [`CONTRACT_PRIORITY`].
+    /// Like [`Node::start`], with a command prefix such as [`CONTRACT_PRIORITY`].
     ///
     /// # Panics
     /// If the node does not come up.
@@ -73,7 +73,7 @@ impl Node {
         node
     }
 
-    /// Starts a node with its data in `data`, by way of `wrapper`: a command that is given the node's.
+    /// Starts a node with its data in `data`, and `wrapper` as a command prefix.
     ///
     /// # Panics
     /// If the node does not come up.
@@ -81,7 +81,7 @@ impl Node {
         Self::try_start_in(data, config, wrapper).expect("cmtpd says that it listens")
     }
 
-    /// The same; `None` where the node ends before it listens.
+    /// Like [`Node::start_in`], but returns `None` if the node exits before it listens.
     ///
     /// # Panics
     /// If the configuration can't be written.
@@ -94,7 +94,7 @@ impl Node {
         Some(Self { child, address, did, data: data.to_owned(), _folder: None, wrapper })
     }
 
-    /// Starts a node whose log, down to every detail, is kept for [`Node::into_log`].
+    /// Starts a node and captures its most detailed log for [`Node::into_log`].
     ///
     /// # Panics
     /// If the node does not come up.
@@ -108,16 +108,16 @@ impl Node {
         node
     }
 
-    /// Waits until the node ends, and gives what it logged.
+    /// Waits for the node to exit and returns its log.
     ///
     /// # Panics
-    /// If its log was not kept.
+    /// If the log was not captured.
     pub fn into_log(mut self) -> String {
         self.wait();
         std::fs::read_to_string(self.data.join("stderr")).expect("the log was kept")
     }
 
-    /// Starts it again after it ended, on the same address.
+    /// Restarts a stopped node on the same address.
     ///
     /// # Panics
     /// If the node does not come up.
@@ -131,7 +131,7 @@ impl Node {
         self.child.take().iter_mut().for_each(stop);
     }
 
-    /// A node that does not run, with its data in `data`.
+    /// Returns a stopped node with its data in `data`.
     pub fn stopped(data: &Path) -> Self {
         let (address, did) = (String::new(), String::new());
         Self {
@@ -144,7 +144,7 @@ impl Node {
         }
     }
 
-    /// The number of its process.
+    /// Returns the process ID.
     ///
     /// # Panics
     /// If there is no such process.
@@ -152,7 +152,7 @@ impl Node {
         self.child.as_ref().expect("the node was started").id()
     }
 
-    /// The most resident memory that the process has had, in MiB.
+    /// Returns the peak resident memory of the process, in MiB.
     ///
     /// # Panics
     /// If it does not run.
@@ -170,7 +170,7 @@ impl Node {
         signal(self.id(), name);
     }
 
-    /// How often each of its threads that is called so was woken up.
+    /// Returns the wakeup count of each thread with this name.
     ///
     /// # Panics
     /// If there is no such process.
@@ -186,10 +186,10 @@ impl Node {
         threads.filter_map(wakes).collect()
     }
 
-    /// Waits until it ends by itself.
+    /// Waits for the process to exit.
     ///
     /// # Panics
-    /// If the system does not say.
+    /// If the exit status is unavailable.
     pub fn wait(&mut self) -> std::process::ExitStatus {
         self.child.as_mut().expect("the node was started").wait().expect("it ends")
     }
@@ -207,10 +207,10 @@ impl Node {
             .expect("cmtpd starts")
     }
 
-    /// What a reader in Python that was written from chapter 17 alone finds in the journal.
+    /// Reads the journal with an independent Python reader, written from chapter 17 alone.
     ///
     /// # Panics
-    /// If it finds it broken.
+    /// If the reader finds the journal corrupt.
     pub fn read_by_peer(&self) -> serde_json::Value {
         let output = python()
             .arg(root().join("tests/peer/journal.py"))
@@ -223,7 +223,7 @@ impl Node {
         serde_json::from_str(&text).expect("the reader writes JSON")
     }
 
-    /// A token for `identity`, such as `grant(did, &["--scope", "0xS:**"])` makes it.
+    /// Grants a token to `to`, for example `grant(did, &["--scope", "0xS:**"])`.
     ///
     /// # Panics
     /// If `cmtpd grant` fails.
@@ -250,7 +250,7 @@ impl Drop for Node {
     }
 }
 
-/// The process, its address and its DID; `None` where it ends before it listens.
+/// Returns the process, its address and its DID, or `None` if it exits before it listens.
 fn spawn(data: &Path, listen: &str, wrapper: &[String]) -> Option<(Child, String, String)> {
     let program = binary("cmtpd");
     let mut command = match wrapper.split_first() {
@@ -281,7 +281,7 @@ fn spawn(data: &Path, listen: &str, wrapper: &[String]) -> Option<(Child, String
     Some((child, address, did))
 }
 
-/// A person's home with an identity in it.
+/// A user's home directory with an identity.
 #[derive(Debug)]
 pub struct Home {
     directory: TempDir,
@@ -290,7 +290,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// Makes one with `cmtp id new`.
+    /// Creates a home with `cmtp id new`.
     ///
     /// # Panics
     /// If that fails.
@@ -303,10 +303,10 @@ impl Home {
         Self { did, ..home }
     }
 
-    /// One without an identity.
+    /// Creates a home without an identity.
     ///
     /// # Panics
-    /// If there is no room for a temporary directory.
+    /// If the temporary directory can't be created.
     pub fn empty() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         Self { directory, did: String::new() }
@@ -320,7 +320,8 @@ impl Home {
         self.command().args(arguments).output().expect("cmtp starts")
     }
 
-    /// Loads a node with echoes, in the background; `arguments` say for how long, and what is kept.
+    /// Starts an echo load on a node in the background. `arguments` set the duration and the
+    /// output.
     ///
     /// # Panics
     /// If `cmtp` does not start.
@@ -336,7 +337,7 @@ impl Home {
         Running(command.spawn().expect("cmtp starts"))
     }
 
-    /// `cmtp` with this home, and nothing of the tester's own.
+    /// Returns a `cmtp` command with this home and none of the developer's own settings.
     ///
     /// # Panics
     /// If it was not built.
@@ -355,7 +356,7 @@ impl Home {
     }
 }
 
-/// A process in the background; dropped, it is gone.
+/// A background process, killed on drop.
 #[derive(Debug)]
 pub struct Running(Child);
 
@@ -371,7 +372,7 @@ impl Running {
     /// Sends SIGINT, as Ctrl-C does, and waits for it to exit.
     ///
     /// # Panics
-    /// If the system does not say.
+    /// If the exit status is unavailable.
     pub fn interrupt(&mut self) -> std::process::ExitStatus {
         signal(self.0.id(), "INT");
         self.0.wait().expect("it was started")
@@ -380,7 +381,7 @@ impl Running {
     /// Whether it has exited.
     ///
     /// # Panics
-    /// If the system does not say.
+    /// If the process status is unavailable.
     pub fn has_exited(&mut self) -> bool {
         self.0.try_wait().expect("it was started").is_some()
     }
@@ -416,7 +417,7 @@ impl NatsServer {
         Self::start_with(&[])
     }
 
-    /// The same with more arguments.
+    /// Like [`NatsServer::start`], with extra arguments.
     ///
     /// # Panics
     /// As [`NatsServer::start`].
@@ -439,7 +440,7 @@ impl NatsServer {
         signal(self.child.as_ref().expect("it was started").id(), name);
     }
 
-    /// Starts it again after it was killed, on the same port.
+    /// Restarts a killed server on the same port.
     ///
     /// # Panics
     /// If it does not come up.
@@ -473,7 +474,7 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
             break;
         }
     }
-    // The pipe must be read on, or the server blocks once it is full.
+    // Keep draining the pipe, or the server blocks once it is full.
     std::thread::spawn(move || lines.for_each(drop));
     (child, address.expect("nats-server says where it listens"))
 }
@@ -483,11 +484,12 @@ fn spawn_nats(port: &str, arguments: &[String]) -> (Child, String) {
 /// The node lowers the priority of contracts by 10. Beside other tests they would miss their deadlines; this cancels it out.
 pub const CONTRACT_PRIORITY: [&str; 3] = ["nice", "-n", "-10"];
 
-/// What the tester may have set for `cmtp`.
+/// Variables of `cmtp` that the developer may have set.
 const OWN: [&str; 5] =
     ["CMTP_URL", "CMTP_TOKEN", "CMTP_PERSONA", "CMTP_PASSPHRASE", "CMTP_UNLOCKED_FOR"];
 
-/// The Python of the tests' virtual environment, with what `tests/requirements.txt` names.
+/// Returns the Python of the tests' virtual environment, which has `tests/requirements.txt`
+/// installed.
 pub fn python() -> Command {
     Command::new(virtual_environment().join("bin/python"))
 }
@@ -514,10 +516,10 @@ pub fn signal(id: u32, name: &str) {
     assert!(status.expect("kill starts").success(), "process {id} runs");
 }
 
-/// Waits until something holds, for so long as a busy machine may need.
+/// Waits until a condition is true, with a timeout long enough for a busy machine.
 ///
 /// # Panics
-/// If it does not come to that.
+/// On timeout.
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !holds().await {
@@ -526,12 +528,13 @@ pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Copies a folder of files and folders, to where there may be one already.
+/// Copies a directory recursively. The destination may already exist.
 ///
-/// What is removed meanwhile is left out: a node that runs writes files anew under names that don't last.
+/// Files that disappear meanwhile are skipped, because a running node rewrites files under
+/// temporary names.
 ///
 /// # Panics
-/// If it can't.
+/// If the copy fails.
 pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("the folder to copy to");
     for entry in std::fs::read_dir(from).expect("the folder to copy") {
@@ -585,13 +588,13 @@ fn virtual_environment() -> PathBuf {
 }
 
 fn stop(child: &mut Child) {
-    // It may have ended by itself, which is as good.
+    // The process may have exited already.
     let _ended = child.kill();
     let _ended = child.wait();
 }
 
-/// Longer than anything takes that a test waits for.
+/// A timeout longer than anything that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// Polling interval.
 const PACE: Duration = Duration::from_millis(20);
 const RUN: &str = "run tests/run, which builds and installs what this test needs";

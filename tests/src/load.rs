@@ -1,4 +1,4 @@
-//! Callers that write, lose their node, and go on with the same bytes.
+//! Callers that write, lose their node, and retry with the same bytes.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use crate::Node;
 
-/// Who calls, and where.
+/// A caller's identity and node.
 #[derive(Debug)]
 pub struct Caller {
     identity: Arc<Identity>,
@@ -31,7 +31,7 @@ pub struct Caller {
     interrupted: AtomicUsize,
 }
 
-/// An answer that was received, by what the journal must hold of it.
+/// The parts of a received response that the journal must record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The request.
@@ -42,25 +42,25 @@ pub struct Receipt {
     pub seal: String,
     /// The status.
     pub status: u16,
-    /// Whether it came from the record.
+    /// Whether the response was replayed from the record.
     pub recorded: bool,
 }
 
 impl Caller {
-    /// A caller with an identity of its own, which the node allows everything in State.
+    /// Creates a caller with a new identity and full access to State.
     ///
     /// # Panics
-    /// If there is none to be had.
+    /// If the caller can't be created.
     pub fn new(node: &Node) -> Self {
         Self::allowed(node, &["--scope", "0xS:**", "--write", "0xS:**"])
     }
 
-    /// Who it is.
+    /// Returns the caller's identity.
     pub fn did(&self) -> PublicKey {
         self.identity.did()
     }
 
-    /// The same with a token that `cmtpd grant` makes with these arguments.
+    /// Like [`Caller::new`], with a token from `cmtpd grant` with these arguments.
     ///
     /// # Panics
     /// As [`Caller::new`].
@@ -68,7 +68,7 @@ impl Caller {
         Self::known(Arc::new(Identity::ephemeral().expect("an identity")), node, grant)
     }
 
-    /// The same caller with another token, for connections from now on.
+    /// Returns the same caller with a new token for future connections.
     ///
     /// # Panics
     /// As [`Caller::new`].
@@ -76,7 +76,7 @@ impl Caller {
         Self::known(Arc::clone(&self.identity), node, grant)
     }
 
-    /// The same caller, which notices sooner or later than usual that its node is gone.
+    /// Sets the idle timeout, which determines how soon the caller notices a lost node.
     ///
     /// # Panics
     /// As [`Caller::new`].
@@ -100,10 +100,10 @@ impl Caller {
         }
     }
 
-    /// Connects, again and again until the node is there.
+    /// Connects, retrying until the node is up.
     ///
     /// # Panics
-    /// If somebody else answers.
+    /// If a different node responds.
     pub async fn connect(&self) -> Connection {
         loop {
             match self.client.connect(self.address, "localhost", Trust::Pinned(self.node)).await {
@@ -113,40 +113,40 @@ impl Caller {
         }
     }
 
-    /// A channel to the node, which connects again where that is needed.
+    /// Returns a channel to the node that reconnects as needed.
     ///
     /// # Panics
-    /// If there is none to be had.
+    /// If the channel can't be created.
     pub fn channel(&self) -> Channel {
         let (host, port) = (self.address.ip().to_string(), self.address.port());
         let client = Client::new(self.config.clone()).expect("a client");
         Channel::new(client, host, port, Trust::Pinned(self.node))
     }
 
-    /// Connects to a node that says that it is the same, elsewhere.
+    /// Connects to a node with the same identity at another address.
     ///
     /// # Panics
-    /// If it is not there, or another.
+    /// If the node is unreachable or has a different identity.
     pub async fn connect_to(&self, node: &Node) -> Connection {
         let address = node.address.parse().expect("an address");
         let trust = Trust::Pinned(self.node);
         self.client.connect(address, "localhost", trust).await.expect("a connection")
     }
 
-    /// A write of `body` whose bytes stand.
+    /// Prepares a write of `body` that can be resent byte for byte.
     ///
     /// # Panics
-    /// If it can't be made.
+    /// If the request can't be prepared.
     pub fn write(&self, connection: &Connection, target: &str, body: &str) -> PreparedRequest {
         let target = Fqmn::parse(target).expect("a target");
         let request = Request::new(target).body(body.to_owned()).valid_for(PATIENCE);
         connection.prepare(request).expect("a request")
     }
 
-    /// Sends the same bytes until they are answered, on whatever connection.
+    /// Resends the same bytes until a response arrives, reconnecting as needed.
     ///
     /// # Panics
-    /// If an answer does not verify, or the request expires first.
+    /// If a response does not verify, or the request expires first.
     pub async fn insist(&self, connection: &mut Connection, request: &PreparedRequest) -> Answer {
         loop {
             match connection.send(request).await {
@@ -169,10 +169,10 @@ impl Caller {
 }
 
 impl Receipt {
-    /// What the journal must hold of `answer`.
+    /// Extracts the parts of `answer` that the journal must record.
     ///
     /// # Panics
-    /// If the answer names no entry.
+    /// If the response names no entry.
     pub fn of(answer: &Answer) -> Self {
         let seal = &answer.replay().message.seal;
         let receipt = seal.receipt.as_ref().expect("R0");
@@ -185,7 +185,7 @@ impl Receipt {
         }
     }
 
-    /// From a line of the file that `cmtp bench --receipts` writes.
+    /// Parses a line of the file that `cmtp bench --receipts` writes.
     fn of_line(line: &str) -> Self {
         let value: Value = serde_json::from_str(line).expect("JSON");
         let text = |name: &str| value[name].as_str().expect("text");
@@ -200,7 +200,7 @@ impl Receipt {
     }
 }
 
-/// A file of receipts that `cmtp bench` writes, read on as it grows.
+/// An incremental reader for a receipts file that `cmtp bench` writes.
 #[derive(Debug)]
 pub struct Receipts {
     path: PathBuf,
@@ -209,7 +209,7 @@ pub struct Receipts {
 }
 
 impl Receipts {
-    /// Of a file that may not be there yet.
+    /// Creates a reader. The file need not exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into(), read: 0, received: Vec::new() }
     }
@@ -219,27 +219,27 @@ impl Receipts {
         &self.path
     }
 
-    /// All that were written so far.
+    /// Returns all receipts written so far.
     ///
     /// # Panics
-    /// If a line is none of a receipt.
+    /// If a line is not a receipt.
     pub fn received(&mut self) -> &[Receipt] {
         let mut text = String::new();
         if let Ok(mut file) = File::open(&self.path) {
             file.seek(SeekFrom::Start(self.read)).expect("a place in the file");
             file.read_to_string(&mut text).expect("JSON is text");
         }
-        // The last line may not be whole yet.
+        // The last line may be incomplete.
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
         self.read += whole as u64;
         self.received.extend(text[..whole].lines().map(Receipt::of_line));
         &self.received
     }
 
-    /// Waits for so many in all.
+    /// Waits until there are `count` receipts in total.
     ///
     /// # Panics
-    /// If they do not come.
+    /// On timeout.
     pub fn reached(&mut self, count: usize) {
         let begun = Instant::now();
         while self.received().len() < count {
@@ -249,13 +249,13 @@ impl Receipts {
     }
 }
 
-/// What the callers received, and how they are told to end.
+/// The callers' results and their stop signal.
 #[derive(Debug, Default)]
 pub struct Load {
     receipts: Mutex<Vec<Receipt>>,
-    /// Bodies that a service was given, each with how often.
+    /// Bodies that a service received, with their counts.
     pub served: Mutex<HashMap<String, u32>>,
-    /// Bodies whose write was answered with success.
+    /// Bodies of the writes that succeeded.
     pub confirmed: Mutex<Vec<String>>,
     progress: Notify,
     stop: AtomicBool,
@@ -270,19 +270,19 @@ impl Load {
         self.receipts.lock().expect("no slot panicked").clone()
     }
 
-    /// Lets every slot end after the request that it is at.
+    /// Stops every slot after its current request.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Waits for so many receipts in all.
+    /// Waits until there are `count` receipts in total.
     ///
     /// # Panics
     /// If a slot panicked.
     pub async fn reached(&self, count: usize) {
         loop {
             let mut progress = pin!(self.progress.notified());
-            // From here on progress is noticed, so none is missed between the look and the wait.
+            // Register first, so that no progress is missed between the check and the wait.
             progress.as_mut().enable();
             if self.received().len() >= count {
                 return;
@@ -291,10 +291,11 @@ impl Load {
         }
     }
 
-    /// Writes, one after the other, until told to stop; each goes on with its bytes until it is answered.
+    /// Writes sequentially until stopped. Retries each write with the same bytes until it gets a
+    /// response.
     ///
     /// # Panics
-    /// If an answer does not verify.
+    /// If a response does not verify.
     pub async fn write(self: Arc<Self>, caller: Arc<Caller>, target: String, slot: usize) {
         let mut connection = caller.connect().await;
         let mut number = 0;
@@ -312,10 +313,11 @@ impl Load {
     }
 }
 
-/// Every answer that was received is in the journal, the journal holds together, and no write has two outcomes.
+/// Asserts that every received response is in the journal, the journal is consistent, and no write
+/// has two outcomes.
 ///
 /// # Panics
-/// If that does not hold.
+/// If an assertion fails.
 pub fn check(node: &Node, received: &[Receipt], round: usize) -> Vec<Value> {
     let output = node.cmtpd(&["journal", "check", "--json"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -335,7 +337,7 @@ pub fn check(node: &Node, received: &[Receipt], round: usize) -> Vec<Value> {
     entries
 }
 
-/// What `cmtpd journal list --json` says of the entries.
+/// Returns the entries from `cmtpd journal list --json`.
 ///
 /// # Panics
 /// If it fails.
@@ -346,7 +348,7 @@ pub fn entries(node: &Node) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-/// Longer than any of these tests takes to bring a node back.
+/// A timeout longer than any node restart in these tests.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at a file: so that who waits leaves the machine to who works.
+/// Polling interval for files. Sleeping leaves the CPU to the processes under test.
 const PACE: Duration = Duration::from_millis(5);

@@ -1,4 +1,5 @@
-//! What somebody outside saw of a node's log and journal, and whether the node stands by it.
+//! Observes a node's log from outside, and checks that the node stays consistent with what it
+//! published.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,7 @@ use data_encoding::HEXLOWER;
 use crate::http;
 use crate::load::Receipt;
 
-/// Fetches the checkpoint over HTTP all the time, whether the node is there or not, and keeps each that it gets.
+/// Polls the checkpoint over HTTP, whether or not the node is up, and stores each one.
 #[derive(Debug)]
 pub struct Watcher {
     seen: Arc<Mutex<Vec<Checkpoint>>>,
@@ -41,7 +42,7 @@ impl Watcher {
         Self { seen, stop, thread: Some(thread) }
     }
 
-    /// What it got so far, in order.
+    /// Returns the checkpoints received so far, in order.
     ///
     /// # Panics
     /// If a checkpoint did not verify.
@@ -49,7 +50,7 @@ impl Watcher {
         self.seen.lock().expect("every checkpoint verified").clone()
     }
 
-    /// The same, and no more after that.
+    /// Stops polling and returns the checkpoints received.
     ///
     /// # Panics
     /// If a checkpoint did not verify.
@@ -67,7 +68,7 @@ impl Drop for Watcher {
     }
 }
 
-/// The checkpoint that is served now; `None` while there is none.
+/// Fetches the current checkpoint. Returns `None` if there is none yet.
 ///
 /// # Panics
 /// If it does not verify.
@@ -81,9 +82,9 @@ pub fn fetch(port: u16, key: &VerifierKey) -> Option<Checkpoint> {
     Some(signed.verify(key).expect("the log's signature").into_inner())
 }
 
-/// Every way in which a log that is served breaks what was seen or received before; none where it holds.
+/// Returns every conflict between the served log and earlier checkpoints or receipts.
 ///
-/// `entries` is what the journal holds, so that it is known for how long there is something to wait for.
+/// `entries` is the journal's content. It determines the log size to wait for.
 ///
 /// # Panics
 /// If a file of the log is missing, or the log does not reach `entries`.
@@ -104,7 +105,7 @@ pub fn faults(
     };
     let mut faults = order(seen);
     let entries = download(port, newest.size);
-    // All that were seen are roots of one list of leaves, so that each is consistent with each.
+    // If all checkpoints are roots of one list of leaves, they are consistent with each other.
     let mut roots: BTreeMap<u64, Digest> = BTreeMap::new();
     let mut tree = Edge::default();
     let mut sizes = seen.iter().chain([&newest]).map(|it| it.size).collect::<Vec<_>>();
@@ -136,7 +137,7 @@ pub fn faults(
     faults
 }
 
-/// Checkpoints as they came: none smaller than one before, none of one size with another root.
+/// Checks that checkpoints never shrink, and that equal sizes have equal roots.
 fn order(seen: &[Checkpoint]) -> Vec<String> {
     let pairs = seen.iter().zip(seen.iter().skip(1));
     let wrong = pairs.filter(|(before, after)| after.size <= before.size);
@@ -162,7 +163,7 @@ fn download(port: u16, size: u64) -> Vec<[u8; Entry::LENGTH]> {
         };
         let full = format!("/log/0/tile/entries/{name}");
         let exact = if width < WIDTH { format!("{full}.p/{width}") } else { full.clone() };
-        // [LOG-6] A narrow tile may be gone once the full one is there.
+        // [LOG-6] A partial tile may be removed once the full tile exists.
         let bundle = [exact, full].iter().find_map(|path| {
             let (head, bundle) = http::get(port, path).expect("the node answers");
             head.starts_with("HTTP/1.1 200").then_some(bundle)
@@ -205,9 +206,9 @@ fn node(left: &Digest, right: &Digest) -> Digest {
 
 /// Entries of a full bundle.
 const WIDTH: u64 = 256;
-/// Between two looks: so that who watches leaves the machine to who works.
+/// Polling interval. Sleeping leaves the CPU to the processes under test.
 const PACE: Duration = Duration::from_millis(5);
-/// Longer than any node takes to have its journal under a checkpoint.
+/// A timeout longer than any node needs to cover its journal with a checkpoint.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! WebAssembly for tests of contracts: what `tests/run` built, and modules that misbehave.
+//! WebAssembly for contract tests: modules that `tests/run` built, and misbehaving modules.
 
 use std::path::PathBuf;
 
@@ -17,12 +17,12 @@ pub fn built(name: &str) -> Vec<u8> {
 /// A contract whose `execute` and `query` run `code`, with `more` before its own fields.
 ///
 /// # Panics
-/// If these are no WebAssembly text.
+/// If the arguments are not valid WebAssembly text.
 pub fn module(more: &str, code: &str) -> Vec<u8> {
     wat::parse_str(text(more, code)).unwrap_or_else(|error| panic!("{error:.300}"))
 }
 
-/// Regions stand at 16 (a response), 32 (a query's answer) and 48 (for the host); `$at` makes one.
+/// Regions are at 16 (a response), 32 (a query result) and 48 (for the host). `$at` builds one.
 fn text(more: &str, code: &str) -> String {
     format!(
         r#"(module {more}
@@ -43,15 +43,16 @@ fn text(more: &str, code: &str) -> String {
     )
 }
 
-/// What a module does, the module, and the status of its deployment or else of a call.
+/// A description, the module, and the expected status of its deployment or, if it deploys, of a
+/// call.
 pub type Hostile = (String, Vec<u8>, Status);
 
-/// Modules that are refused or stopped, on each engine alike.
+/// Returns modules that every engine rejects or stops in the same way.
 pub fn hostile() -> Vec<Hostile> {
     [exhausting(), storming(), failing(), forbidden(), malformed()].concat()
 }
 
-/// Modules within all rules, of which a compiler makes far more than they are.
+/// Returns valid modules that expand enormously when compiled.
 pub fn compile_bombs() -> Vec<Hostile> {
     let locals = format!("(local{})", " i32".repeat(1000));
     let each = |of: &dyn Fn(usize) -> String, count| (0..count).map(of).collect::<String>();

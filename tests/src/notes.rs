@@ -1,4 +1,4 @@
-//! What a node noted of its own in its journal.
+//! Reads the notes that a node wrote to its own journal.
 
 use cmtp_client::audit::{Next, open_journal};
 use cmtp_spec::EntryType;
@@ -29,10 +29,10 @@ pub fn notes(node: &Node, entry_type: EntryType) -> Vec<String> {
     text.collect()
 }
 
-/// How often each reason was counted, in all summaries.
+/// Returns the rejection count for each reason, across all summaries.
 ///
 /// # Panics
-/// If a summary is none.
+/// If a summary is malformed.
 pub fn refusals(node: &Node) -> BTreeMap<String, u64> {
     let mut counted = BTreeMap::new();
     for line in notes(node, EntryType::SUMMARY).iter().flat_map(|text| text.lines()) {

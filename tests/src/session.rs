@@ -1,4 +1,4 @@
-//! A session handshake by hand, of which an attack can change every byte.
+//! A manual session handshake in which a test can change any byte.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -24,7 +24,7 @@ pub struct Persona<'a> {
     pub key: &'a SigningKey,
 }
 
-/// What is sent: one message, and all that stands beside it.
+/// An outgoing message and its fields.
 #[derive(Clone, Debug)]
 pub struct Said {
     /// The target.
@@ -37,35 +37,35 @@ pub struct Said {
     pub cookie: Option<Vec<u8>>,
 }
 
-/// What the node answered, and the handshake up to there.
+/// The node's response and the transcript so far.
 #[derive(Clone, Debug)]
 pub struct Heard {
-    /// Up to the node's message.
+    /// The transcript including the node's message.
     pub transcript: Transcript,
-    /// The same before it.
+    /// The transcript before the node's message.
     pub before: Transcript,
     /// The node's message.
     pub body: Vec<u8>,
     /// The node's signature.
     pub signature: Signature,
-    /// What the next message has to bring back.
+    /// The cookie that the next message must return.
     pub cookie: Vec<u8>,
 }
 
 impl Said {
-    /// A message that is neither signed nor has a cookie.
+    /// Creates a message without a signature or cookie.
     pub fn new(target: &str, body: impl Into<Vec<u8>>) -> Self {
         let body = Some(body.into());
         Self { target: target.to_owned(), body, signature: None, cookie: None }
     }
 
-    /// With this signature.
+    /// Sets the signature.
     #[must_use]
     pub fn signed(self, signature: &Signature) -> Self {
         Self { signature: Some(signature.0.to_vec()), ..self }
     }
 
-    /// With this cookie.
+    /// Sets the cookie.
     #[must_use]
     pub fn with_cookie(self, cookie: &[u8]) -> Self {
         Self { cookie: Some(cookie.to_vec()), ..self }
@@ -76,7 +76,7 @@ impl Persona<'_> {
     /// E_s of the connection.
     ///
     /// # Panics
-    /// If TLS gives none.
+    /// If the TLS exporter fails.
     pub fn exporter(&self) -> [u8; 32] {
         let mut exporter = [0; 32];
         let label = binding::EXPORTER_LABEL_SESSION.as_bytes();
@@ -85,13 +85,13 @@ impl Persona<'_> {
         exporter
     }
 
-    /// Between whom it is, and where.
+    /// Returns the parties to this handshake.
     pub fn parties(&self) -> Parties {
         let (node, persona) = (self.wire.root(), self.key.public());
         Parties { exporter: self.exporter(), node, persona }
     }
 
-    /// A good hello.
+    /// Returns a valid hello.
     ///
     /// # Panics
     /// If there is no randomness.
@@ -105,39 +105,39 @@ impl Persona<'_> {
         )
     }
 
-    /// A good answer to a call.
+    /// Returns a valid answer to a call.
     pub fn answer(&self, call: &Heard) -> Said {
         self.answer_with(call, &Wanted::default().to_bytes())
     }
 
-    /// An answer with this message, signed well.
+    /// Returns a correctly signed answer with this message.
     pub fn answer_with(&self, call: &Heard, message: &[u8]) -> Said {
         self.next(binding::SESSION_ANSWER, call, message)
     }
 
-    /// A good consent to what a confirm offers.
+    /// Returns a valid consent to the offer in a confirm.
     pub fn consent(&self, confirm: &Heard) -> Said {
         self.next(binding::SESSION_CONSENT, confirm, &Consent::GIVEN.to_bytes())
     }
 
-    /// A message to `target` that follows what was heard, signed well.
+    /// Returns a correctly signed message to `target` that follows `heard`.
     pub fn next(&self, target: &str, heard: &Heard, message: &[u8]) -> Said {
         let signature = self.parties().sign(heard.transcript.then(message), self.key);
         Said::new(target, message).signed(&signature).with_cookie(&heard.cookie)
     }
 
-    /// A good renewal.
+    /// Returns a valid renewal.
     pub fn renew(&self, grant: GrantName) -> Said {
         self.renew_with(&Renew { grant }.to_bytes())
     }
 
-    /// A renewal with this message, signed well.
+    /// Returns a correctly signed renewal with this message.
     pub fn renew_with(&self, message: &[u8]) -> Said {
         let signature = self.parties().sign(Transcript::of_renewal(message), self.key);
         Said::new(binding::SESSION_RENEW, message).signed(&signature)
     }
 
-    /// The origin that carries it, not signed.
+    /// Returns the unsigned origin that carries `said`.
     ///
     /// # Panics
     /// If a field can't be made.
@@ -159,10 +159,10 @@ impl Persona<'_> {
         }
     }
 
-    /// Sends it, signed as its target wants it.
+    /// Sends `said`, signed as its target requires.
     ///
     /// # Panics
-    /// If the answer breaks a rule.
+    /// If the response breaks a rule.
     pub async fn send(&self, said: &Said) -> Ending {
         let origin = self.origin(said);
         let is_write = said.target.split_once(':').is_some_and(|(opcode, _)| opcode.ends_with('W'));
@@ -170,36 +170,36 @@ impl Persona<'_> {
         self.wire.exchange(&[], &origin).await
     }
 
-    /// Sends a good hello, and gives the call.
+    /// Sends a valid hello and returns the call.
     ///
     /// # Panics
-    /// If it is refused.
+    /// If the node rejects it.
     pub async fn called(&self) -> Heard {
         let hello = self.hello();
         self.heard(&hello, Transcript::START).await
     }
 
-    /// Goes on up to the confirm.
+    /// Runs the handshake up to the confirm.
     ///
     /// # Panics
-    /// If something is refused.
+    /// If the node rejects a step.
     pub async fn confirmed(&self) -> Heard {
         self.confirmed_with(&Wanted::default().to_bytes()).await
     }
 
-    /// The same with this answer.
+    /// Runs the handshake up to the confirm, with this answer message.
     ///
     /// # Panics
-    /// If something is refused.
+    /// If the node rejects a step.
     pub async fn confirmed_with(&self, answer: &[u8]) -> Heard {
         let call = self.called().await;
         self.heard(&self.answer_with(&call, answer), call.transcript).await
     }
 
-    /// Sends a message that follows a transcript, and gives what the node says to it.
+    /// Sends a message that follows a transcript, and returns the node's response.
     ///
     /// # Panics
-    /// If it is refused.
+    /// If the node rejects it.
     pub async fn heard(&self, said: &Said, before: Transcript) -> Heard {
         let answer = self.send(said).await.answer();
         let layer = answer.last();
@@ -218,24 +218,24 @@ impl Persona<'_> {
     /// Opens a session.
     ///
     /// # Panics
-    /// If something is refused.
+    /// If the node rejects a step.
     pub async fn session(&self) -> Issued {
         self.session_with(&Wanted::default().to_bytes()).await
     }
 
-    /// The same with this answer.
+    /// Opens a session with this answer message.
     ///
     /// # Panics
-    /// If something is refused.
+    /// If the node rejects a step.
     pub async fn session_with(&self, answer: &[u8]) -> Issued {
         let confirm = self.confirmed_with(answer).await;
         issued(&self.send(&self.consent(&confirm)).await.answer())
     }
 
-    /// Calls `target` with arguments (JSON), as a write where it is one.
+    /// Calls `target` with JSON arguments, as a write if the target is one.
     ///
     /// # Panics
-    /// If the answer breaks a rule.
+    /// If the response breaks a rule.
     pub async fn call(&self, auth: Frame, target: &str, arguments: Option<&str>) -> Ending {
         let mut origin = self.wire.origin(self.key, target);
         if let Some(arguments) = arguments {
@@ -245,19 +245,19 @@ impl Persona<'_> {
         self.wire.exchange(&[auth], &signed(origin, self.key)).await
     }
 
-    /// Ends what is named (JSON), under this token.
+    /// Uses `token` to revoke the grant or token named in the JSON arguments.
     ///
     /// # Panics
-    /// If the answer breaks a rule.
+    /// If the response breaks a rule.
     pub async fn hang_up(&self, token: &str, arguments: Option<&str>) -> Ending {
         self.call(self.wire.auth(token, self.key), binding::SESSION_HANGUP, arguments).await
     }
 }
 
-/// The token that an answer brings.
+/// Extracts the token from a response.
 ///
 /// # Panics
-/// If it brings none.
+/// If there is none.
 pub fn issued(answer: &Answer) -> Issued {
     assert_eq!(answer.status(), Status::OK, "{:?}", answer.last());
     // The commit's layer follows the one with the token.
@@ -266,10 +266,10 @@ pub fn issued(answer: &Answer) -> Issued {
     Issued::from_bytes(body).expect("a token")
 }
 
-/// A token's parts, to be spoilt and signed again as only its node could.
+/// Splits a token so that a test can modify it and sign it with the node's key.
 ///
 /// # Panics
-/// If it is none.
+/// If the token is malformed.
 pub fn forge(node: &Node, token: &str) -> Forge {
     let part = |part: &str| -> Value {
         let bytes = BASE64URL_NOPAD.decode(part.as_bytes()).expect("base64url");
@@ -280,7 +280,7 @@ pub fn forge(node: &Node, token: &str) -> Forge {
     Forge { header: next(), claims: next(), seed: online_seed(node, "token") }
 }
 
-/// A loopback address that nobody had before, so that nothing is refused for what others did.
+/// Returns an unused loopback address, so that earlier traffic causes no rejections.
 pub fn fresh_address() -> IpAddr {
     static LAST: AtomicU32 = AtomicU32::new(1);
     let [_, b, c, d] = LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes();

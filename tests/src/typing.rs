@@ -1,12 +1,12 @@
-//! People at a terminal, who type where they are asked.
+//! Simulated terminal input.
 
 use std::process::Command;
 
 use crate::{Home, OWN, binary, python};
 
 impl Home {
-    /// `cmtp` with this home on a terminal of its own, where each answer is typed once something asks; what stood there comes
-    /// out on standard output.
+    /// Returns a `cmtp` command with this home on its own terminal. Types the next of `answers` at
+    /// each prompt, and copies the terminal's output to standard output.
     ///
     /// # Panics
     /// If it was not built.
@@ -21,7 +21,8 @@ impl Home {
     }
 }
 
-/// Runs a command on a terminal of its own, types one line after the other where something asks, prints what stood there.
+/// A script that runs a command on its own terminal, types a line at each prompt, and prints the
+/// output.
 const ANSWERING: &str = r#"
 import os, pty, sys, termios
 answers, arguments = sys.argv[1].split("|"), sys.argv[2:]

@@ -11,7 +11,7 @@ use crate::Home;
 pub struct Verdict(Value);
 
 impl Verdict {
-    /// Audits the data folder of the node `did`. `flags` are separated by spaces.
+    /// Audits the data directory of the node `did`. `flags` are separated by spaces.
     ///
     /// # Panics
     /// If the audit does not reach a verdict.

@@ -1,4 +1,4 @@
-//! A small filesystem of its own, in a file: it can be full, and copied as a power cut would leave it.
+//! A small file-backed filesystem that tests can fill, or copy as a power cut would leave it.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// A mounted ext4 filesystem; dropped, it is gone.
+/// A mounted ext4 filesystem, removed on drop.
 #[derive(Debug)]
 pub struct Volume {
     /// Holds the image and the mount point.
@@ -16,7 +16,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Makes one of so many MiB.
+    /// Creates a volume of this size in MiB.
     ///
     /// # Panics
     /// Without root, `mkfs.ext4` or loop devices.
@@ -29,22 +29,22 @@ impl Volume {
         volume
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.mount
     }
 
-    /// Takes all room that is left, until what is given back is dropped.
+    /// Fills all free space until the returned guard is dropped.
     ///
     /// # Panics
-    /// If the room can't be asked for.
+    /// If the free space can't be determined.
     pub fn fill(&self) -> Ballast {
         let ballast = Ballast(self.mount.join("ballast"));
         let mut df = Command::new("df");
         df.args(["--output=avail", "--block-size=1"]).arg(&self.mount);
         let room = String::from_utf8(output(&mut df)).expect("a number");
         let room = room.split_whitespace().last().expect("a number").to_owned();
-        // Without writing it, as far as it goes: others write meanwhile.
+        // Allocate as much as possible without writing, because other processes write concurrently.
         let mut fallocate = Command::new("fallocate");
         let _all = fallocate.args(["--length", &room]).arg(&ballast.0).output();
         let mut file = OpenOptions::new().create(true).append(true).open(&ballast.0);
@@ -56,7 +56,7 @@ impl Volume {
         ballast
     }
 
-    /// Lets what is written to it wait, until what is given back is dropped.
+    /// Blocks writes until the returned guard is dropped.
     ///
     /// # Panics
     /// Without root.
@@ -65,10 +65,10 @@ impl Volume {
         Frozen(self.mount.clone())
     }
 
-    /// What its disk holds now, without what is in memory only; not mounted yet.
+    /// Returns an unmounted copy of the data on disk, without data that is only in memory.
     ///
     /// # Panics
-    /// If there is no room for it.
+    /// If there is no space for the copy.
     pub fn copy(&self) -> Self {
         let copy = Self::empty();
         fs::copy(self.image(), copy.image()).expect("a copy of the image");
@@ -95,7 +95,7 @@ impl Volume {
     }
 }
 
-/// What fills a disk; dropped, it is gone.
+/// A file that fills a disk, removed on drop.
 #[derive(Debug)]
 pub struct Ballast(PathBuf);
 
@@ -105,7 +105,7 @@ impl Drop for Ballast {
     }
 }
 
-/// A disk that takes nothing; dropped, it goes on.
+/// A frozen filesystem, thawed on drop.
 #[derive(Debug)]
 pub struct Frozen(PathBuf);
 
@@ -117,7 +117,7 @@ impl Drop for Frozen {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // Detached where something still runs on it; the image goes with the folder.
+        // Unmount lazily in case it is still in use. The image is removed with the directory.
         let _unmounted = Command::new("umount").arg("--lazy").arg(&self.mount).status();
     }
 }

@@ -1,4 +1,4 @@
-//! A client that can break every rule: frames by hand over a real QUIC connection.
+//! A client that can break every rule: hand-built frames over a real QUIC connection.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use serde_json::{Value, json};
 
 use crate::Node;
 
-/// A connection without any judgement of its own.
+/// A raw connection that does not validate what it sends.
 #[derive(Debug)]
 pub struct Wire {
     endpoint: Endpoint,
     /// The connection.
     pub connection: Connection,
-    /// The frames that the node began its control stream with.
+    /// The settings at the start of the node's control stream.
     pub settings: Vec<(SettingId, u64)>,
     /// The node's key list.
     pub keys: KeyList,
@@ -37,23 +37,23 @@ pub struct Wire {
     reader: FrameReader,
 }
 
-/// How an exchange ended.
+/// The outcome of an exchange.
 #[derive(Debug)]
 pub enum Ending {
-    /// With an answer.
+    /// A verified response.
     Answer(Box<Answer>),
-    /// With an answer of this status, to an origin that nothing can be verified with.
+    /// An unverified response with this status. The origin is unusable for verification.
     Unverified(Status),
     /// The node reset the stream.
     Reset(CloseCode),
-    /// The connection ended.
+    /// The connection closed.
     Closed(Option<CloseCode>),
 }
 
-/// What the node sent.
+/// A node's response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Origin and answer, verified against the node's root key.
+    /// Origin and response, verified against the node's root key.
     pub replay: Verified<Replay>,
 }
 
@@ -78,20 +78,20 @@ impl Answer {
 }
 
 impl Wire {
-    /// Connects and reads the beginning of the node's control stream.
+    /// Connects and reads the start of the node's control stream.
     ///
     /// # Panics
-    /// If the node does not do what chapter 9 says.
+    /// If the node violates chapter 9.
     pub async fn connect(node: &Node) -> Self {
         let dialled = dial(node, binding::ALPN).await;
         let (endpoint, connection) = dialled.expect("a connection");
         Self::over(endpoint, connection).await
     }
 
-    /// Connects from a loopback address of the caller's choice.
+    /// Connects from the given loopback address.
     ///
     /// # Panics
-    /// If the node does not do what chapter 9 says.
+    /// If the node violates chapter 9.
     pub async fn connect_from(from: IpAddr, node: &Node) -> Self {
         let endpoint = Endpoint::client(SocketAddr::from((from, 0))).expect("a socket");
         let config = client_config(&[binding::ALPN], TransportConfig::default());
@@ -100,13 +100,13 @@ impl Wire {
         Self::over(endpoint, dialled.expect("a connection")).await
     }
 
-    /// Connects to an address with QUIC parameters of its own.
+    /// Connects to an address with custom QUIC parameters.
     ///
     /// # Errors
-    /// What ended the handshake.
+    /// If the handshake fails.
     ///
     /// # Panics
-    /// If the node does not do what chapter 9 says.
+    /// If the node violates chapter 9.
     pub async fn connect_to(
         address: SocketAddr,
         transport: TransportConfig,
@@ -135,17 +135,17 @@ impl Wire {
         Self { endpoint, connection, settings, keys, exporter, control, reader }
     }
 
-    /// Connects once more, by what TLS and QUIC kept of this connection.
+    /// Reconnects with the TLS and QUIC state cached from this connection.
     ///
     /// # Panics
-    /// If the node does not do what chapter 9 says.
+    /// If the node violates chapter 9.
     pub async fn again(&self) -> Self {
         let address = self.connection.remote_address();
         let connecting = self.endpoint.connect(address, "cmtp.invalid").expect("a dial");
         Self::over(self.endpoint.clone(), connecting.await.expect("a connection")).await
     }
 
-    /// Connects as `config` says.
+    /// Connects with `config`.
     ///
     /// # Panics
     /// As [`Wire::connect`].
@@ -159,7 +159,7 @@ impl Wire {
         Self::over(endpoint, connection).await
     }
 
-    /// Waits for GOAWAY, and gives the id that it carries.
+    /// Waits for GOAWAY and returns its id.
     ///
     /// # Panics
     /// If the node sends something else.
@@ -175,10 +175,10 @@ impl Wire {
         self.keys.root
     }
 
-    /// What checkpoints of the node's log verify with.
+    /// Returns the key that verifies the checkpoints of the node's log.
     ///
     /// # Panics
-    /// If the key list has no such key, or for something else, too.
+    /// If the key list has no such key, or also lists it for another use.
     pub fn log_key(&self) -> VerifierKey {
         let keys = &self.keys.keys;
         let listed = keys.iter().find(|listed| listed.key_use == KeyUse::LOG).expect("a log key");
@@ -196,20 +196,20 @@ impl Wire {
         Frame::Auth(Auth::Shown { proof, token: token.to_vec().into() })
     }
 
-    /// What a proof for this token on this connection is over, at the node with this root key.
+    /// Returns the bytes that a proof signs for this token, connection and node root key.
     pub fn proved(&self, node: PublicKey, token: &[u8]) -> Vec<u8> {
         [self.exporter, node.0, Digest::of(token).0].concat()
     }
 
-    /// A good origin for `target`, not signed.
+    /// Returns a valid, unsigned origin for `target`.
     pub fn origin(&self, key: &SigningKey, target: &str) -> Layer {
         origin(self.root(), key, target)
     }
 
-    /// Sends frames and the end of the stream, and reads how it ends.
+    /// Sends frames, finishes the stream, and reads the outcome.
     ///
     /// # Panics
-    /// If the answer breaks a rule.
+    /// If the response breaks a rule.
     pub async fn exchange(&self, frames: &[Frame], origin: &Layer) -> Ending {
         let mut bytes = BytesMut::new();
         frames.iter().for_each(|frame| frame.encode(&mut bytes));
@@ -217,22 +217,23 @@ impl Wire {
         self.exchange_bytes(&bytes, origin).await
     }
 
-    /// The same with bytes; `origin` is what the answer is verified with.
+    /// Like [`Wire::exchange`], with raw bytes. The response is verified against `origin`.
     ///
     /// # Panics
-    /// If the answer breaks a rule.
+    /// If the response breaks a rule.
     pub async fn exchange_bytes(&self, bytes: &[u8], origin: &Layer) -> Ending {
         let (mut send, recv) = self.open().await;
-        // The node may stop reading early; what it answers then counts.
+        // The node may stop reading early. Its response still counts.
         let _stopped = send.write_all(bytes).await;
         let _stopped = send.finish();
         self.read_answer(recv, origin).await
     }
 
-    /// The same, where only the status of the answer is read and nothing verified: the origin may be none by itself.
+    /// Like [`Wire::exchange`], but reads only the status and verifies nothing, so the origin may
+    /// be invalid.
     ///
     /// # Panics
-    /// If the answer is not made of frames.
+    /// If the response does not consist of frames.
     pub async fn glance(&self, frames: &[Frame], origin: &Layer) -> Ending {
         let mut bytes = BytesMut::new();
         frames.iter().for_each(|frame| frame.encode(&mut bytes));
@@ -259,7 +260,7 @@ impl Wire {
         Ending::Unverified(status)
     }
 
-    /// Ends the connection, and waits until the node was told.
+    /// Closes the connection and waits until the node is notified.
     pub async fn close(self) {
         self.connection.close(VarInt::from_u32(0), &[]);
         self.endpoint.wait_idle().await;
@@ -273,7 +274,7 @@ impl Wire {
         self.connection.open_bi().await.expect("a request stream")
     }
 
-    /// Reads an answer to its end and verifies it.
+    /// Reads a whole response and verifies it.
     ///
     /// # Panics
     /// If it breaks a rule.
@@ -281,7 +282,7 @@ impl Wire {
         self.read_answer_from(Default::default(), recv, origin).await
     }
 
-    /// The same, where something of it was read already.
+    /// Like [`Wire::read_answer`], for a partly read response.
     ///
     /// # Panics
     /// If it breaks a rule.
@@ -344,7 +345,7 @@ impl Wire {
 }
 
 impl Ending {
-    /// The answer.
+    /// Returns the response.
     ///
     /// # Panics
     /// If there is none.
@@ -367,7 +368,7 @@ impl Ending {
     }
 }
 
-/// A good origin for `target` at the node whose root key is `audience`, not signed.
+/// Returns a valid, unsigned origin for `target` at the node whose root key is `audience`.
 ///
 /// # Panics
 /// If there is no randomness.
@@ -385,10 +386,10 @@ pub fn origin(audience: PublicKey, key: &SigningKey, target: &str) -> Layer {
         .with_public(Field::number(FieldIndex::NOT_AFTER, now + 20_000_000))
 }
 
-/// Dials the node with any ALPN and without looking at the certificate.
+/// Dials the node with any ALPN, without verifying the certificate.
 ///
 /// # Errors
-/// What ended the handshake.
+/// If the handshake fails.
 ///
 /// # Panics
 /// If the client can't be set up.
@@ -400,10 +401,10 @@ pub async fn dial(
     dial_with(address, &[alpn], TransportConfig::default()).await
 }
 
-/// The same with an address, any number of ALPNs and QUIC parameters.
+/// Like [`dial`], with an address, any number of ALPNs and QUIC parameters.
 ///
 /// # Errors
-/// What ended the handshake.
+/// If the handshake fails.
 ///
 /// # Panics
 /// If the client can't be set up.
@@ -418,7 +419,7 @@ pub async fn dial_with(
     Ok((endpoint, connection))
 }
 
-/// QUIC as a client speaks it that takes any certificate.
+/// Returns a QUIC client configuration that accepts any certificate.
 ///
 /// # Panics
 /// If TLS can't be set up.
@@ -426,7 +427,7 @@ pub fn client_config(alpns: &[&str], transport: TransportConfig) -> ClientConfig
     client_config_with(Arc::default(), alpns, transport)
 }
 
-/// The same, with one that counts certificates.
+/// Like [`client_config`], with a verifier that counts certificates.
 ///
 /// # Panics
 /// If TLS can't be set up.
@@ -450,8 +451,8 @@ pub fn client_config_with(
     config
 }
 
-/// Seed of the node's own key for a use (`tls`, `token`, `layer`, `log`), from its data directory: with it a test makes what no
-/// node would.
+/// Reads the seed of the node's key for a use (`tls`, `token`, `layer`, `log`) from its data
+/// directory. Tests use it to sign data that no node would.
 ///
 /// # Panics
 /// If the file is not there.
@@ -472,7 +473,7 @@ pub fn root_seed(node: &Node) -> [u8; 32] {
     HEXLOWER.decode(hex.as_bytes()).expect("hex").try_into().expect("32 bytes")
 }
 
-/// Header and claims of a good token, to be spoilt, and the key that signs it.
+/// The header and claims of a valid token, for a test to corrupt, and its signing key.
 #[derive(Clone, Debug)]
 pub struct Forge {
     /// The header.
@@ -484,7 +485,8 @@ pub struct Forge {
 }
 
 impl Forge {
-    /// A good token of `node` for `holder`, valid for a minute, for all reads of State and Registrar.
+    /// Creates a token from `node` for `holder`, valid for a minute, for all State and Registrar
+    /// reads.
     ///
     /// # Panics
     /// If the node's key can't be read.
@@ -527,7 +529,7 @@ pub fn signed(mut origin: Layer, key: &SigningKey) -> Layer {
     origin
 }
 
-/// The layer with a signature that is not its own.
+/// Returns the layer with an invalid signature.
 pub fn badly_signed(mut origin: Layer) -> Layer {
     origin.flags.0 |= LayerFlags::SIGNED.0;
     origin.signature = Some(Signature([7; 64]));
@@ -563,12 +565,12 @@ async fn next_frame(recv: &mut RecvStream, reader: &mut FrameReader) -> Frame {
     }
 }
 
-/// Takes any certificate: these tests are about what comes after.
+/// A verifier that accepts any certificate. These tests cover what follows the TLS handshake.
 #[derive(Debug, Default)]
 pub struct AnyCertificate(AtomicUsize);
 
 impl AnyCertificate {
-    /// How many connections showed one; those that resume a session show none.
+    /// Returns the number of certificates seen. Resumed sessions present none.
     pub fn seen(&self) -> usize {
         self.0.load(Ordering::SeqCst)
     }

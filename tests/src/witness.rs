@@ -1,4 +1,4 @@
-//! Witnesses of logs, as processes, and a node whose log they watch. What does not go as it should ends the test.
+//! Witness processes, and a node whose log they watch. All helpers panic on failure.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -23,12 +23,12 @@ pub struct Witness {
     pub folder: TempDir,
     /// `address:port`; the same after a restart.
     pub listen: String,
-    /// By which others verify what it signs.
+    /// The key that verifies its signatures.
     pub key: VerifierKey,
 }
 
 impl Witness {
-    /// Starts one for logs, each a line of a policy.
+    /// Starts a witness for `logs`, which has one policy line per log.
     pub fn start(logs: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("policy"), format!("{logs}\nquorum none\n")).unwrap();
@@ -49,19 +49,20 @@ impl Witness {
         }
     }
 
-    /// Starts it again after it ended, on the same address.
+    /// Restarts a stopped witness on the same address.
     pub fn restart(&mut self) {
         let (child, listen, key) = spawn(self.folder.path(), &self.listen);
         assert_eq!((&listen, &key), (&self.listen, &self.key), "it is the same witness");
         self.child = Some(child);
     }
 
-    /// Status and body of its answer to an add-checkpoint.
+    /// Sends an add-checkpoint request and returns the response status and body.
     pub fn add(&self, growth: &Growth) -> (u16, String) {
         self.post(growth.to_string().as_bytes()).unwrap()
     }
 
-    /// The same with any body; `None` where it ended before it answered.
+    /// Like [`Witness::add`], with any body. Returns `None` if the witness exits before it
+    /// responds.
     pub fn post(&self, body: &[u8]) -> Option<(u16, String)> {
         let length = body.len();
         let head = format!(
@@ -74,7 +75,7 @@ impl Witness {
         Some((head[9..12].parse().ok()?, String::from_utf8(body).ok()?))
     }
 
-    /// What it says that it saw of a log.
+    /// Returns the checkpoint that the witness reports for a log.
     pub fn seen(&self, origin: &str) -> Option<SignedCheckpoint> {
         let name = HEXLOWER.encode(&Digest::of(origin.as_bytes()).0);
         let (head, note) = get(&self.listen, &format!("/{name}/checkpoint"))?;
@@ -86,7 +87,7 @@ impl Witness {
         Some(note)
     }
 
-    /// As a node's configuration names it.
+    /// Returns this witness's table for a node's configuration.
     pub fn table(&self) -> String {
         format!("[[log.witness]]\nkey = \"{}\"\nurl = \"http://{}\"\n", self.key, self.listen)
     }
@@ -105,7 +106,7 @@ fn spawn(folder: &Path, listen: &str) -> (Child, String, VerifierKey) {
         .arg("--policy")
         .arg(folder.join("policy"))
         .stdout(Stdio::piped())
-        // It tells of each fork, of which there are many.
+        // The witness logs every fork, and there are many.
         .stderr(fs::File::create(folder.join("log")).unwrap())
         .spawn()
         .unwrap();
@@ -116,7 +117,7 @@ fn spawn(folder: &Path, listen: &str) -> (Child, String, VerifierKey) {
     (child, listen, words[6].parse().unwrap())
 }
 
-/// Head and body of an answer; `None` where there is none.
+/// Sends a request and returns the response head and body, or `None` if there is no response.
 pub fn http(address: &str, request: &[u8]) -> Option<(String, Vec<u8>)> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
@@ -127,18 +128,18 @@ pub fn http(address: &str, request: &[u8]) -> Option<(String, Vec<u8>)> {
     Some((String::from_utf8(answer[..end].to_vec()).ok()?, answer[end + 4..].to_vec()))
 }
 
-/// The same of a GET.
+/// Like [`http`], for a GET.
 pub fn get(address: &str, path: &str) -> Option<(String, Vec<u8>)> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     http(address, request.as_bytes())
 }
 
-/// A node's data directory before its first start, and the lines by which its logs are named in a policy.
+/// A node's data directory before its first start, and the policy lines that name its logs.
 #[derive(Debug)]
 pub struct Site {
     /// Holds the data directory.
     pub folder: TempDir,
-    /// The port of loopback on which the node serves HTTP.
+    /// The loopback port on which the node serves HTTP.
     pub http: u16,
 }
 
@@ -149,7 +150,7 @@ impl Default for Site {
 }
 
 impl Site {
-    /// An empty one.
+    /// Creates an empty site.
     pub fn new() -> Self {
         Self { folder: tempfile::tempdir().unwrap(), http: reserve_port() }
     }
@@ -159,7 +160,7 @@ impl Site {
         self.folder.path().join("data")
     }
 
-    /// The key of one of its logs; makes the node where there is none.
+    /// Returns the key of one of the node's logs. Initializes the node if necessary.
     pub fn log_key(&self, number: u32) -> VerifierKey {
         fs::create_dir_all(self.data()).unwrap();
         let node = Node::stopped(&self.data());
@@ -168,7 +169,7 @@ impl Site {
         line.trim_end().strip_prefix("log ").unwrap().parse().unwrap()
     }
 
-    /// Lines of a policy for its first logs.
+    /// Returns policy lines for the node's first logs.
     pub fn logs(&self) -> String {
         (0..3).map(|number| format!("log {}\n", self.log_key(number))).collect()
     }
@@ -182,13 +183,13 @@ impl Site {
         )
     }
 
-    /// Starts the node, by way of a command that is given the node's.
+    /// Starts the node with `wrapper` as a command prefix.
     pub fn start(&self, witnesses: &[&Witness], wrapper: &[&str]) -> Node {
         fs::create_dir_all(self.data()).unwrap();
         Node::start_in(&self.data(), &self.config(witnesses), wrapper)
     }
 
-    /// The node is to end by itself, and says why.
+    /// Runs a node that is expected to exit with an error, and returns its output.
     pub fn refused(&self) -> Output {
         let node = Node::stopped(&self.data());
         let config = self.data().join("cmtpd.toml");
@@ -198,7 +199,7 @@ impl Site {
         output
     }
 
-    /// The checkpoint that the node publishes of a log.
+    /// Returns the checkpoint that the node publishes for a log.
     pub fn published(&self, number: u32) -> Option<SignedCheckpoint> {
         let path = format!("/log/{number}/checkpoint");
         let (head, note) = get(&format!("127.0.0.1:{}", self.http), &path)?;
@@ -216,7 +217,7 @@ impl Site {
     }
 }
 
-/// Waits until something is there.
+/// Polls until `look` returns a value.
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -228,5 +229,5 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Longer than anything takes that is going to happen.
+/// A timeout longer than any expected event takes.
 const PATIENCE: Duration = Duration::from_secs(120);

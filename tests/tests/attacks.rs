@@ -1,8 +1,10 @@
-//! Attacks on tokens and on the session handshake, over real QUIC against a real `cmtpd serve`: each has a name, is refused
-//! with a status and one sentence that tells nothing, leaves a node that serves who has a session, and is counted in its
-//! journal under the reason that it was refused for.
+//! Attacks on tokens and the session handshake, over real QUIC against a real `cmtpd serve`.
 //!
-//! Each module is one test. The number that it reports with is the least number of attacks that must run.
+//! Each named attack must be rejected with a status and a one-sentence message that reveals
+//! nothing. The node must keep serving existing sessions, and its journal must count the rejection
+//! under the right reason.
+//!
+//! Each module is one test. The number passed to `report` is the minimum number of attacks to run.
 
 mod answers;
 mod consents;

@@ -1,4 +1,4 @@
-//! `cmtp audit` on what a real node left behind, and on what a node that errs or lies would leave.
+//! `cmtp audit` on the data of real nodes, and on generated data of faulty or dishonest nodes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use cmtp_tests::archive::{Archive, Maker, Plan};
 use cmtp_tests::{Home, Node, reserve_port};
 use serde_json::Value;
 
-/// Small logs, so that they are moved; many checkpoints.
+/// Small log files, so that they get moved, and frequent checkpoints.
 const CONFIG: &str = "[journal]\nsegment-bytes = 65536\n[log]\ninterval-ms = 20\n";
 
-/// A data folder, as the maker leaves it.
+/// A plan that generates a node's data directory.
 const DATA: Plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
 
 fn text(bytes: &[u8]) -> String {
@@ -29,20 +29,20 @@ fn arg(path: &Path) -> &str {
     path.to_str().expect("a path is text")
 }
 
-/// What `verify --json` says.
+/// Runs `verify --json` and returns its exit code and output.
 fn verify(home: &Home, arguments: &[&str]) -> (Option<i32>, Value) {
     let output = home.cmtp([&["audit", "verify", "--json"], arguments].concat());
     let view = serde_json::from_slice(&output.stdout);
     (code(&output), view.unwrap_or_else(|_| panic!("{}", text(&output.stderr))))
 }
 
-/// Index and kind of what was found first.
+/// Returns the index and kind of the first finding.
 fn first(view: &Value) -> (Option<u64>, String) {
     let first = &view["first"];
     (first["index"].as_u64(), first["kind"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Calls until the log has these answers; the files that were saved.
+/// Makes calls until the log contains their responses. Returns the saved files.
 fn calls(node: &Node, home: &Home, count: usize) -> Vec<PathBuf> {
     let token = node.grant(&home.did, &["--scope", "0xS:**"]);
     let call = |number: usize| {
@@ -56,7 +56,7 @@ fn calls(node: &Node, home: &Home, count: usize) -> Vec<PathBuf> {
     (0..count).map(call).collect()
 }
 
-/// Waits until the log's checkpoint is over `size` entries.
+/// Waits until the log's checkpoint covers `size` entries.
 fn logged(node: &Node, size: u64) -> SignedCheckpoint {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     loop {
@@ -85,11 +85,11 @@ fn a_node_that_runs_is_sound_and_so_is_its_archive() {
     let counts = &view["counts"];
     assert_eq!((&counts["receipts"], &counts["findings"]), (&Value::from(2), &Value::from(0)));
     assert!(counts["messages"].as_u64() >= Some(20) && counts["logged"].as_u64() >= Some(size));
-    // Theirs, and the consent of the node's own session.
+    // The caller's requests, plus the consent of the node's own session.
     assert_eq!(counts["signed-by-caller"].as_u64(), Some(21), "{view:#}");
     assert_eq!(view["completeness"], "not checked");
 
-    // Whom nobody trusts is not called sound.
+    // An untrusted node is never reported as sound.
     let (exit, view) = verify(&Home::empty(), &[arg(&data)]);
     assert_eq!((exit, &view["verdict"]), (Some(5), &Value::from("consistent")));
     let other = Home::new().did;
@@ -130,7 +130,7 @@ fn what_a_node_erased_is_counted_and_holds() {
         assert!(output.status.success(), "{}", text(&output.stderr));
     }
     logged(&node, 9);
-    // What a caller kept is still the entry's.
+    // A caller's saved receipt still matches the entry.
     let data = arg(node.data()).to_owned();
     let (exit, view) = verify(&home, &[&data, "--receipt", arg(&saved[0])]);
     let count = |name: &str| view["counts"][name].as_u64();
@@ -204,7 +204,7 @@ fn entries_are_found_by_what_they_are() {
     let row: Value = serde_json::from_str(rows.lines().next().expect("a row")).expect("JSON");
     assert_eq!((&row["type"], &row["target"]), (&"exchange".into(), &"0xS:echo".into()));
     assert_eq!(row["caller"], caller);
-    // Nothing found and nothing read are two things.
+    // Finding no match differs from reading nothing.
     let archive = arg(&home.file("archive")).to_owned();
     run(&["export", &data, &archive]);
     let output = home.cmtp(["audit", "grep", &archive, "--caller", &caller]);
@@ -232,7 +232,7 @@ fn an_exchange_is_walked_through() {
     assert!(page.starts_with("<!doctype html>") && page.contains("2 serve"), "{page}");
 }
 
-/// What is found in a data folder that `make` fills, as index and kind.
+/// Returns the index and kind of each finding in a data directory that `make` fills.
 fn found(
     make: impl FnOnce(&mut Maker),
     change: impl FnOnce(&Archive),
@@ -305,13 +305,13 @@ fn notes_are_what_their_entries_say() {
         let list = cmtp_codec::KeyList::sign_single(maker.node());
         maker.note(EntryType::KEYS, &list.to_bytes());
     };
-    // The log key of the checkpoint is none of that list.
+    // The checkpoint's log key is not in that list.
     assert_eq!(found(another, |_| ()), [(None, None, "checkpoint")]);
 }
 
 #[test]
 fn a_file_without_entries_is_read_once() {
-    // A log that was just begun has none.
+    // A newly started log has no entries.
     let begin = |archive: &Archive, first: u64| {
         let path = |ending| archive.folder.join(format!("journal/{first:020}.{ending}"));
         let header = cmtp_codec::journal::header(&archive.node, first);
@@ -342,14 +342,14 @@ fn the_clock_of_a_node_is_held_to_its_entries() {
     assert_eq!(late(&[299]), []);
     let held = (Some(5), Some(1), "skew");
     assert_eq!(late(&[200, 200]), [held], "the node was busy with others meanwhile");
-    // Its clock was set while the read was under way; and long before it was journalled.
+    // The clock changed while the read was in flight, and long before it was journalled.
     assert_eq!(late(&[86_400]), []);
     assert_eq!(late(&[1, 86_400]), []);
     assert_eq!(late(&[86_400, 299]), []);
     assert_eq!(late(&[86_400, 200, 200]), [(Some(6), Some(1), "skew")]);
 }
 
-/// Zeros the keys of an entry: of its content, and of its cores where `cores` says so.
+/// Zeroes an entry's content key and, with `cores`, the key of its cores.
 fn erase(archive: &Archive, index: usize, cores: bool) {
     let path = archive.folder.join("journal/00000000000000000000.keys");
     let mut keys = fs::read(&path).expect("keys");
@@ -425,14 +425,14 @@ fn a_receipt_proves_an_omission_and_two_prove_two_stories() {
     let run = |data: &Archive, receipts: &[&PathBuf]| {
         let receipts = receipts.iter().flat_map(|path| ["--receipt", arg(path)]);
         let arguments = [arg(&data.folder), "--pin", &node];
-        // What was seen before is another test's.
+        // Use an empty home: previously seen checkpoints are tested elsewhere.
         verify(&Home::empty(), &arguments.into_iter().chain(receipts).collect::<Vec<_>>())
     };
     let (exit, view) = run(&one, &[&mine, &late]);
     assert_eq!((exit, &view["counts"]["receipts"]), (Some(0), &Value::from(2)), "{view:#}");
     let (exit, view) = run(&two, &[&mine]);
     assert_eq!((exit, first(&view)), (Some(4), (Some(3), "other-promised".to_owned())), "{view:#}");
-    // It may have been set aside before the promise was due, and then shows nothing of that.
+    // The copy may predate the receipt's deadline, in which case it proves no omission.
     let (exit, view) = run(&two, &[&other, &late]);
     assert_eq!((exit, &view["counts"]["receipts-pending"]), (Some(0), &Value::from(1)), "{view:#}");
     let (exit, view) = run(&three, &[&late]);

@@ -1,4 +1,4 @@
-//! A node's entries as they come: over JetStream, whatever is killed, and over CMTP.
+//! Streaming a node's entries: over JetStream, across kills of either side, and over CMTP.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +21,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// A nats-server with JetStream whose files stay when it is killed.
+/// A nats-server with JetStream whose files survive a kill.
 struct Server {
     nats: NatsServer,
     _store: TempDir,
@@ -55,9 +55,10 @@ fn subject(node: &Node) -> String {
     format!("{}{}", binding::AUDIT_SUBJECT_PREFIX, multibase(node))
 }
 
-/// A node whose stream was there before it: as `config` says, but for name and subject.
+/// Starts a node whose stream already exists. The stream uses `config`, except for its name and
+/// subject.
 async fn with_stream(server: &Server, data: &Path, config: Config) -> Node {
-    // A node's name is known once it ran.
+    // The node's DID is known only after its first run.
     let mut node = Node::start_in(data, "", &[]);
     node.signal("TERM");
     node.wait();
@@ -66,7 +67,7 @@ async fn with_stream(server: &Server, data: &Path, config: Config) -> Node {
     Node::start_in(data, &server.config(), &[])
 }
 
-/// Waits until the node made its stream.
+/// Waits until the node has created its stream.
 async fn stream_of(node: &Node, context: &Context) -> Stream {
     loop {
         match context.get_stream(stream_name(node)).await {
@@ -76,7 +77,7 @@ async fn stream_of(node: &Node, context: &Context) -> Stream {
     }
 }
 
-/// Reads the messages of a stream one after the other, by chapter 19 alone, and goes on for ever.
+/// Reads a stream's messages in order, following only chapter 19. Never returns.
 async fn read(stream: Stream, log_origin: String, so_far: watch::Sender<Vec<[u8; 68]>>) {
     for sequence in 1.. {
         // The server may be down, or the message not there yet.
@@ -99,7 +100,7 @@ async fn read(stream: Stream, log_origin: String, so_far: watch::Sender<Vec<[u8;
     }
 }
 
-/// What `cmtpd journal list --json` says of entries like these, the first of which has this index.
+/// Formats entries as `cmtpd journal list --json` does, starting at index `first`.
 fn listed(first: usize, entries: &[[u8; 68]]) -> Vec<Value> {
     let listed = |(index, bytes): (usize, &[u8; 68])| {
         let entry = Entry::from_bytes(bytes).unwrap();
@@ -113,7 +114,7 @@ fn listed(first: usize, entries: &[[u8; 68]]) -> Vec<Value> {
     entries.iter().enumerate().map(listed).collect()
 }
 
-/// The journal's entries, without what is not in an entry.
+/// Returns the journal's entries, without the fields that are not part of an entry.
 fn journal(node: &Node) -> Vec<Value> {
     let mut entries = load::entries(node);
     for entry in &mut entries {
@@ -139,7 +140,7 @@ async fn a_reader_sees_every_index_once_whatever_is_killed() {
     let mut server = Server::start();
     let metrics = SocketAddr::from(([127, 0, 0, 1], reserve_port()));
     let config = format!("{}[http]\nlisten = \"{metrics}\"\n", server.config());
-    // Small logs, so that the stream reads what was moved, too.
+    // Use small log files, so that the stream also reads moved entries.
     let mut node = Node::start(&format!("{config}[journal]\nsegment-bytes = 1048576\n"));
     let (so_far, mut reached) = watch::channel(Vec::new());
     let stream = stream_of(&node, &server.context().await).await;
@@ -152,7 +153,7 @@ async fn a_reader_sees_every_index_once_whatever_is_killed() {
     };
     let slots: Vec<_> = (0..SLOTS).map(write).collect();
     for round in 0..KILLS {
-        // Not before the stream goes on: else this would be one long outage.
+        // Wait for the stream to resume, or this would be one long outage.
         let before = load.received();
         let index = before.iter().map(|it| it.index).max().unwrap_or_default();
         reached.wait_for(|read| read.len() as u64 > index).await.unwrap();
@@ -160,11 +161,11 @@ async fn a_reader_sees_every_index_once_whatever_is_killed() {
         server.nats.kill();
         if round % 4 == 3 {
             node.kill();
-            // A node does not start without its bus.
+            // A node does not start without NATS.
             tokio::task::block_in_place(|| server.nats.restart());
             tokio::task::block_in_place(|| node.restart());
         } else {
-            // The node lives on without the server.
+            // The node keeps running without the server.
             load.reached(load.received().len() + 20).await;
             tokio::task::block_in_place(|| server.nats.restart());
         }
@@ -181,10 +182,10 @@ async fn a_reader_sees_every_index_once_whatever_is_killed() {
     let entries = load::check(&node, &load.received(), 0).len();
     assert!(!reader.is_finished(), "it reads for ever, unless it found something wrong");
     reached.wait_for(|read| read.len() >= entries).await.unwrap();
-    // It is in the stream before the node knows that it is.
+    // An entry reaches the stream before the node learns that it has.
     while counter(metrics, "cmtpd_audit_stream_lag") != 0 {}
     assert!(counter(metrics, "cmtpd_audit_stream_entries_total") > 0);
-    // What JetStream answers goes to who asked it, and not to those who wait for services.
+    // JetStream's replies go to the publisher, not to requests that await a service.
     assert_eq!(counter(metrics, "cmtpd_bus_late_replies_total"), 0);
     assert_same(&reached.borrow(), &node);
     println!("{KILLS} kills of nats-server, {} of the node, {entries} entries", KILLS / 4 + 3);
@@ -212,7 +213,7 @@ async fn a_stream_that_is_there_keeps_its_configuration_and_takes_no_message_twi
     let info = stream.info().await.unwrap().clone();
     assert_eq!(info.config.description.as_deref(), Some("the operator's own"));
     assert_eq!((info.config.max_messages, info.state.messages), (2, 2));
-    // A second publisher that goes by what it saw once, and one that sends again what was taken.
+    // A second publisher with stale state, and one that resends an accepted message.
     let last = stream.get_raw_message(info.state.last_sequence).await.unwrap();
     let mut stale: HeaderMap = last.headers.clone();
     stale.insert("Nats-Msg-Id", "another");
@@ -222,7 +223,7 @@ async fn a_stream_that_is_there_keeps_its_configuration_and_takes_no_message_twi
         assert!(ack.as_ref().is_err() || ack.is_ok_and(|ack| ack.duplicate));
     }
     assert_eq!(stream.info().await.unwrap().state.last_sequence, info.state.last_sequence);
-    // A stream that was emptied goes on where it was.
+    // A purged stream resumes at its previous position.
     stream.purge().await.unwrap();
     let next = load::entries(&node).len();
     write(&caller, &connection, "after").await;
@@ -302,8 +303,9 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
     node.restart();
     let says = |what: &str| std::fs::read_to_string(&log).unwrap().contains(what);
     until(|| says("restored backup") && says(&stream_name(&node))).await;
-    // Nor once the journal has as many entries, which are others. The first caller knows the
-    // lost entries, and would close the connection when it sees a checkpoint without them.
+    // The node still publishes nothing once the journal has as many, but different, entries. Use a
+    // new caller: the first knows the lost entries, and would close the connection on a checkpoint
+    // without them.
     let caller = Caller::new(&node);
     let connection = caller.connect().await;
     for number in 0..20 {
@@ -326,7 +328,7 @@ async fn messages_are_named_by_the_log_that_is_written() {
     node.restart();
     let caller = Caller::new(&node);
     write(&caller, &caller.connect().await, "lost").await;
-    // The log knows more than the journal that is restored.
+    // The log is ahead of the restored journal.
     node.signal("TERM");
     node.wait();
     std::fs::remove_dir_all(data.join("journal")).unwrap();
@@ -354,7 +356,7 @@ async fn entries_over_cmtp_are_the_journal_and_do_not_keep_themselves_going() {
     let writer = Caller::new(&node);
     let writing = writer.connect().await;
     let mut last = 0;
-    // More than a segment holds.
+    // More entries than fit in a segment.
     for number in 0..700 {
         last = write(&writer, &writing, &number.to_string()).await;
     }
@@ -362,7 +364,7 @@ async fn entries_over_cmtp_are_the_journal_and_do_not_keep_themselves_going() {
     let connection = caller.connect().await;
     let mut from_0 = Lines::open(&connection, "0xE:audit:[0]").await;
     from_0.until(last).await;
-    // Where a stream without arguments begins shows only by what it tells.
+    // The start of a stream without arguments is visible only from its output.
     let mut from_now = Lines::open(&connection, "0xE:audit").await;
     while from_now.entries.is_empty() {
         last = write(&writer, &writing, "live").await;
@@ -370,11 +372,12 @@ async fn entries_over_cmtp_are_the_journal_and_do_not_keep_themselves_going() {
     }
     from_0.until(last).await;
     from_now.until(last).await;
-    // The only wait that is the test itself: two open streams and nobody who calls make no entry. Ten looks would fit in.
+    // This sleep is the test itself: two open streams with no calls must create no entry. It spans
+    // ten polls.
     let before = journal(&node).len();
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(journal(&node).len(), before, "a stream tells of itself again and again");
-    // What was held back comes with the next entry of another kind.
+    // Held-back entries arrive with the next entry of another kind.
     last = write(&writer, &writing, "more").await;
     from_0.until(last).await;
     from_now.until(last).await;
@@ -401,7 +404,7 @@ async fn entries_over_cmtp_need_scope_and_an_index_that_is_there() {
     assert_eq!(status(&other, "0xE:audit:[0]").await, Status::FORBIDDEN);
 }
 
-/// What is read of `0xE:audit`: sealed bytes only.
+/// A reader of `0xE:audit` that uses only sealed bytes.
 struct Lines {
     streaming: Streaming,
     first: usize,
@@ -415,7 +418,7 @@ impl Lines {
         Self { streaming, first: 0, entries: Vec::new(), rest: Vec::new() }
     }
 
-    /// Reads until this index is there.
+    /// Reads until the entry at `index` has arrived.
     async fn until(&mut self, index: u64) {
         while ((self.first + self.entries.len()) as u64) <= index {
             self.read().await;
@@ -443,7 +446,7 @@ impl Lines {
     }
 }
 
-/// Writes, and says at which index.
+/// Writes `body` and returns the index of its entry.
 async fn write(caller: &Caller, connection: &Connection, body: &str) -> u64 {
     let request = caller.write(connection, "0xSW:box:one", body);
     let answer = connection.send(&request).await.unwrap();
@@ -451,7 +454,7 @@ async fn write(caller: &Caller, connection: &Connection, body: &str) -> u64 {
     Receipt::of(&answer).index
 }
 
-/// Waits until the stream holds all that the journal does now.
+/// Waits until the stream contains all current journal entries.
 async fn published(stream: &Stream, node: &Node) {
     let count = load::entries(node).len();
     loop {
@@ -474,7 +477,7 @@ async fn until(holds: impl Fn() -> bool) {
     timeout(Duration::from_secs(60), &mut holding).await.expect("it holds within a minute");
 }
 
-/// A number of the node's.
+/// Returns the value of one of the node's metrics.
 fn counter(metrics: SocketAddr, name: &str) -> u64 {
     let mut stream = TcpStream::connect(metrics).unwrap();
     let request = "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
@@ -487,5 +490,5 @@ fn counter(metrics: SocketAddr, name: &str) -> u64 {
 
 const KILLS: usize = 20;
 const SLOTS: usize = 8;
-/// For one attempt to read, which a kill may leave without an answer.
+/// Timeout for one read attempt, which may get no response after a kill.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
-//! Peers that break rules, on purpose or not, against a real `cmtpd serve`: each case has a name, ends as it must, and
-//! leaves a node that answers the next one.
+//! Peers that break rules, deliberately or not, against a real `cmtpd serve`. Each named case must
+//! have its expected outcome and leave the node able to serve the next request.
 //!
-//! Each module is one test. The number that it reports with is the least number of cases that must run.
+//! Each module is one test. The number passed to `report` is the minimum number of cases to run.
 
 mod control;
 mod floods;

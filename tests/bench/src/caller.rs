@@ -1,6 +1,7 @@
-//! The least that a node does to tell a plain service who calls: `cmtp-spec/spec/11-nats.md`, section *Who calls*.
+//! The minimum work a node does to identify the caller to a plain service. See
+//! `cmtp-spec/spec/11-nats.md`, section *Who calls*.
 //!
-//! The headers are as many and as long as a node's, and all but the signature are made once.
+//! The headers match a node's in number and length. All but the signature are built once.
 
 use async_nats::header::{HeaderMap, HeaderName, HeaderValue};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -9,11 +10,11 @@ use data_encoding::{BASE64, HEXLOWER};
 
 use crate::nats::SUBJECT;
 
-/// The key that signs, and what is the same for each request.
+/// The signing key and the data that all requests share.
 pub(crate) struct CallerHeaders {
     key: Ed25519KeyPair,
     headers: HeaderMap,
-    /// What is signed, up to the payload's digest.
+    /// The signed text, up to the payload's digest.
     text: String,
 }
 
@@ -39,7 +40,7 @@ impl CallerHeaders {
     }
 }
 
-/// Names, and the lengths of their values.
+/// Header names and the lengths of their values.
 const SIGNED: [(&str, usize); 6] = [
     ("cmtp-node", 56),
     ("cmtp-caller", 56),
@@ -48,5 +49,5 @@ const SIGNED: [(&str, usize); 6] = [
     ("cmtp-action", 4),
     ("cmtp-deadline", 16),
 ];
-/// Bytes of a new node's: head, four keys, signature.
+/// Size of a new node's key list in bytes: head, four keys, signature.
 const KEY_LIST: usize = 41 + 4 * 49 + 64;

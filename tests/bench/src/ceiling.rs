@@ -1,4 +1,5 @@
-//! Raw quinn with the evidence of an exchange: what every implementation does at least, and so about the most that one can reach.
+//! Raw quinn plus the evidence of an exchange. Every implementation does at least this work, so it
+//! approximates the throughput ceiling.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use crate::load::Call;
 use crate::nats::SUBJECT;
 use crate::quic;
 
-/// Answers the streams of all connections; with the body itself, or with what the echo service on NATS makes of it, which
-/// `caller` tells who calls.
+/// Serves the streams of all connections. Responds with the request body or with the reply of the
+/// NATS echo service, to which `caller` identifies the caller.
 pub(crate) async fn serve(
     keys: &Keys,
     nats: Option<&str>,
@@ -39,7 +40,7 @@ pub(crate) async fn serve(
                 let request = Bytes::from(receive.read_to_end(REQUEST_MAX).await?);
                 let body = body_of(&request);
                 match &nats {
-                    // Whoever waits for it is gone if this fails.
+                    // A failure means that the receiver is gone.
                     None => ready.send((send, (request, body)))?,
                     Some(nats) => {
                         let (nats, ready) = (nats.clone(), ready.clone());
@@ -65,10 +66,10 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// A request that waits for its answer to be sealed, and the body that answers it.
+/// A request whose response awaits sealing, and the response body.
 type Served = (SendStream, (Bytes, Bytes));
 
-/// Commits what is ready, as much at a time as there is.
+/// Commits the ready responses in batches.
 async fn commit(mut ready: UnboundedReceiver<Served>) -> anyhow::Result<()> {
     let mut journal = Journal::make()?;
     let mut batch = Vec::with_capacity(COMMIT_MAX);
@@ -78,7 +79,7 @@ async fn commit(mut ready: UnboundedReceiver<Served>) -> anyhow::Result<()> {
             send.write_chunk(answer).await?;
             send.finish()?;
         }
-        // The answers leave before the log is written, as mode `async` allows.
+        // Responses are sent before the log is written, as mode `async` allows.
         tokio::task::yield_now().await;
         journal.write()?;
     }

@@ -1,4 +1,4 @@
-//! The cells of the table: which server, which load.
+//! Benchmark cells: each pairs a server with a load.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,12 +16,12 @@ use crate::shell;
 
 /// A row of the table.
 pub(crate) struct Cell {
-    /// What floors and `--json` call it.
+    /// Identifier used by floors and `--json`.
     pub(crate) key: &'static str,
-    /// What a reader is told.
+    /// Display name.
     pub(crate) name: &'static str,
     pub(crate) in_flight: u32,
-    /// Bytes of each body, where they are not those of the run.
+    /// Body size in bytes, if it differs from the run's.
     size: Option<u32>,
     setup: Setup,
 }
@@ -29,16 +29,16 @@ pub(crate) struct Cell {
 enum Setup {
     /// A peer's name, and the threads of server and client.
     Peer(&'static str, usize),
-    /// A peer that has no server but nats-server, if any.
+    /// A peer with no server, or with only nats-server.
     Bare(&'static str),
-    /// `curl`, again and again, to the gateway without the check.
+    /// Repeated `curl` calls to the gateway without the token check.
     Curl,
-    /// nginx before the HTTP service.
+    /// nginx in front of the HTTP service.
     Nginx,
     Cmtp(Cmtp),
 }
 
-/// How much a cell is loaded.
+/// Load parameters of a cell.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     in_flight: u32,
@@ -111,31 +111,31 @@ pub(crate) fn cells(stage: &Stage) -> Vec<Cell> {
         single(cell("curl", "`curl` to the gateway without the check", Setup::Curl)),
         single(cmtp("call", "`cmtp call`, one after the other", by(Caller::Shell))),
     ];
-    // The example is built by `tests/bench/run` where it is in the tree.
+    // `tests/bench/run` builds the example if it is in the tree.
     cells.retain(|cell| stage.layered.is_some() || cell.key != "layered");
     cells.retain(|cell| stage.nginx.is_some() || cell.key != "http-nginx");
     cells
 }
 
-/// What all cells share, up for the whole run.
+/// Resources that all cells share for the whole run.
 pub(crate) struct Stage {
     pub(crate) program: PathBuf,
     pub(crate) cmtp: PathBuf,
     pub(crate) cmtpd: PathBuf,
     /// The example of a layered service.
     pub(crate) layered: Option<PathBuf>,
-    /// Where it is installed.
+    /// Path of nginx, if installed.
     pub(crate) nginx: Option<PathBuf>,
     pub(crate) keys: Keys,
     /// URL of nats-server.
     pub(crate) nats: String,
     pub(crate) nats_server: Process,
-    /// Who calls, and who serves layered.
+    /// Identities of the caller and the layered service.
     pub(crate) caller: Person,
     pub(crate) service: Person,
     pub(crate) seconds: u64,
     pub(crate) size: u32,
-    /// Made when a cell wants it.
+    /// Created on first use.
     pub(crate) day: OnceLock<TempDir>,
 }
 
@@ -150,17 +150,17 @@ impl Stage {
     }
 }
 
-/// What a cell came to in one round.
+/// A cell's result in one round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measure {
     pub(crate) rate: f64,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
-    /// CPU time of the server that the client is connected to, microseconds a request.
+    /// CPU time of the server that the client connects to, in microseconds per request.
     pub(crate) cpu: f64,
 }
 
-/// What load generators print.
+/// Output of a load generator.
 #[derive(Deserialize)]
 struct Printed {
     requests: u64,
@@ -171,7 +171,7 @@ struct Printed {
 }
 
 impl Cell {
-    /// Starts the server, loads it, and ends it.
+    /// Starts the server, runs the load, and stops the server.
     pub(crate) fn measure(&self, stage: &Stage) -> anyhow::Result<Measure> {
         let load = Load {
             in_flight: self.in_flight,
@@ -211,7 +211,7 @@ impl Cell {
 }
 
 impl Load {
-    /// Tells a load generator.
+    /// Adds these parameters to a load generator's command.
     pub(crate) fn arguments(self, command: &mut Command) -> &mut Command {
         let Self { in_flight, seconds, size } = self;
         let numbers =
@@ -240,7 +240,7 @@ pub(crate) fn load_peer(stage: &Stage, peer: &str, address: &str) -> Command {
     load
 }
 
-/// Has a load generator load `server`, and reads what it prints.
+/// Runs a load generator against `server` and parses its output.
 pub(crate) fn measure(load: &mut Command, server: &Process) -> anyhow::Result<Measure> {
     let before = server.cpu()?;
     let printed = output(load)?;
@@ -261,5 +261,5 @@ pub(crate) fn quantile(sorted: &[f64], share: f64) -> f64 {
     sorted.get(at.min(sorted.len().saturating_sub(1))).copied().unwrap_or(f64::NAN)
 }
 
-/// Keys that are read or written in turn.
+/// Number of keys that are read or written in rotation.
 pub(crate) const KEYS: u64 = 10_000;

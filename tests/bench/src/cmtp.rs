@@ -1,4 +1,4 @@
-//! CMTP as a cell: a node, what it is to serve, and the caller that loads it.
+//! CMTP cells: a node, the service it routes to, and the load generator.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,11 +16,11 @@ use crate::shell;
 /// A node and its load.
 #[derive(Clone, Copy)]
 pub(crate) struct Cmtp {
-    /// Of the journal.
+    /// Journal mode.
     pub(crate) mode: &'static str,
     pub(crate) service: Service,
     pub(crate) caller: Caller,
-    /// Whether the node has a day behind it.
+    /// Whether the node starts with a day of data.
     pub(crate) is_old: bool,
 }
 
@@ -28,30 +28,30 @@ pub(crate) struct Cmtp {
 pub(crate) enum Service {
     /// The echo in the node.
     Local,
-    /// The echo that the peers use, too; whether the node signs who calls.
+    /// The echo service that the peers also use. With `signs`, the node signs the caller headers.
     Plain { signs: bool },
     /// `cmtp-client/examples/layered_service.rs`.
     Layered,
-    /// The one that nginx stands before, too.
+    /// The HTTP service that the nginx cell also uses.
     Http,
     /// Reads of State.
     Get,
-    /// Writes to so many keys of it.
+    /// Writes to `keys` keys of State.
     Put { keys: u64 },
     /// Events of one channel.
     Publish,
 }
 
-/// How it is called.
+/// The client that generates the load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caller {
-    /// `cmtp bench`; one answer in so many is verified in full.
+    /// `cmtp bench`, fully verifying one response in every `verify`.
     Bench { connections: u32, signed: bool, verify: u32 },
-    /// `cmtp bench` on ten connections, while another keeps 256 requests under way on one.
+    /// `cmtp bench` on ten connections, while another keeps 256 requests in flight on one.
     BesideBusy,
-    /// `cmtp call`, again and again.
+    /// Repeated `cmtp call` commands.
     Shell,
-    /// By HTTP, through `cmtp door`.
+    /// HTTP through `cmtp door`.
     Door,
 }
 
@@ -59,7 +59,8 @@ impl Cmtp {
     pub(crate) fn measure(self, load: Load, stage: &Stage) -> anyhow::Result<Measure> {
         let fresh = tempfile::tempdir_in(stage.keys.folder())?.keep();
         let measured = self.measure_in(&fresh, load, stage);
-        // The log's many small files stay until the run ends: ext4 is slow to make files where many were just removed.
+        // Keep the log's many small files until the run ends: ext4 is slow to create files after
+        // many were removed.
         let _none = std::fs::remove_dir_all(fresh.join("journal"));
         measured
     }
@@ -72,7 +73,7 @@ impl Cmtp {
         let layered =
             (self.service == Service::Layered).then(|| layered(stage, &node.did)).transpose()?;
         if layered.is_some() {
-            // It says who it is before it has the node's keys.
+            // The service prints its identity before it has the node's keys.
             let answered = (0..ATTEMPTS).any(|_| output(&mut node.command("call", stage)).is_ok());
             ensure!(answered, "the layered service does not answer");
         }
@@ -168,7 +169,7 @@ impl Cmtp {
         Ok(Node { process, url, did, token })
     }
 
-    /// The node's configuration, for the HTTP service at this address.
+    /// Returns the node's configuration, given the HTTP service's address.
     fn config(self, stage: &Stage, http: &str) -> String {
         let Self { mode, service, .. } = self;
         let journal = format!("[journal]\nmode = \"{mode}\"\n");
@@ -191,7 +192,7 @@ impl Cmtp {
     }
 }
 
-/// A node that runs.
+/// A running node.
 struct Node {
     process: Process,
     url: String,
@@ -200,7 +201,7 @@ struct Node {
 }
 
 impl Node {
-    /// `cmtp WORD URL` by the caller.
+    /// Returns `cmtp WORD URL`, run as the caller.
     fn command(&self, word: &str, stage: &Stage) -> Command {
         let mut command = Command::new(&stage.cmtp);
         command.args([word, &self.url, "--token", &self.token, "--pin", &self.did]);
@@ -209,7 +210,7 @@ impl Node {
     }
 }
 
-/// An identity of CMTP.
+/// A CMTP identity.
 pub(crate) struct Person {
     /// Its `CMTP_HOME`.
     home: TempDir,
@@ -217,7 +218,7 @@ pub(crate) struct Person {
 }
 
 impl Person {
-    /// Makes one with the program `cmtp`.
+    /// Creates an identity with `cmtp`.
     pub(crate) fn make(cmtp: &Path) -> anyhow::Result<Self> {
         let home = tempfile::tempdir()?;
         let id = |word| output(Command::new(cmtp).args(["id", word]).env("CMTP_HOME", home.path()));
@@ -226,7 +227,7 @@ impl Person {
     }
 }
 
-/// Makes the data of a node that answered ten requests a second for a day.
+/// Generates the data of a node that served ten requests a second for a day.
 pub(crate) fn make_day(stage: &Stage) -> anyhow::Result<TempDir> {
     let data = tempfile::tempdir()?;
     let caller = Caller::Bench { connections: 1, signed: false, verify: 64 };
@@ -241,7 +242,7 @@ pub(crate) fn make_day(stage: &Stage) -> anyhow::Result<TempDir> {
     Ok(data)
 }
 
-/// How many `cmtp bench` made.
+/// Parses the request count from the output of `cmtp bench`.
 fn requests(printed: &str) -> anyhow::Result<u64> {
     let printed: serde_json::Value = serde_json::from_str(printed)?;
     printed["requests"].as_u64().context("a number of requests")
@@ -254,11 +255,11 @@ fn layered(stage: &Stage, node: &str) -> anyhow::Result<Process> {
     Process::start(Command::new(program).args([node, &stage.nats]).env("CMTP_HOME", home))
 }
 
-/// Requests.
+/// Number of requests in a simulated day.
 const DAY: u64 = 10 * 24 * 60 * 60;
-/// The target that leads to a service outside of the node.
+/// The target that is routed to an external service.
 const TARGET: &str = "0xS:0x001:bench";
 /// The subject of the example of a layered service.
 const LAYERED_SUBJECT: &str = "demo.hello";
-/// How often a layered service is called until it answers.
+/// Maximum number of calls while waiting for a layered service to respond.
 const ATTEMPTS: usize = 100;

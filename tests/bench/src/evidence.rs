@@ -1,8 +1,9 @@
-//! The least that a node does for the evidence of an unsigned read in mode `async`: hashes, seals, receipt, log.
+//! The minimum evidence work for an unsigned read in mode `async`: hashes, seals, receipt and log.
 //!
-//! Digests, ciphertexts and bytes are as many and as long as those of `0xS:echo`, each made from what it is made from there, but with
-//! zeros where a node decodes or decides something: 40 blocks of SHA-256 for 256 bytes, with those of the commit's tree. It parses
-//! nothing and admits nobody. Left out are the checksum of a commit and the files that a log is moved into.
+//! Digests, ciphertexts and bytes match those of `0xS:echo` in number, length and inputs. Zeros
+//! replace anything that a node decodes or decides. A 256-byte body takes 40 SHA-256 blocks,
+//! including the commit's tree. Parsing, admission, the commit checksum and the files that a log is
+//! moved into are omitted.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,9 +19,9 @@ use bytes::Bytes;
 pub(crate) struct Journal {
     key: Ed25519KeyPair,
     file: File,
-    /// What was answered and is to be written.
+    /// Completed exchanges that await writing.
     answered: Vec<Exchange>,
-    /// Salts and keys of these.
+    /// Salts and keys for those exchanges.
     random: Vec<u8>,
     /// The bytes of a commit.
     commit: Vec<u8>,
@@ -36,7 +37,7 @@ struct Exchange {
 type Digest = [u8; 32];
 
 impl Journal {
-    /// A log in the temporary directory, which ends with this.
+    /// Creates a temporary log that is removed on drop.
     pub(crate) fn make() -> anyhow::Result<Self> {
         Ok(Self {
             key: Ed25519KeyPair::generate()?,
@@ -47,7 +48,8 @@ impl Journal {
         })
     }
 
-    /// The answers to a batch of requests, each of which comes with the body that answers it, under one signature.
+    /// Builds the responses to a batch of requests under one signature. Each request comes with its
+    /// response body.
     pub(crate) fn answer(
         &mut self,
         batch: &[(Bytes, Bytes)],
@@ -89,7 +91,7 @@ impl Journal {
         Ok(self.answered.iter().map(|it| it.answer.clone()))
     }
 
-    /// Encrypts and writes what was answered, as one commit.
+    /// Encrypts the completed exchanges and writes them as one commit.
     pub(crate) fn write(&mut self) -> anyhow::Result<()> {
         let commit = &mut self.commit;
         commit.clear();
@@ -126,13 +128,15 @@ pub(crate) fn body_of(request: &Bytes) -> Bytes {
     request.slice(AUTH + ORIGIN + BODY..request.len() - END)
 }
 
-/// Whether an answer of this length can be one to a body of that: there is evidence of one length, and the receipt's path.
+/// Returns whether a response length is plausible for a body length. The difference is fixed-size
+/// evidence plus the receipt's path.
 pub(crate) fn answers(answer: usize, body: usize) -> bool {
     let path = answer.checked_sub(EVIDENCE + body);
     path.is_some_and(|it| it.is_multiple_of(32) && it <= 32 * COMMIT_MAX.ilog2() as usize)
 }
 
-/// A layer's core and hash: from the salt and the bytes of its public fields, its body with a salt, and the layer before.
+/// Computes a layer's core and hash from its salted public fields, its salted body and the previous
+/// layer.
 fn layer(
     salt: &[u8],
     fields: usize,
@@ -149,7 +153,7 @@ fn layer(
     (core, hash(&[&[0; 8], &core]))
 }
 
-/// SHA-256 over `parts`, which are gathered first: that is faster.
+/// Computes SHA-256 over `parts`. Concatenating them first is faster.
 fn hash(parts: &[&[u8]]) -> Digest {
     let mut image = [0; IMAGE_MAX];
     let mut length = 0;
@@ -179,7 +183,7 @@ fn tree(leaves: Vec<Digest>) -> Vec<Vec<Digest>> {
     levels
 }
 
-/// Puts the ciphertext and its tag in place of what stands from `begin` on.
+/// Replaces the bytes from `begin` onward with their ciphertext and tag.
 fn encrypt(key: &[u8], seal: &Digest, text: &mut Vec<u8>, begin: usize) -> anyhow::Result<()> {
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key)?);
     let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
@@ -188,10 +192,10 @@ fn encrypt(key: &[u8], seal: &Digest, text: &mut Vec<u8>, begin: usize) -> anyho
     Ok(())
 }
 
-/// Exchanges of a commit.
+/// Maximum number of exchanges per commit.
 pub(crate) const COMMIT_MAX: usize = 64;
 
-// Frames with their heads, in bytes, as `cmtp call --save` has them; BODY without the body.
+// Frame sizes in bytes, with headers, as `cmtp call --save` writes them. BODY excludes the body.
 const AUTH: usize = 35;
 const ORIGIN: usize = 136;
 const ADMIT: usize = 177;
@@ -202,11 +206,11 @@ const END: usize = 19;
 const SEAL: usize = 3 + 32;
 /// The item's head and the statement.
 const R0: usize = 3 + STATEMENT - SIGNED;
-/// What stands in an answer beside the body and the receipt's path.
+/// Size of a response, excluding the body and the receipt's path.
 const EVIDENCE: usize = ADMIT + SERVE + BODY + END + SEAL + 32 + R0 + 64 + AFTER_SIGNATURE;
 /// R0 between signature and path.
 const AFTER_SIGNATURE: usize = 1 + 2 + 2 + 16 + 4 + 1;
-/// What is signed of a receipt: its use, and the statement with a log origin of 55 bytes.
+/// Size of a receipt's signed bytes: its use, and the statement with a 55-byte log origin.
 const STATEMENT: usize = SIGNED + 1 + 55 + 8 + 4 + 32 + 1 + 8 + 4;
 /// `cmtp/0 r0` and a zero.
 const SIGNED: usize = 10;
@@ -214,7 +218,7 @@ const SIGNED: usize = 10;
 const ORIGIN_FIELDS: usize = 121;
 const ADMIT_FIELDS: usize = 196;
 const FIELDS_MAX: usize = 196;
-/// The longest pre-image but a body's: an admit layer's public leaf.
+/// The longest pre-image other than a body: an admit layer's public leaf.
 const IMAGE_MAX: usize = 8 + 16 + 2 + FIELDS_MAX;
 const SALT: usize = 16;
 const CORE: usize = 152;

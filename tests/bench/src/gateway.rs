@@ -1,4 +1,4 @@
-//! What a user builds today: HTTP/2 over TLS, a JWT check, and a request over NATS.
+//! A conventional gateway: HTTP/2 over TLS, a JWT check, and a request over NATS.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::load::Call;
 use crate::nats::SUBJECT;
 use crate::peer::announce;
 
-/// Serves `POST /echo` by the echo service on NATS; with a check of each request's token, or none.
+/// Serves `POST /echo` through the NATS echo service. With `checks`, verifies each request's token.
 pub(crate) async fn serve(keys: &Keys, nats: &str, checks: bool) -> anyhow::Result<()> {
     let nats = async_nats::connect(nats).await?;
     let verifier = checks.then(|| keys.verifier()).transpose()?;

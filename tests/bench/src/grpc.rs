@@ -22,7 +22,7 @@ use crate::keys::{HOST, Keys};
 use crate::load::Call;
 use crate::peer::announce;
 
-/// What is sent, both ways.
+/// The request and response message.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Payload {
     #[prost(bytes = "bytes", tag = "1")]
@@ -40,7 +40,7 @@ pub(crate) async fn serve(keys: &Keys) -> anyhow::Result<()> {
     Ok({ server }.add_service(Echo).serve_with_incoming(incoming).await?)
 }
 
-/// What `tonic-build` would write for a service with one method.
+/// A hand-written equivalent of `tonic-build` output for a service with one method.
 #[derive(Clone)]
 struct Echo;
 
@@ -108,7 +108,7 @@ impl Call for Unary {
         let request =
             Request::from_parts(self.metadata.clone(), http::Extensions::new(), Payload { body });
         let path = PathAndQuery::from_static("/bench.Echo/Echo");
-        // An answer that is not OK is an error.
+        // Any status other than OK is an error.
         let response: Response<Payload> =
             self.client.unary(request, path, ProstCodec::default()).await?;
         Ok(response.into_inner().body.len())

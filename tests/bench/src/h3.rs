@@ -45,7 +45,7 @@ pub(crate) async fn serve(keys: &Keys) -> anyhow::Result<()> {
 pub(crate) struct Post {
     sender: SendRequest<OpenStreams, Bytes>,
     request: Request<()>,
-    /// Keeps the socket.
+    /// Keeps the socket open.
     _endpoint: Endpoint,
 }
 

@@ -1,6 +1,6 @@
-//! What a request has beside its body: as much as a CMTP request says of itself.
+//! Request headers that carry as much metadata as a CMTP request.
 
-/// Twelve headers of a usual kind and length; names are valid for HTTP and as gRPC metadata.
+/// Twelve headers of typical kind and length. The names are valid in HTTP and as gRPC metadata.
 pub(crate) const HEADERS: [(&str, &str); 12] = [
     ("accept", "application/octet-stream"),
     ("accept-language", "en-GB,en;q=0.8"),

@@ -1,4 +1,5 @@
-//! A service that speaks HTTP/1.1, and what asks it: directly, behind nginx, or through `cmtp door` and a node.
+//! An HTTP/1.1 service and its client, connected directly, through nginx, or through `cmtp door`
+//! and a node.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +20,7 @@ use crate::load::Call;
 use crate::peer::announce;
 use crate::process::Process;
 
-/// Answers each GET with as many bytes as its query says.
+/// Responds to each GET with the number of bytes that its query specifies.
 pub(crate) async fn serve() -> anyhow::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     announce(listener.local_addr()?);
@@ -55,7 +56,7 @@ enum Place {
 }
 
 impl Get {
-    /// `address` is that of a server, or the path of its socket.
+    /// Creates a client. `address` is a server's address or socket path.
     pub(crate) fn new(address: &str, path: &str) -> anyhow::Result<Self> {
         let place = if address.starts_with('/') {
             Place::Unix(address.into())
@@ -105,7 +106,8 @@ impl Call for Get {
     }
 }
 
-/// nginx before the service at `service`, on a socket in `folder`; one process, which ends with this one and whose time is counted.
+/// Starts nginx in front of `service`, on a socket in `folder`. It runs as a single process, which
+/// exits with this one and whose CPU time is measured.
 pub(crate) fn nginx(program: &Path, folder: &Path, service: &str) -> anyhow::Result<Process> {
     let folder = folder.display();
     let config = format!(
@@ -134,6 +136,6 @@ pub(crate) fn nginx(program: &Path, folder: &Path, service: &str) -> anyhow::Res
     Process::start_logging(Command::new(program).args(["-c", &file]), "getrlimit")
 }
 
-/// Of what stands before a service, in its folder.
+/// File name of a proxy's socket in its directory.
 pub(crate) const SOCKET: &str = "socket";
 const BODY: &[u8] = &[b'x'; 1 << 20];

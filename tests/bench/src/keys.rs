@@ -1,4 +1,4 @@
-//! The certificate that servers show, and the key that signs tokens: files of one directory.
+//! The server certificate and the token signing key, stored in one directory.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub(crate) struct Keys {
     folder: PathBuf,
 }
 
-/// What a token says.
+/// Token claims.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Claims {
     iss: String,
@@ -34,7 +34,7 @@ pub(crate) struct Claims {
 }
 
 impl Keys {
-    /// Makes keys in an empty directory.
+    /// Generates keys in an empty directory.
     pub(crate) fn make(folder: PathBuf) -> anyhow::Result<Self> {
         let certified = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
         fs::write(folder.join(CERTIFICATE), certified.cert.pem())?;
@@ -54,12 +54,12 @@ impl Keys {
         &self.folder
     }
 
-    /// The certificate, for programs that are told whom to trust.
+    /// Returns the certificate's path, for programs that take a trust anchor as a file.
     pub(crate) fn certificate_file(&self) -> PathBuf {
         self.folder.join(CERTIFICATE)
     }
 
-    /// The certificate and its key, for libraries that read PEM by themselves.
+    /// Returns the certificate and its key, for libraries that parse PEM themselves.
     pub(crate) fn pem(&self) -> anyhow::Result<(String, String)> {
         let read = |name| fs::read_to_string(self.folder.join(name));
         Ok((read(CERTIFICATE)?, read(KEY)?))
@@ -92,7 +92,7 @@ impl Keys {
         Ok(CertificateDer::from_pem_file(self.folder.join(CERTIFICATE))?)
     }
 
-    /// A token, good for an hour.
+    /// Returns a token that is valid for an hour.
     pub(crate) fn token(&self) -> anyhow::Result<String> {
         let iat = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock")?.as_secs();
         let claims = Claims {
@@ -107,7 +107,7 @@ impl Keys {
         Ok(jsonwebtoken::encode(&Header::new(Algorithm::EdDSA), &claims, &key)?)
     }
 
-    /// What checks tokens.
+    /// Returns a token verifier.
     pub(crate) fn verifier(&self) -> anyhow::Result<Verifier> {
         let key = DecodingKey::from_ed_der(&fs::read(self.folder.join(TOKEN_PUBLIC))?);
         let mut validation = Validation::new(Algorithm::EdDSA);

@@ -1,4 +1,5 @@
-//! Raw quinn without a stream for each request: what callers with much to ask would gain by a rule for it.
+//! Raw quinn with reused streams. Measures what busy callers would gain if the protocol allowed
+//! that.
 
 use std::net::SocketAddr;
 
@@ -10,7 +11,7 @@ use crate::keys::Keys;
 use crate::load::Call;
 use crate::quic;
 
-/// Echoes what comes on each stream, one piece after the other.
+/// Echoes the messages on each stream in order.
 pub(crate) async fn serve(keys: &Keys) -> anyhow::Result<()> {
     quic::serve_streams(keys, echo).await
 }
@@ -26,7 +27,7 @@ async fn echo(mut send: SendStream, mut receive: RecvStream) -> anyhow::Result<(
 pub(crate) struct Lane {
     connection: Connection,
     stream: Option<(SendStream, RecvStream)>,
-    /// Keeps the socket.
+    /// Keeps the socket open.
     endpoint: Endpoint,
 }
 
@@ -55,7 +56,7 @@ impl Call for Lane {
     }
 }
 
-/// A length and as many bytes, in one piece.
+/// Writes a length-prefixed message in a single write.
 async fn write(stream: &mut SendStream, body: &[u8]) -> anyhow::Result<()> {
     let mut bytes = BytesMut::with_capacity(4 + body.len());
     bytes.put_u32(u32::try_from(body.len())?);
@@ -63,7 +64,7 @@ async fn write(stream: &mut SendStream, body: &[u8]) -> anyhow::Result<()> {
     Ok(stream.write_chunk(bytes.freeze()).await?)
 }
 
-/// `None` where the stream ends before another.
+/// Reads the next message. Returns `None` at the end of the stream.
 async fn read(stream: &mut RecvStream) -> anyhow::Result<Option<Vec<u8>>> {
     let mut length = [0; 4];
     match stream.read_exact(&mut length).await {

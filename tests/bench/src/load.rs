@@ -1,4 +1,4 @@
-//! The one loop that loads every peer.
+//! The load loop that all peers share.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -9,20 +9,20 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-/// What a slot of the load calls, one call after the other. Clones share one connection.
+/// A client that one load slot calls sequentially. Clones share one connection.
 pub(crate) trait Call: Clone + Send + 'static {
-    /// Sends `body`, and gives the number of bytes of the body that came back, once all of it did and the status was success.
+    /// Sends `body`. Returns the length of the response body after a complete, successful response.
     fn call(&mut self, body: Bytes) -> impl Future<Output = anyhow::Result<usize>> + Send;
 }
 
-/// How a peer is loaded.
+/// Load parameters for a peer.
 pub(crate) struct Plan {
     pub(crate) in_flight: usize,
     pub(crate) span: Duration,
     pub(crate) body: Bytes,
 }
 
-/// What came of it: every request was answered, or there is no outcome.
+/// Result of a load run. Exists only if every request got a response.
 pub(crate) struct Outcome {
     elapsed: Duration,
     /// Microseconds.
@@ -30,7 +30,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// With the keys of `cmtp bench`.
+    /// Returns JSON with the same keys as `cmtp bench`.
     pub(crate) fn to_json(&self) -> Value {
         let requests = self.latency.len();
         json!({
@@ -70,7 +70,7 @@ async fn slot(mut call: impl Call, body: Bytes, until: Instant) -> anyhow::Resul
     Ok(latency)
 }
 
-/// Up to a minute, three digits.
+/// Returns a histogram for up to one minute, with three significant digits.
 fn histogram() -> anyhow::Result<Histogram<u64>> {
     Histogram::new_with_bounds(1, 60_000_000, 3).context("a histogram")
 }

@@ -1,8 +1,9 @@
-//! What CMTP is compared with, and the runner that measures all of it in one go.
+//! The peers that CMTP is compared with, and the benchmark runner.
 //!
-//! `cmtp-bench run` starts each server in a process of its own and loads it from another one: this same program, as
-//! `cmtp-bench serve` and `cmtp-bench load`, for the peers; `cmtpd serve` and `cmtp bench` for CMTP. Nothing of CMTP is
-//! linked into it. `tests/bench/run` builds everything and calls it.
+//! `cmtp-bench run` starts each server in its own process and generates load from another. Peers
+//! use this program, as `cmtp-bench serve` and `cmtp-bench load`. CMTP uses `cmtpd serve` and
+//! `cmtp bench`; no CMTP code is linked in. `tests/bench/run` builds everything and calls the
+//! runner.
 
 mod caller;
 mod ceiling;
@@ -29,11 +30,11 @@ mod table;
 use anyhow::anyhow;
 use clap::Parser;
 
-/// mimalloc for all peers, so that no allocator makes the difference.
+/// All peers use mimalloc, so that the allocator does not skew the comparison.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measure CMTP beside its peers.
+/// Benchmark CMTP against its peers.
 #[derive(Parser)]
 enum Command {
     Run(run::Run),

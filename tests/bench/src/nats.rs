@@ -7,7 +7,7 @@ use futures::StreamExt;
 
 use crate::load::Call;
 
-/// Serve the subject that all cells over NATS use: sends back what it gets. Prints a line once it is there.
+/// Serve an echo on the subject that all NATS cells use. Prints a line when ready.
 #[derive(Args)]
 pub(crate) struct NatsEcho {
     url: String,
@@ -44,12 +44,12 @@ impl Call for Request {
     }
 }
 
-/// A message to a stream of JetStream for each call, which acknowledges it before it is durable.
+/// A JetStream publish for each call. JetStream acknowledges a message before it is durable.
 #[derive(Clone)]
 pub(crate) struct Publish(async_nats::Client);
 
 impl Publish {
-    /// Begins with an empty stream on the disk.
+    /// Connects and starts with an empty stream on disk.
     pub(crate) async fn connect(url: &str) -> anyhow::Result<Self> {
         let client = async_nats::connect(url).await?;
         client.request("$JS.API.STREAM.DELETE.events", Bytes::new()).await?;

@@ -1,4 +1,4 @@
-//! A peer as a process: its server, or what loads it.
+//! Peer processes: the server and the load generator.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use crate::keys::Keys;
 use crate::load::{Outcome, Plan, load};
 use crate::{ceiling, gateway, grpc, h3, http, lanes, nats, quic, redb};
 
-/// What is measured.
+/// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Peer {
     /// A bidirectional QUIC stream for each request, and nothing else.
     Quinn,
-    /// As many echoes one after the other on each stream as there are.
+    /// Sequential echoes on reused streams.
     Lanes,
     /// Quinn with the evidence of an exchange, and nothing else of CMTP.
     Ceiling,
-    /// The same over NATS.
+    /// The ceiling over NATS.
     CeilingNats,
-    /// That with the signed headers that a plain service gets.
+    /// The ceiling over NATS, with the signed headers that a plain service receives.
     CeilingPlain,
     /// HTTP/3.
     H3,
@@ -35,15 +35,15 @@ pub(crate) enum Peer {
     Gateway,
     /// HTTP/2 to NATS, without any check.
     GatewayUnchecked,
-    /// NATS alone; its servers are started by themselves.
+    /// NATS alone. Its servers are started separately.
     Nats,
     /// JetStream alone.
     Jetstream,
-    /// redb alone, read.
+    /// Reads from redb alone.
     RedbGet,
-    /// The same, written.
+    /// Writes to redb alone.
     RedbPut,
-    /// A GET by HTTP/1.1, on as many connections as there are requests under way.
+    /// HTTP/1.1 GET, with one connection per request in flight.
     Http,
 }
 
@@ -54,10 +54,10 @@ pub(crate) struct Serve {
     /// The directory of certificate and keys.
     #[arg(long)]
     keys: PathBuf,
-    /// The NATS server behind a gateway or a ceiling.
+    /// The NATS server that a gateway or ceiling forwards to.
     #[arg(long, default_value = "")]
     nats: String,
-    /// 1 is a current-thread runtime.
+    /// Number of threads. 1 selects a current-thread runtime.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
@@ -87,19 +87,19 @@ impl Serve {
     }
 }
 
-/// Load a peer; prints the outcome as JSON, with the keys of `cmtp bench`.
+/// Generate load on a peer. Prints the result as JSON, with the same keys as `cmtp bench`.
 #[derive(Args)]
 pub(crate) struct LoadPeer {
     peer: Peer,
-    /// Where its server listens; a URL for NATS, and for HTTP perhaps the path of a socket.
+    /// The server's address. A URL for NATS; may be a socket path for HTTP.
     address: String,
-    /// What is asked for by HTTP.
+    /// The HTTP path to request.
     #[arg(long, default_value = "/")]
     path: String,
     /// The directory of certificate and keys.
     #[arg(long)]
     keys: PathBuf,
-    /// Requests under way at a time; on one connection, but for HTTP.
+    /// Number of requests in flight. They share one connection, except for HTTP.
     #[arg(long, default_value_t = 64)]
     in_flight: usize,
     #[arg(long, default_value_t = 2)]
@@ -107,7 +107,7 @@ pub(crate) struct LoadPeer {
     /// Bytes of each body, in both directions.
     #[arg(long, default_value_t = 256)]
     size: usize,
-    /// 1 is a current-thread runtime.
+    /// Number of threads. 1 selects a current-thread runtime.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
@@ -157,7 +157,7 @@ fn runtime(threads: usize) -> anyhow::Result<Runtime> {
     Ok(builder.worker_threads(threads).enable_all().build()?)
 }
 
-/// Tells who started this server where it listens.
+/// Prints the listening address for the parent process.
 pub(crate) fn announce(address: SocketAddr) {
     println!("{address}");
 }

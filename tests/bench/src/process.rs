@@ -1,4 +1,4 @@
-//! Processes that are started, and end with what started them.
+//! Child processes that are killed on drop.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 /// A server in a process of its own.
 pub(crate) struct Process {
     child: Child,
-    /// The line that said that it is ready.
+    /// The readiness line.
     pub(crate) ready: String,
 }
 
@@ -26,7 +26,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Starts `command`, and waits for a line on standard error that holds `ready`.
+    /// Starts `command`, and waits for a line on standard error that contains `ready`.
     pub(crate) fn start_logging(command: &mut Command, ready: &str) -> anyhow::Result<Self> {
         let name = command.get_program().to_owned();
         let child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn();
@@ -47,7 +47,7 @@ impl Process {
             let line = line?;
             if line.contains(ready) {
                 self.ready = line;
-                // The pipe is read on, or the process would block once it is full.
+                // Keep draining the pipe, or the process blocks once it is full.
                 std::thread::spawn(move || lines.for_each(drop));
                 return Ok(());
             }
@@ -55,16 +55,16 @@ impl Process {
         anyhow::bail!("it ended before it was ready")
     }
 
-    /// A word of the line that said that it is ready.
+    /// Returns a word of the readiness line.
     pub(crate) fn word(&self, number: usize) -> anyhow::Result<&str> {
         let word = self.ready.split_whitespace().nth(number);
         word.with_context(|| format!("word {number} of {:?}", self.ready))
     }
 
-    /// Microseconds of CPU time that it used so far, in itself and in the kernel.
+    /// Returns the user and system CPU time used so far, in microseconds.
     pub(crate) fn cpu(&self) -> anyhow::Result<u64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
-        // The second field is a name in parentheses, which may hold anything.
+        // The second field is a name in parentheses, which may contain anything.
         let (_, fields) = stat.rsplit_once(')').context("/proc/PID/stat has a name")?;
         let mut fields = fields.split_whitespace().skip(UTIME - 3);
         let mut ticks = || anyhow::Ok(fields.next().context("a field")?.parse::<u64>()?);
@@ -74,13 +74,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself, which is as good.
+        // The process may have exited already.
         let _ended = self.child.kill();
         let _ended = self.child.wait();
     }
 }
 
-/// Runs `command` to its end, and gives what it printed.
+/// Runs `command` to completion and returns its output.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| command.get_program().display().to_string())?;
@@ -101,7 +101,7 @@ pub(crate) fn sibling(program: &Path, name: &str) -> anyhow::Result<std::path::P
     Ok(path)
 }
 
-/// Where a program of the system is; Debian keeps servers where only root looks.
+/// Finds a system program. Debian installs servers in directories that are only on root's path.
 pub(crate) fn installed(name: &str) -> Option<std::path::PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);

@@ -1,4 +1,4 @@
-//! Raw quinn: a bidirectional stream for each request. And the endpoints that HTTP/3 uses, too.
+//! Raw quinn with a bidirectional stream for each request. HTTP/3 shares these endpoints.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ async fn echo(mut send: SendStream, mut receive: RecvStream) -> anyhow::Result<(
     Ok(())
 }
 
-/// Has each stream of all connections answered, in a task of its own.
+/// Serves each stream of every connection in its own task.
 pub(crate) async fn serve_streams<F>(
     keys: &Keys,
     answer: fn(SendStream, RecvStream) -> F,
@@ -55,7 +55,7 @@ where
 #[derive(Clone)]
 pub(crate) struct Stream {
     connection: Connection,
-    /// Keeps the socket.
+    /// Keeps the socket open.
     _endpoint: Endpoint,
 }
 
@@ -75,7 +75,7 @@ impl Call for Stream {
     }
 }
 
-/// An endpoint that listens, and has said where.
+/// Creates a listening endpoint and prints its address.
 pub(crate) fn server(keys: &Keys, alpn: &[u8]) -> anyhow::Result<Endpoint> {
     let crypto = QuicServerConfig::try_from(keys.server(alpn)?)?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
@@ -85,7 +85,7 @@ pub(crate) fn server(keys: &Keys, alpn: &[u8]) -> anyhow::Result<Endpoint> {
     Ok(endpoint)
 }
 
-/// A connection, and the endpoint that it is of.
+/// Connects, and returns the connection with its endpoint.
 pub(crate) async fn connect(
     address: SocketAddr,
     keys: &Keys,
@@ -117,7 +117,7 @@ fn transport() -> Arc<TransportConfig> {
 
 pub(crate) const ALPN: &[u8] = b"echo";
 pub(crate) const BODY_MAX: usize = 1 << 20;
-/// The default of the system loses packets under load.
+/// The system default drops packets under load.
 const SOCKET_BUFFER: usize = 4 << 20;
 /// More than are ever in flight here; many more cost memory and time for each connection.
 const STREAMS: u32 = 256;

@@ -1,4 +1,4 @@
-//! redb alone, in the process that loads it: no network, no evidence.
+//! redb alone, inside the load generator: no network, no evidence.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::cell::KEYS;
 use crate::load::Call;
 
-/// A get for each call, or a put; puts that wait together share a durable commit.
+/// A get or put for each call. Concurrent puts share a durable commit.
 #[derive(Clone)]
 pub(crate) struct Table {
     database: Arc<Database>,
@@ -20,7 +20,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// With this value under each key.
+    /// Creates a table with `value` under every key.
     pub(crate) fn make(value: &[u8], is_written: bool) -> anyhow::Result<Self> {
         let database = Arc::new(Database::create(tempfile::NamedTempFile::new()?)?);
         commit(&database, (0..KEYS).map(|key| (key, value)))?;

@@ -21,13 +21,13 @@ pub(crate) struct Run {
     /// Seconds for which each cell is loaded in each round.
     #[arg(long, default_value_t = 2)]
     seconds: u64,
-    /// How often each cell is measured.
+    /// Number of times each cell is measured.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Bytes of each body, in both directions.
     #[arg(long, default_value_t = 256)]
     size: u32,
-    /// Only cells whose key begins with one of these.
+    /// Run only cells whose key starts with one of these.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Print the result as JSON.
@@ -39,7 +39,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// A signal ends it between two cells, so that no server is left behind.
+    /// Runs the benchmark. A signal stops it between cells, so that no server is left running.
     #[tokio::main(worker_threads = 1)]
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let (mut terminate, mut interrupt) =
@@ -99,7 +99,8 @@ impl Run {
         Ok(())
     }
 
-    /// Every other round goes the other way, so that what drifts drifts for all.
+    /// Runs one round. Alternate rounds run in reverse order, so that drift affects all cells
+    /// equally.
     fn round(&self, round: usize, stage: &Stage, table: &mut Table) -> anyhow::Result<()> {
         let mut order: Vec<_> = (0..table.rows.len()).collect();
         if round % 2 == 1 {

@@ -1,4 +1,4 @@
-//! One call from a shell: a program that starts, connects, asks and ends.
+//! Single calls from a shell: a program starts, connects, sends a request and exits.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use anyhow::ensure;
 use crate::cell::{Load, Measure, quantile};
 use crate::process::{Process, output};
 
-/// Runs `command`, which prints the body that it was given, again and again.
+/// Repeatedly runs `command`, which must print the request body.
 pub(crate) fn measure(
     command: &mut Command,
     load: Load,

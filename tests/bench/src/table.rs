@@ -1,4 +1,4 @@
-//! What is printed: medians, ratios, and whether the floors hold.
+//! The report: medians, ratios, and whether the floors are met.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cell::{Cell, Measure};
 
-/// All cells with what was measured.
+/// All cells and their measurements.
 pub(crate) struct Table {
     pub(crate) rows: Vec<Row>,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Row {
     pub(crate) measured: Vec<Measure>,
 }
 
-/// What must hold between two cells: by their keys, the least ratio of their rates, and the one that is aimed at.
+/// The minimum and target ratio between the rates of two cells, identified by key.
 struct Floor {
     of: &'static str,
     to: &'static str,
@@ -26,7 +26,7 @@ struct Floor {
 }
 
 impl Table {
-    /// Cells whose key begins with one of `only`; all where that is empty.
+    /// Selects the cells whose key starts with one of `only`, or all cells if it is empty.
     pub(crate) fn new(cells: Vec<Cell>, only: &[String]) -> Self {
         let wanted =
             |cell: &Cell| only.is_empty() || only.iter().any(|it| cell.key.starts_with(it));
@@ -43,7 +43,7 @@ impl Table {
         self.ratio_by(of, to, |it| it.rate)
     }
 
-    /// How many times its own p99 a modest caller has beside a busy one.
+    /// Returns the factor by which a busy caller increases a light caller's p99.
     fn fairness(&self) -> Option<f64> {
         self.ratio_by("ten-beside", "ten", |it| it.p99)
     }
@@ -58,7 +58,8 @@ impl Table {
         FLOORS.iter().filter_map(|floor| Some((floor, self.ratio(floor.of, floor.to)?)))
     }
 
-    /// What a floor comes to with the ceiling in the node's place: one above that is out of reach.
+    /// Returns a floor's ratio with the ceiling in place of the node. A higher floor is
+    /// unreachable.
     fn reach(&self, floor: &Floor) -> Option<f64> {
         let (_, ceiling) = CEILINGS.iter().find(|(of, _)| *of == floor.of)?;
         self.ratio(ceiling, floor.to)
@@ -141,7 +142,7 @@ fn thousands(rate: f64) -> String {
     format!("{:.digits$}", rate / 1000.0)
 }
 
-/// The middle one, or the mean of the middle two.
+/// Returns the middle value, or the mean of the middle two.
 fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -151,12 +152,13 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 
 /// The cell that the others are divided by.
 const BASE: &str = "quinn";
-/// The most that a busy caller may multiply the p99 of others by.
+/// Maximum factor by which a busy caller may increase the p99 of others.
 const FAIR: f64 = 3.0;
-/// Cells of the node, and those that do the least of what they have to.
+/// Node cells, each paired with the ceiling cell that does only the required work.
 const CEILINGS: [(&str, &str); 3] =
     [("async", "ceiling"), ("plain", "ceiling-plain"), ("layered", "ceiling-nats")];
-/// What the node must reach. A ceiling is what its work costs at least, so it says more than a peer on a machine whose cores are few.
+/// Ratios that the node must reach. A ceiling is the minimum cost of the node's work, so it is more
+/// informative than a peer on a machine with few cores.
 const FLOORS: [Floor; 10] = [
     Floor { of: "async", to: "ceiling", least: 0.75, goal: 0.9 },
     Floor { of: "async", to: "h3", least: 1.6, goal: 2.0 },

@@ -1,6 +1,7 @@
-//! The engines for contracts, without a node: `engines compare | fuel | isolate | bench`, with `CMTP_CONTRACTS` as for tests.
+//! Exercises the contract engines without a node: `engines compare | fuel | isolate | bench`. Set
+//! `CMTP_CONTRACTS` as for tests.
 //!
-//! A program, not a test: machine code comes from the same executable, started once more.
+//! This is a program rather than a test because compiling to machine code re-runs the executable.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -66,14 +67,14 @@ fn install(name: &str, module: Vec<u8>, message: &Value) -> [Call; 2] {
 }
 
 fn run(world: &Rc<Offline>, (request, context): &Call) -> Result<Outcome, Stop> {
-    // No result is to rest on how busy the machine is.
+    // Results must not depend on machine load.
     let allowance = Allowance { time: Duration::from_secs(600), ..Allowance::NODE };
     let outcome = cmtp_contract::run(world.clone(), request, *context, allowance)?;
     world.apply(outcome.changes.written.clone());
     Ok(outcome)
 }
 
-/// Four contracts and 10,000 calls of them, the same each time.
+/// Returns 10,000 deterministic calls to four contracts.
 fn calls() -> Vec<Call> {
     let balances = [0, 1].map(|it| json!({ "address": person(it).to_string(), "amount": "500" }));
     let coin =
@@ -114,7 +115,7 @@ fn calls() -> Vec<Call> {
     all
 }
 
-/// [CON-6] Both engines come to the same, but for fuel.
+/// [CON-6] Both engines produce the same results, apart from fuel.
 fn compare() {
     let worlds = [Offline::new(compiled), Offline::new(interpreted::load)].map(Rc::new);
     let both = |call: &Call, name: &str| {
@@ -138,7 +139,8 @@ fn compare() {
     }
 }
 
-/// [CON-6] [CON-8] The deadline ends what has fuel left, and a contract's time does not go back with the node's.
+/// [CON-6] [CON-8] The deadline stops a call that has fuel left. A contract's time does not go
+/// backward when the node's does.
 fn clocks(world: &Rc<Offline>) {
     let steps = [json!(["spin", 10_000_000]), json!(["get", "a"])].into_iter().cycle().take(4000);
     let (request, context) =
@@ -152,13 +154,13 @@ fn clocks(world: &Rc<Offline>) {
     assert_eq!(env["block"]["time"], format!("{}000", context.time));
 }
 
-/// A line for each call, to be compared with those of another release of wasmtime.
+/// Prints a line per call, for comparison with another wasmtime release.
 fn fuel() {
     let world = Rc::new(Offline::new(compiled));
     calls().iter().for_each(|call| println!("{:?}", run(&world, call).map(|it| it.fuel)));
 }
 
-/// [CON-6] Each call finds memory, global and table as the module has them, and leaves them dirty.
+/// [CON-6] Each call sees the module's initial memory, global and table, and leaves them dirty.
 fn isolate() {
     let world = Rc::new(Offline::new(compiled));
     // More modules than the pool keeps warm, so that slots pass from one to another.
@@ -175,7 +177,7 @@ fn isolate() {
                 to - from
             )
         };
-        // Behind the module's data, behind the host's arguments, and in a page that is grown.
+        // After the module's data, after the host's arguments, and in a newly grown page.
         let places =
             [clean(96, 8192), clean(66_000, 73_728), clean(8 << 16, (8 << 16) + 8192)].concat();
         let code = format!(
@@ -196,7 +198,7 @@ fn isolate() {
     println!("100,000 pooled calls found nothing of each other");
 }
 
-/// Whole queries beside wasmtime alone: metered, with its pool as it comes, with no host and in this process.
+/// Compares whole queries with bare wasmtime: metered, default pool, no host, in this process.
 fn bench() {
     let program = std::env::current_exe().expect("this program");
     let start = timed(50, || drop(std::process::Command::new(&program).arg("nothing").output()));
@@ -239,7 +241,7 @@ fn bench() {
     }
 }
 
-/// Microseconds of one.
+/// Returns the time per run, in microseconds.
 fn timed(times: u32, mut work: impl FnMut()) -> f64 {
     let begun = Instant::now();
     (0..times).for_each(|_| work());

@@ -1,7 +1,8 @@
-//! What bad tokens cost a node, and who is with it meanwhile: `flood CMTPD CMTP`.
+//! Measures the cost of invalid tokens to a node and its other callers: `flood CMTPD CMTP`.
 //!
-//! The node has one core, everybody else the other: an attacker that shows a stolen token without its key as fast as it can,
-//! and a caller with a session, in turns with a caller beside a busy loop. Not a test: nothing is asserted of a time.
+//! The node runs on one core and everything else on the other. An attacker presents a stolen token
+//! without its key as fast as possible. A caller with a session runs alternately beside the
+//! attacker and beside a busy loop. This is not a test: it asserts no timings.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -45,7 +46,7 @@ struct Scene {
     address: String,
     did: String,
     cmtp: PathBuf,
-    /// Of the caller, and of the one whose token is stolen.
+    /// Homes of the caller and of the stolen token's owner.
     homes: [tempfile::TempDir; 2],
     stolen: String,
     _data: tempfile::TempDir,
@@ -94,7 +95,7 @@ impl Scene {
             "inside the budget: {tokens:.0} bad tokens, {:.0} us of the node each",
             each / 1e3
         );
-        // Uses up the rest.
+        // Exhaust the remaining allowance.
         self.attack(u64::MAX, 2).wait_json();
         let before = cpu(self.node.id());
         let past = self.attack(u64::MAX, 5).wait_json();
@@ -142,7 +143,7 @@ impl Scene {
         let _ended = self.node.wait();
     }
 
-    /// Begins to load the node with a session, and waits until it is connected.
+    /// Starts generating load with a session, and waits until it is connected.
     fn caller(&self) -> Running {
         let url = format!("cmtp://{}/0xS:echo", self.address);
         let seconds = SECONDS.to_string();
@@ -184,7 +185,7 @@ impl Scene {
     }
 }
 
-/// A process beside the node; ended when it is dropped.
+/// A process beside the node, killed on drop.
 struct Running(Option<Child>);
 
 impl Running {
@@ -204,7 +205,8 @@ impl Drop for Running {
     }
 }
 
-/// Shows a stolen token with a proof by another key, over and over, on new connections as the node closes them.
+/// Repeatedly presents a stolen token with a proof by another key. Reconnects whenever the node
+/// closes the connection.
 async fn attack(address: SocketAddr, node: PublicKey, token: &str, most: u64, time: Duration) {
     let key = SigningKey::from_seed(&[9; 32]).expect("a key");
     let config = client_config(&[binding::ALPN], TransportConfig::default());
@@ -267,7 +269,7 @@ fn count(run: &Value, name: &str) -> f64 {
     run[name].as_f64().unwrap_or_default()
 }
 
-/// Nanoseconds that all threads of a process ran.
+/// Returns the CPU time of all threads of a process, in nanoseconds.
 fn cpu(process: u32) -> f64 {
     let threads = fs::read_dir(format!("/proc/{process}/task")).expect("the node runs");
     let ran = threads.flatten().filter_map(|thread| {
@@ -289,8 +291,8 @@ const NODE_CORE: &str = "1";
 const PEER_CORE: &str = "0";
 const SECONDS: u64 = 10;
 const ROUNDS: u32 = 3;
-/// Bad tokens within what an address has at once.
+/// Number of invalid tokens that fits in an address's burst allowance.
 const INSIDE: u64 = 200;
-/// Connections of an attacker at a time.
+/// Number of concurrent attacker connections.
 const AT_ONCE: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(2);

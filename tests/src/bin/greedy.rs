@@ -1,8 +1,10 @@
-//! What one greedy caller leaves of a node to others: `greedy [--seconds N] [BEHAVIOUR…]`, with `CMTP_BIN` as for tests.
+//! Measures the effect of one greedy caller on the others: `greedy [--seconds N] [BEHAVIOUR…]`. Set
+//! `CMTP_BIN` as for tests.
 //!
-//! The node has one core, everybody else the other. Some callers ask it for about a quarter of what it can do, by themselves and
-//! beside one who has a valid token, one address, and no manners: one behaviour after the other, on 1 connection and on 256.
-//! Ends with 1 where he leaves them less than four fifths of their rate.
+//! The node runs on one core and everything else on the other. A few callers use about a quarter of
+//! its capacity, first alone, then beside a greedy caller with a valid token and one address. Each
+//! behaviour runs on 1 connection and on 256. Exits 1 if the others keep less than 80 % of their
+//! rate.
 
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
@@ -48,20 +50,20 @@ fn main() -> ExitCode {
     LocalSet::new().block_on(&runtime, measure(seconds, &behaviours))
 }
 
-/// What a greedy caller does.
+/// A greedy caller's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Behaviour {
-    /// As many small requests as go.
+    /// As many small requests as possible.
     Small,
-    /// The largest bodies, to be sent back.
+    /// Echoes of maximum-size bodies.
     Bodies,
-    /// The largest bodies, each but for its end, which drips.
+    /// Maximum-size bodies whose last bytes trickle in.
     Drips,
     /// Endless streams with the shortest interval.
     Streams,
-    /// The largest answers, which are not taken.
+    /// Maximum-size responses that are never read.
     Untaken,
-    /// Proofs of entries that are not there.
+    /// Proofs of entries that do not exist.
     Ahead,
     /// Proofs that are read from files.
     Proofs,
@@ -69,7 +71,7 @@ enum Behaviour {
     Writes,
     /// As many fields as a layer may have.
     Fields,
-    /// Each of these, from stream to stream.
+    /// All of the above, varying by stream.
     All,
 }
 
@@ -98,7 +100,7 @@ impl Behaviour {
     }
 }
 
-/// Who calls whom, and from where.
+/// A caller's identity, node and source address.
 #[derive(Clone)]
 struct There {
     from: IpAddr,
@@ -107,7 +109,7 @@ struct There {
     token: Bytes,
 }
 
-/// A connection that has shown its token.
+/// A connection that has presented its token.
 struct Caller {
     connection: Connection,
     node: PublicKey,
@@ -158,7 +160,7 @@ impl Caller {
         Some((send, recv))
     }
 
-    /// Whether an echo of [`MARK`] is answered with it.
+    /// Returns whether an echo of [`MARK`] succeeds.
     async fn ask(&self, request: &Bytes) -> bool {
         let Some((mut send, mut recv)) = self.open(request).await else { return false };
         let _stopped = send.finish();
@@ -171,7 +173,7 @@ fn key() -> SigningKey {
     SigningKey::from_seed(&[42; 32]).expect("a key")
 }
 
-/// Does so until it is killed or its standard input ends; says when it has begun.
+/// Runs `behaviour` until killed or until standard input closes. Prints a line once started.
 async fn be_greedy(there: There, behaviour: Behaviour, connections: usize) {
     let callers = join_all((0..connections).map(|_| Caller::connect(&there))).await;
     let callers: Vec<Rc<Caller>> = callers.into_iter().map(Rc::new).collect();
@@ -191,7 +193,7 @@ async fn be_greedy(there: There, behaviour: Behaviour, connections: usize) {
     }
 }
 
-/// Opens one stream after the other, as long as the node allows one more.
+/// Opens streams for as long as the node allows.
 async fn insist(caller: Rc<Caller>, behaviour: Behaviour) {
     let each = match behaviour {
         Behaviour::All => &Behaviour::ALL[..Behaviour::ALL.len() - 1],
@@ -201,7 +203,8 @@ async fn insist(caller: Rc<Caller>, behaviour: Behaviour) {
     for number in 0_usize.. {
         let at = number % each.len();
         let (behaviour, (made, request)) = (each[at], &mut made[at]);
-        // The same bytes again cost him nothing; the node takes reads of them for a while.
+        // Resending the same bytes costs the caller nothing, and the node accepts such reads for a
+        // while.
         if request.is_empty() || behaviour == Behaviour::Writes || made.elapsed() > FRESH {
             (*made, *request) = (Instant::now(), caller.request(&wish(&caller, behaviour, number)));
         }
@@ -251,27 +254,29 @@ async fn act(behaviour: Behaviour, mut send: SendStream, mut recv: RecvStream, r
         return;
     }
     if behaviour == Behaviour::Untaken {
-        // Until the node loses its patience.
+        // Wait for the node's timeout.
         let _reset = recv.received_reset().await;
     }
     while let Ok(Some(_)) = recv.read_chunk(usize::MAX, false).await {}
 }
 
-/// How the others fare for a while.
+/// Results of the other callers in one phase.
 struct Phase {
     rate: f64,
     median: f64,
     p99: f64,
 }
 
-/// Callers who ask now and then, each with where it connects.
+/// The light callers, each with its connection parameters.
 struct Others(Vec<(There, Rc<Caller>)>);
 
 impl Others {
-    /// Each has some requests under way at a time, one every `period` in each place, or later where one takes longer.
+    /// Runs one phase. Each caller has several slots, and each slot sends one request per `period`,
+    /// or later if the previous one is slow.
     async fn ask(&mut self, period: Duration, time: Duration) -> Phase {
         for (there, caller) in &mut self.0 {
-            // What was still under way when a phase ended counts as not taken, and in the end closes the connection.
+            // Requests in flight at the end of a phase count as unread, which eventually closes the
+            // connection.
             if caller.connection.close_reason().is_some() {
                 *caller = Rc::new(Caller::connect(there).await);
             }
@@ -310,7 +315,7 @@ impl Others {
 }
 
 async fn measure(seconds: f64, behaviours: &[Behaviour]) -> ExitCode {
-    // What it starts stays on this core, too, but for the node.
+    // Child processes inherit this core, except for the node.
     let own = std::process::id().to_string();
     let pinned = Command::new("taskset").args(["-pc", PEER_CORE, &own]).output();
     assert!(pinned.expect("taskset starts").status.success());
@@ -376,7 +381,7 @@ async fn measure(seconds: f64, behaviours: &[Behaviour]) -> ExitCode {
     if fails { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// The greedy caller, a process of his own; ended when it is dropped.
+/// The greedy caller's process, killed on drop.
 struct Greedy(Child);
 
 impl Greedy {
@@ -395,7 +400,7 @@ impl Greedy {
         Self(child)
     }
 
-    /// Has it close its connections.
+    /// Tells the process to close its connections.
     async fn end(mut self) {
         drop(self.0.stdin.take());
         let until = Instant::now() + PATIENCE;
@@ -414,21 +419,21 @@ impl Drop for Greedy {
 
 const NODE_CORE: &str = "1";
 const PEER_CORE: &str = "0";
-/// For all of it.
+/// Total run time.
 const SECONDS: f64 = 300.0;
 const CONNECTIONS: [usize; 2] = [1, 256];
-/// Callers beside the greedy one, each from an address of its own.
+/// Number of other callers, each with its own address.
 const OTHERS: u8 = 4;
-/// Requests that each of them has under way at most.
+/// Maximum number of requests in flight for each other caller.
 const AT_ONCE: usize = 8;
-/// Of the rate of the others, what he must leave.
+/// Minimum fraction of their rate that the other callers must keep.
 const LEAST: f64 = 0.8;
-/// What an echo carries, and brings back.
+/// The echo payload.
 const MARK: &[u8] = &[0x5a; 256];
 const ANSWER_MAX: usize = 1 << 16;
-/// An origin of `wire::origin` is good for 20 seconds.
+/// An origin from `wire::origin` is valid for 20 seconds.
 const FRESH: Duration = Duration::from_secs(10);
-/// Together about what a LAYER frame takes.
+/// Together, these fields roughly fill a LAYER frame.
 const FIELDS: usize = 120;
 const FIELD: usize = 480;
 const PATIENCE: Duration = Duration::from_secs(2);

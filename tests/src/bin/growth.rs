@@ -1,12 +1,14 @@
-//! What it takes a node to start again, by how much it has behind it: `growth [--reads] [--alone] [--behind N] [SIZE…]`, with
-//! `CMTP_BIN` as for tests.
+//! Measures a node's restart cost as its data grows:
+//! `growth [--reads] [--alone] [--behind N] [SIZE…]`. Set `CMTP_BIN` as for tests.
 //!
-//! Callers write to ever other keys of State until there are so many writes; then the node is killed, started, and asked for the
-//! first value. With `--reads` they ask for an echo in place of that, which is journalled, too; with `--alone` there is one request
-//! at a time, and so a commit for each. With `--behind` the node begins with a journal of so many that nobody had to ask for, of
-//! which it makes its index first. Not a test: nothing is asserted of a time.
+//! Callers write to distinct State keys until there are SIZE writes. The node is then killed,
+//! restarted, and queried for the first value. `--reads` sends echoes instead, which are also
+//! journalled. `--alone` sends one request at a time, so each has its own commit. `--behind` starts
+//! with a generated journal of N requests, which the node indexes first. This is not a test: it
+//! asserts no timings.
 //!
-//! The time until the first response includes the integrity check of the index. The column `check` shows that check alone.
+//! The time until the first response includes the integrity check of the index. The column `check`
+//! shows that check alone.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -67,12 +69,13 @@ fn main() {
     });
 }
 
-/// Puts a journal of so many requests in the place of the node's own, with so many in a commit at most.
+/// Replaces the node's journal with one of `requests` requests, at most `commit_entries` per
+/// commit.
 fn make(node: &mut Node, kind: Kind, (requests, commit_entries): (u64, u64)) {
     let seeds = [root_seed(node), online_seed(node, "log")];
     node.kill();
     for of_before in ["journal", "log"] {
-        // The log's folder may not be there yet.
+        // The log directory may not exist yet.
         let _gone = std::fs::remove_dir_all(node.data().join(of_before));
     }
     std::fs::remove_file(node.data().join("index")).expect("a node has an index");
@@ -89,7 +92,7 @@ fn make(node: &mut Node, kind: Kind, (requests, commit_entries): (u64, u64)) {
     maker.finish();
 }
 
-/// What is asked of the node.
+/// The kind of request to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Read,
@@ -97,7 +100,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// A node that answers reads as fast as it can.
+    /// Returns a configuration that serves reads as fast as possible.
     const fn config(self) -> &'static str {
         match self {
             Self::Read => "[journal]\nmode = \"async\"\n",
@@ -117,12 +120,12 @@ impl Kind {
     }
 }
 
-/// The key of a write: they come in no order, as names do.
+/// Returns the key for a write. Keys are unordered, like real names.
 fn key(number: u64) -> String {
     format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// A connection, and what it shows for each request.
+/// A connection and the credentials it sends with each request.
 struct Caller {
     wire: Wire,
     key: SigningKey,
@@ -144,17 +147,17 @@ impl Caller {
     }
 }
 
-/// How a load went.
+/// Result of a load run.
 #[derive(Default)]
 struct Load {
-    /// Microseconds of each request.
+    /// Latency of each request, in microseconds.
     took: Vec<u32>,
-    /// The longest time in which nothing was answered.
+    /// The longest gap between responses.
     pause: Duration,
     span: Duration,
 }
 
-/// Has `callers`, each with so many requests at a time, ask until `size` were answered in all.
+/// Sends concurrent requests from `callers` until `size` have completed in total.
 async fn load(
     node: &Node,
     kind: Kind,
@@ -204,7 +207,8 @@ impl std::fmt::Display for Load {
     }
 }
 
-/// Kills the node, starts it, and has it answer; then looks at its memory, and once more after a minute.
+/// Kills and restarts the node, and waits for a response. Measures its memory then and a minute
+/// later.
 async fn start_again(node: &mut Node, kind: Kind) {
     node.kill();
     let begun = Instant::now();
@@ -225,7 +229,7 @@ async fn start_again(node: &mut Node, kind: Kind) {
     println!(" {:>10.0}", resident(node));
 }
 
-/// Memory of its process, megabytes.
+/// Returns the node's resident memory, in megabytes.
 fn resident(node: &Node) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.id())).expect("Linux");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("VmRSS");
@@ -233,12 +237,12 @@ fn resident(node: &Node) -> f64 {
     size * 1024.0 / 1e6
 }
 
-/// What is written, and echoed.
+/// The payload of writes and echoes.
 const BODY: &[u8] = &[0x5a; 64];
-/// Entries of a file and of a commit, about as a node under load has them.
+/// Entries per file and per commit, typical of a node under load.
 const FILE: u64 = 50_000;
 const COMMIT: u64 = 128;
-/// For how long a token is shown: less than it is good for.
+/// Time for which a token is used. Shorter than its lifetime.
 const TOKEN: Duration = Duration::from_secs(limits::TOKEN_LIFETIME_MAX / 2);
 const CALLERS: usize = 4;
 const AT_ONCE: usize = 64;

@@ -1,6 +1,7 @@
-//! A layered service in a process of its own, to be killed: `hello_service NATS-URL NODE-DID SUBJECT SEED`.
+//! A layered service in its own process, so that tests can kill it:
+//! `hello_service NATS-URL NODE-DID SUBJECT SEED`.
 //!
-//! Says `ready` once it answers. SIGTERM drains it; it then says how many requests it answered.
+//! Prints `ready` once it serves requests. On SIGTERM it drains and prints the number served.
 
 use cmtp_client::Identity;
 use cmtp_client::service::{Call, Reply, Service};

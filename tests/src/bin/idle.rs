@@ -1,7 +1,8 @@
-//! How much memory a node takes for connections that do nothing: `idle CMTPD CONNECTIONS STREAMS`.
+//! Measures a node's memory use for idle connections: `idle CMTPD CONNECTIONS STREAMS`.
 //!
-//! Starts the node, opens the connections from many loopback addresses (a node takes a bounded number from one), and the
-//! streams on each, and prints what the node's resident memory grew by. Not a test: nothing is asserted of a size.
+//! Starts the node, opens the connections and their streams, and prints the growth in resident
+//! memory. Uses many loopback addresses, because a node limits connections per address. This is not
+//! a test: it asserts no sizes.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -17,14 +18,14 @@ use cmtp_spec::{binding, limits, uses};
 use cmtp_tests::wire::{client_config, now};
 use quinn::{Connection, Endpoint, RecvStream, SendStream, TransportConfig};
 
-/// Who opens streams: a node allows strangers a few only.
+/// An authenticated caller. A node allows unauthenticated peers only a few streams.
 struct Caller {
     key: SigningKey,
     token: String,
     node: PublicKey,
 }
 
-/// What is kept open.
+/// The resources that are held open.
 struct Idle {
     _connection: Connection,
     _control: RecvStream,
@@ -51,7 +52,7 @@ async fn main() {
     let line = line.expect("cmtpd says that it listens").expect("its line is text");
     let address = line.split_whitespace().nth(3).expect("an address").parse().expect("an address");
     let caller = Caller::new(program, data.path(), &line);
-    // The first one pays for what all share.
+    // The first connection pays for shared allocations.
     let mut idle = open(address, 0, 1, streams, &caller).await;
     let before = resident(node.id());
     let per_address = usize::try_from(limits::CONNECTIONS_PER_ADDRESS_MAX).unwrap_or(1);
@@ -71,7 +72,7 @@ async fn main() {
     let _ended = node.wait();
 }
 
-/// Opens connections from the loopback address with this number, one after the other.
+/// Opens connections sequentially from the loopback address with this number.
 async fn open(
     node: SocketAddr,
     from: usize,
@@ -82,7 +83,7 @@ async fn open(
     let source = Ipv4Addr::from(Ipv4Addr::LOCALHOST.to_bits() + u32::try_from(from).expect("few"));
     let mut endpoint = Endpoint::client((source, 0).into()).expect("a socket");
     let mut transport = TransportConfig::default();
-    // Often enough that no connection ends before the last is open.
+    // Frequent enough that no connection times out before the last is open.
     transport.keep_alive_interval(Some(Duration::from_secs(limits::IDLE_TIMEOUT / 3)));
     endpoint.set_default_client_config(client_config(&[binding::ALPN], transport));
     let mut idle = Vec::with_capacity(count);
@@ -107,7 +108,7 @@ async fn open(
 }
 
 impl Caller {
-    /// One that the node, whose first line this is, has a token for.
+    /// Creates a caller with a token. `line` is the node's first line of output.
     fn new(program: &str, data: &Path, line: &str) -> Self {
         let key = SigningKey::from_seed(&[1; 32]).expect("a key");
         let granted = Command::new(program)
@@ -120,7 +121,7 @@ impl Caller {
         Self { key, token, node }
     }
 
-    /// Shows the token, by a request that is answered.
+    /// Presents the token by completing a request.
     async fn call(&self, connection: &Connection) {
         let mut exporter = [0; 32];
         let label = binding::EXPORTER_LABEL_AUTH.as_bytes();

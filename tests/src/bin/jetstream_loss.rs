@@ -15,7 +15,8 @@ async fn main() {
     }
 }
 
-/// Messages that JetStream acknowledged, and that it has after a power cut; `None` where the stream itself is gone.
+/// Returns the number of messages that JetStream acknowledged, and the number left after a power
+/// cut (`None` if the stream itself is lost).
 async fn cut_jetstream(sync: &str) -> (u64, Option<u64>) {
     let volume = Volume::new(VOLUME);
     let (nats, client) = jetstream(&volume, sync).await;
@@ -23,7 +24,7 @@ async fn cut_jetstream(sync: &str) -> (u64, Option<u64>) {
         json!({"name": "S", "subjects": ["log"], "storage": "file", "retention": "limits"});
     let made = ask(&client, "$JS.API.STREAM.CREATE.S", &stream).await;
     assert!(made.get("error").is_none(), "{made}");
-    // So that it's messages that are lost, and not the stream.
+    // Sync first, so that the cut loses messages rather than the stream.
     let synced =
         Command::new("sync").arg("--file-system").arg(volume.path()).status().expect("sync starts");
     assert!(synced.success());
@@ -39,7 +40,7 @@ async fn cut_jetstream(sync: &str) -> (u64, Option<u64>) {
     (MESSAGES, info["state"]["messages"].as_u64())
 }
 
-/// A server that has its files on a volume.
+/// Starts a server that stores its files on `volume`.
 async fn jetstream(volume: &Volume, sync: &str) -> (NatsServer, async_nats::Client) {
     let file = volume.path().with_extension("conf");
     let store = volume.path().join("store");

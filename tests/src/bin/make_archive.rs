@@ -1,4 +1,4 @@
-//! Makes a journal with its log to audit: `make_archive FOLDER ENTRIES [ENTRIES_PER_COMMIT]`.
+//! Generates a journal and its log to audit: `make_archive FOLDER ENTRIES [ENTRIES_PER_COMMIT]`.
 //!
 //!     cargo build --release -p cmtp-tests --features tools --bin make_archive -p cmtp-client --bin cmtp
 //!     target/release/make_archive /tmp/archive 1000000

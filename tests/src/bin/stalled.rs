@@ -102,9 +102,9 @@ impl Bench {
 }
 
 const SUBSCRIBERS: usize = 1000;
-/// Bytes of a subscriber beside `answer-memory-max`: one segment (LIM-10) and an idle connection.
+/// Bytes per subscriber on top of `answer-memory-max`: one segment (LIM-10) and an idle connection.
 const EACH: u64 = limits::SEGMENT_BYTES_MAX + 40 * 1024;
-/// Events that are there before the subscribers.
+/// Number of events published before the subscribers connect.
 const BACKLOG: usize = 16;
 /// Writes in flight.
 const WRITERS: usize = 16;

@@ -1,4 +1,4 @@
-//! Answers whose cookie, signature or message is not that of this handshake.
+//! Handshake answers whose cookie, signature or message does not belong to this handshake.
 
 use cmtp_codec::session::{Parties, Transcript};
 use cmtp_spec::{Status, binding, limits, uses};
@@ -25,7 +25,7 @@ pub async fn run(attacks: &mut Attacks) {
     attacks.stop(scene).await;
 }
 
-/// What a spoilt answer is made from.
+/// Inputs for building a corrupted answer.
 struct Made<'a> {
     persona: &'a Persona<'a>,
     call: &'a Heard,
@@ -33,7 +33,7 @@ struct Made<'a> {
 
 type Spoil = fn(&Made<'_>) -> Said;
 
-/// Sends what `spoil` makes of a call, on a connection of its own.
+/// Sends the answer that `spoil` builds from a call, on a new connection.
 async fn spoil(attacks: &mut Attacks, scene: &mut Scene, name: &str, fate: Fate, spoil: Spoil) {
     let wire = scene.wire().await;
     let persona_key = key(7);
@@ -62,23 +62,23 @@ impl Made<'_> {
         self.call.transcript.then(&self.good().body.unwrap())
     }
 
-    /// The good answer under the signature of these parties.
+    /// Returns the valid answer, signed for these parties.
     fn between(&self, parties: Parties) -> Said {
         self.good().signed(&parties.sign(self.transcript(), self.persona.key))
     }
 
-    /// The good answer, signed over another transcript.
+    /// Returns the valid answer, signed over another transcript.
     fn over(&self, transcript: Transcript) -> Said {
         self.good().signed(&self.persona.parties().sign(transcript, self.persona.key))
     }
 
-    /// An answer with this message, signed well.
+    /// Returns a correctly signed answer with this message.
     fn saying(&self, message: &str) -> Said {
         self.persona.answer_with(self.call, message.as_bytes())
     }
 }
 
-/// [SES-10] Cookies that the node did not make so.
+/// [SES-10] Forged or modified cookies.
 async fn cookies(attacks: &mut Attacks, scene: &mut Scene) {
     let table: [(&str, Spoil); 16] = [
         ("an answer without a cookie", |it| Said { cookie: None, ..it.good() }),
@@ -107,7 +107,7 @@ async fn cookies(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-10] Good cookies of other connections, personas, steps and nodes.
+/// [SES-10] Valid cookies from other connections, personas, steps and nodes.
 async fn foreign_cookies(attacks: &mut Attacks, scene: &mut Scene) {
     let (first, second) = (key(7), key(8));
     let wires = [scene.wire().await, scene.wire().await];
@@ -127,7 +127,7 @@ async fn foreign_cookies(attacks: &mut Attacks, scene: &mut Scene) {
     let said = beside.answer(&call);
     let run = async { beside.send(&said).await };
     attacks.attack(scene, "a cookie of another persona on the connection", COOKIE, run).await;
-    // Good for the one that it was made for, and then tried by another.
+    // Accepted from its owner, then tried by another party.
     assert_eq!(here.send(&here.answer(&call)).await.answer().status(), Status::OK);
     let said = here.answer(&call);
     let run = async { beside.send(&said).await };
@@ -148,7 +148,7 @@ async fn foreign_cookies(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.end(other).await;
 }
 
-/// [SES-9] Signatures by another, for another, or of another step.
+/// [SES-9] Signatures with the wrong signer, parties or step.
 async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     let table: [(&str, Spoil); 20] = [
         ("an answer without a signature", |it| Said { signature: None, ..it.good() }),
@@ -201,7 +201,8 @@ async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-10] [SES-7] Transcripts put together from two, or changed behind the node's back.
+/// [SES-10] [SES-7] Transcripts spliced from two handshakes, or modified without the node's
+/// knowledge.
 async fn spliced(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let wire = scene.wire().await;
@@ -249,7 +250,7 @@ async fn spliced(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-6] [SES-8] What the message says.
+/// [SES-6] [SES-8] Invalid message content.
 async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let wanted = Fate::Counted(Status::BAD_REQUEST, "session-scope");
     let outside = Fate::Counted(Status::TOKEN_INVALID, "outside-header");
@@ -308,7 +309,7 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     .await;
 }
 
-/// [SES-7] What a node requires.
+/// [SES-7] Answers that omit something the node requires.
 async fn missing(attacks: &mut Attacks, scene: &mut Scene) {
     let fate = Fate::Counted(Status::BAD_REQUEST, "session-missing");
     spoil(attacks, scene, "an answer without the recovery that is required", fate, |it| it.good())

@@ -1,4 +1,4 @@
-//! Consents without their answer, of another handshake, or to more than was offered.
+//! Consents that skip the answer step, belong to another handshake, or exceed the offer.
 
 use cmtp_codec::session::{Consent, Message, Parties, Transcript};
 use cmtp_codec::{Field, Layer};
@@ -25,7 +25,7 @@ pub async fn run(attacks: &mut Attacks) {
     attacks.end(scene).await;
 }
 
-/// What a spoilt consent is made from.
+/// Inputs for building a corrupted consent.
 struct Made<'a> {
     persona: &'a Persona<'a>,
     confirm: &'a Heard,
@@ -60,7 +60,7 @@ impl Made<'_> {
     }
 }
 
-/// [SES-10] A consent without what goes before it.
+/// [SES-10] A consent without the preceding steps.
 async fn alone(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let wire = scene.wire().await;
@@ -69,7 +69,7 @@ async fn alone(attacks: &mut Attacks, scene: &mut Scene) {
     let said = persona.consent(&call);
     let run = async { persona.send(&said).await };
     attacks.attack(scene, "a consent with the call's cookie, without an answer", COOKIE, run).await;
-    // As if the answer had been made, and signed for the step that a consent is.
+    // Pretend that the answer was sent, and sign for the consent step.
     let as_if = Heard {
         transcript: Transcript::resumed(4, call.transcript.then(b"{}").hash()),
         ..call.clone()
@@ -91,7 +91,7 @@ async fn alone(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-10] A consent on another connection, of another persona, at another node.
+/// [SES-10] A consent on another connection, from another persona, or to another node.
 async fn elsewhere(attacks: &mut Attacks, scene: &mut Scene) {
     let (first, second) = (key(7), key(8));
     let wires = [scene.wire().await, scene.wire().await];
@@ -129,7 +129,7 @@ async fn elsewhere(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, name, SIGNATURE, run).await;
 }
 
-/// [SES-9] Signatures of another step, by another, or to something else.
+/// [SES-9] Signatures with the wrong step, signer or content.
 async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     let table: [(&str, Spoil); 10] = [
         ("a consent without a signature", |it| Said { signature: None, ..it.good() }),
@@ -171,7 +171,7 @@ async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-6] What the message says.
+/// [SES-6] Invalid message content.
 async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let table: [(&str, Fate, Spoil); 10] = [
         ("a consent with a wider scope in it", MALFORMED, |it| {
@@ -199,7 +199,7 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-1] What carries it.
+/// [SES-1] Invalid origins that carry a consent.
 async fn origins(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let wire = scene.wire().await;
@@ -213,7 +213,7 @@ async fn origins(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a consent in an origin that another signed", chain, run).await;
     let run = async { wire.exchange(&[], &badly_signed(persona.origin(&consent))).await };
     attacks.attack(scene, "a consent in an origin with a signature of sevens", chain, run).await;
-    // [IDM-2] The id of a consent that was answered, for another one.
+    // [IDM-2] Reuse the id of a completed consent for a different one.
     let first = signed(persona.origin(&consent), &persona_key);
     issued(&wire.exchange(&[], &first).await.answer());
     let confirm = persona.confirmed().await;
@@ -225,7 +225,7 @@ async fn origins(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a consent under the id of another", reused, run).await;
 }
 
-/// [SES-11] A consent that is sent again makes no second grant, and none once the grant has ended.
+/// [SES-11] A resent consent creates no second grant, even after the first has been revoked.
 async fn again(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(11);
     let wire = scene.wire().await;
@@ -234,7 +234,8 @@ async fn again(attacks: &mut Attacks, scene: &mut Scene) {
     let consent = persona.consent(&confirm);
     let origin = signed(persona.origin(&consent), &persona_key);
     let first = issued(&wire.exchange(&[], &origin).await.answer());
-    // The same bytes, and the same consent under another id: no attack is accepted here, since nothing new comes of it.
+    // Resend the same bytes, then the same consent with a new id. Success is harmless here, because
+    // nothing new is issued.
     let repeated = wire.exchange(&[], &origin).await.answer();
     assert_eq!(issued(&repeated), first);
     assert_eq!(issued(&persona.send(&consent).await.answer()), first);

@@ -1,4 +1,4 @@
-//! Hellos that are none, or lie, and targets that look like the handshake's.
+//! Malformed or dishonest hellos, and targets that resemble the handshake's.
 
 use cmtp_codec::{Auth, Digest, Field, Frame, Layer};
 use cmtp_spec::{CloseCode, FieldIndex, JournalMode, Status, binding, limits};
@@ -21,7 +21,7 @@ pub async fn run(attacks: &mut Attacks) {
     closed(attacks).await;
 }
 
-/// [SES-2] [SES-6] [SES-7] What the message says.
+/// [SES-2] [SES-6] [SES-7] Invalid message content.
 async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let (persona, other) = (key(42), key(9).public());
     let did = persona.public();
@@ -94,14 +94,14 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let said = Said { body: None, ..Said::new(binding::SESSION_HELLO, "") };
     let run = async { Persona { wire: &wire, key: &persona }.send(&said).await };
     attacks.attack(scene, "a hello without a body", MALFORMED, run).await;
-    // As long as may be is no attack.
+    // A hello of the maximum length is valid.
     let wire = scene.wire().await;
     let longest =
         format!("{good}{}", " ".repeat(limits::SESSION_MESSAGE_MAX as usize - good.len()));
     let said = Said::new(binding::SESSION_HELLO, longest);
     let persona = Persona { wire: &wire, key: &persona };
     assert_eq!(persona.send(&said).await.answer().status(), Status::OK);
-    // [SES-3] Nor is it one to want an entry in the journal; there is none.
+    // [SES-3] Requesting a journal entry is also valid, but none is written.
     let journal = Field::octet(FieldIndex::JOURNAL, JournalMode::WAL.0);
     let origin = persona.origin(&persona.hello()).with_public(journal);
     let answer = wire.exchange(&[], &origin).await.answer();
@@ -109,7 +109,7 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     assert!(answer.status() == Status::OK && seal.unlogged && seal.receipt.is_none());
 }
 
-/// [SES-1] AUTH where none may stand.
+/// [SES-1] AUTH on requests that must not have it.
 async fn shown(attacks: &mut Attacks, scene: &mut Scene) {
     let persona = key(42);
     let token = scene.issued.token.clone();
@@ -139,7 +139,7 @@ async fn shown(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-1] Targets that are nearly one of the five need a token.
+/// [SES-1] Targets that only resemble the five handshake targets need a token.
 async fn targets(attacks: &mut Attacks, scene: &mut Scene) {
     let persona = key(42);
     let nothing = Fate::Counted(Status::IDENTITY_REQUIRED, "no-token");
@@ -168,7 +168,7 @@ async fn targets(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-1] The checks of chapter 10 that are left, and those of a write.
+/// [SES-1] The remaining checks of chapter 10, and the checks for writes.
 async fn origins(attacks: &mut Attacks, scene: &mut Scene) {
     let persona = key(42);
     let wire = scene.wire().await;
@@ -197,7 +197,7 @@ async fn origins(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a hello with a layer's signature that is none", reset, run).await;
 }
 
-/// A node that opens no sessions refuses all of the five.
+/// A node with sessions disabled rejects all five handshake targets.
 async fn closed(attacks: &mut Attacks) {
     let mut scene = Scene::new("").await;
     std::fs::write(scene.node.data().join("cmtpd.toml"), "[session]\nopen = false\n").unwrap();

@@ -1,4 +1,5 @@
-//! Nodes that are none, or lie, against a real client: its login ends with an error, and it keeps no session. [SES-7] [SES-9]
+//! Fake or dishonest nodes against a real client. The login must fail and store no session. [SES-7]
+//! [SES-9]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use tokio::time::timeout;
 
 use super::scene::{Attacks, key};
 
-/// What the node says that no honest one would.
+/// A deviation from an honest node's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lie {
-    /// None: the login must succeed, or the others prove nothing.
+    /// The control case. The login must succeed, or the other cases prove nothing.
     Nothing,
     /// The call is signed by this key, with this use, or not at all.
     CallBy(Option<u8>),
@@ -39,16 +40,16 @@ enum Lie {
     NoConfirmSignature,
     Grant,
     NoToken,
-    /// The token is for another persona, or of another node.
+    /// The token is for another persona, or from another node.
     TokenOf(&'static str),
     Refusal,
 }
 
-/// Whether the client's error is the one that the lie must come to.
+/// A predicate for the client error that a lie must cause.
 type IsWanted = fn(&LoginError) -> bool;
 
 pub async fn run(attacks: &mut Attacks) {
-    // Boxed: a whole login beside all attacks is more than the stack of a test holds.
+    // Boxed, because a whole login plus all attacks would overflow the test's stack.
     let honest = Box::pin(play(Lie::Nothing)).await;
     assert!(matches!(honest, (Ok(_), 1)), "{honest:?}");
     let table: [(&str, Lie, IsWanted); 22] = [
@@ -121,7 +122,8 @@ fn is_foreign(error: &LoginError) -> bool {
     matches!(error, LoginError::Foreign)
 }
 
-/// What a login comes to at a node that lies so, and how many sessions are kept after a call that opens one by itself.
+/// Logs in at a node that tells `lie`. Returns the result, and the number of sessions stored after
+/// a call that logs in automatically.
 async fn play(lie: Lie) -> (Result<Session, LoginError>, usize) {
     let node = ForgedNode::listen(key(NODE), keys());
     let identity = Arc::new(Identity::from_seed(&[7; 32]).unwrap());
@@ -145,7 +147,7 @@ async fn play(lie: Lie) -> (Result<Session, LoginError>, usize) {
             Ok(offered) => offered.consent().await,
             Err(error) => Err(error),
         };
-        // The same by itself, as a call does it that is refused without a token.
+        // Repeat with the automatic login of a call that is rejected for lack of a token.
         let call = Request::new(Fqmn::parse("0xS:echo").unwrap());
         let called = connection.call(call).await.unwrap();
         assert_eq!(called.status(), Status::IDENTITY_REQUIRED);
@@ -160,7 +162,7 @@ async fn play(lie: Lie) -> (Result<Session, LoginError>, usize) {
     timeout(HANGS, played).await.expect("a client that ends")
 }
 
-/// The node's side of the handshake. It has to remember nothing: what it needs it puts into the cookie.
+/// Runs the node's side of the handshake. All of its state is in the cookie.
 async fn answer(connection: &ForgedConnection<'_>, request: ForgedRequest, lie: Lie) {
     let persona = request.origin.actor;
     let parties = connection.parties(persona);
@@ -261,7 +263,7 @@ fn fields(signature: Option<Signature>, cookie: Option<Vec<u8>>) -> Vec<Field> {
     signature.into_iter().chain(cookie.map(cookie_field)).collect()
 }
 
-/// A token that a client can't judge, and has to be able to read.
+/// Returns a token that a client cannot verify but must be able to parse.
 fn token(grant: GrantName, mut claims: serde_json::Value) -> String {
     let now = now() / 1_000_000;
     for (claim, time) in [("iat", now), ("nbf", now), ("exp", now + 60)] {
@@ -272,7 +274,7 @@ fn token(grant: GrantName, mut claims: serde_json::Value) -> String {
     Forge { header, claims, seed: [TOKENS; 32] }.token()
 }
 
-/// A list with a key for everything, one for tokens alone, and others that may sign no call now.
+/// Returns a key list with a general key, a token-only key, and keys that may not sign a call now.
 fn keys() -> KeyList {
     let day = 86_400_000_000;
     let listed = |seed: u8, key_use, not_before, not_after| ListedKey {
@@ -293,8 +295,8 @@ fn keys() -> KeyList {
     KeyList::sign(&key(NODE), 1, keys)
 }
 
-/// [SES-19] What a client sends by itself to a node that wants a session: no hello without its user's leave, and no consent
-/// without its user's word.
+/// [SES-19] Automatic login at a node that requires a session. The client sends no hello without
+/// the user's permission, and no consent without their approval.
 async fn lured(looks: Option<Login>) -> Result<String, String> {
     let node = ForgedNode::listen(key(NODE), keys());
     let identity = Arc::new(Identity::from_seed(&[7; 32]).unwrap());
@@ -328,7 +330,7 @@ async fn lured(looks: Option<Login>) -> Result<String, String> {
     if asked == wanted { Ok(format!("asked {}", asked.join(", "))) } else { Err(asked.join(", ")) }
 }
 
-/// A node that has a victim's DID in its list, and not its key.
+/// A node whose key list names a victim's DID, but that lacks the victim's key.
 async fn impostor() -> Result<String, String> {
     let real = Node::start("");
     let victim = real.did.parse().unwrap();
@@ -352,5 +354,5 @@ async fn impostor() -> Result<String, String> {
 const NODE: u8 = 1;
 /// Seed of its key for tokens.
 const TOKENS: u8 = 2;
-/// Far longer than a login takes.
+/// A timeout far longer than a login takes.
 const HANGS: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! Good tokens in wrong hands: stolen, replayed, or proved by a signature that was made for something else.
+//! Valid tokens that are stolen, replayed, or proved with a signature made for another purpose.
 
 use cmtp_codec::{Auth, Digest, Frame, Signature, SigningKey};
 use cmtp_spec::{CloseCode, Status, binding, limits, uses};
@@ -18,7 +18,7 @@ pub async fn run(attacks: &mut Attacks) {
     attacks.end(scene).await;
 }
 
-/// [QUI-12] [ADM-10] A session's token, and what was seen of it, in the hands of a thief with a session of its own.
+/// [QUI-12] [ADM-10] A thief with their own session uses a victim's token and observed traffic.
 async fn stolen(attacks: &mut Attacks, scene: &mut Scene) {
     let thief = key(66);
     let (token, victim) = (scene.issued.token.clone(), key(42));
@@ -61,18 +61,19 @@ async fn stolen(attacks: &mut Attacks, scene: &mut Scene) {
         wire.exchange(&[wire.auth(&own.token, &thief)], &origin).await
     };
     attacks.attack(scene, "another's hangup under one's own token", ACTOR, run).await;
-    // One connection for two, as behind a proxy: the digest of the one, the origin of the other.
+    // Two callers share a connection, as through a proxy. Pair one's digest with the other's
+    // origin.
     let shared = scene.wire().await;
     assert_eq!(status(show(&shared, shared.auth(&token, &victim), &victim).await), Status::OK);
     let run = async { show(&shared, known, &thief).await };
     attacks.attack(scene, "one's own origin under another's known digest", ACTOR, run).await;
 }
 
-/// [SES-9] Signatures that were made for something else, as proof of the token's key.
+/// [SES-9] Signatures made for another purpose, presented as proof of the token's key.
 async fn borrowed(attacks: &mut Attacks, scene: &mut Scene) {
     let (token, holder) = (scene.issued.token.clone(), key(42));
     let node = SigningKey::from_seed(&online_seed(&scene.node, "token")).unwrap();
-    // By the persona on its connection, from the confirm that it heard there and what a proof is over.
+    // Builds a signature from the persona, the confirm on its connection, and the proof's input.
     type Make<'a> = &'a dyn Fn(&Persona<'_>, &Heard, &[u8]) -> Signature;
     let good = |right: &[u8]| holder.sign(uses::AUTH, right);
     let table: [(&str, Make<'_>); 13] = [
@@ -107,7 +108,7 @@ async fn borrowed(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [STA-2] [QUI-14] No token at all, and too many bad ones.
+/// [STA-2] [QUI-14] A missing token, and too many invalid tokens.
 async fn unproved(attacks: &mut Attacks, scene: &mut Scene) {
     let stranger = key(9);
     let nothing = Fate::Counted(Status::IDENTITY_REQUIRED, "no-token");
@@ -133,7 +134,7 @@ async fn unproved(attacks: &mut Attacks, scene: &mut Scene) {
                     Status::TOKEN_INVALID
                 );
             }
-            // The last answer may be lost with the connection.
+            // The last response may be lost when the connection closes.
             let _last = show(&wire, wire.auth(bad, &stranger), &stranger).await;
             Ending::Closed(wire.close_code().await)
         };
@@ -160,7 +161,8 @@ fn array(signature: &[u8]) -> Signature {
     Signature(signature.try_into().unwrap())
 }
 
-/// The signature with the order of the base point added to S: the same equation holds, and [SIG-1] refuses it.
+/// Adds the order of the base point to S. The equation is still satisfied, but [SIG-1] rejects the
+/// signature.
 pub fn plus_order(signature: &[u8]) -> Vec<u8> {
     const ORDER: [u8; 32] = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,

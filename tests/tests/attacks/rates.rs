@@ -1,4 +1,4 @@
-//! Handshakes without end from one address: nothing is verified for them, and others are served. [SES-4]
+//! Handshake floods from one address. The node verifies nothing for them and serves others. [SES-4]
 
 use cmtp_codec::Layer;
 use cmtp_spec::{CloseCode, Status, binding, limits};
@@ -28,7 +28,8 @@ pub async fn run(attacks: &mut Attacks) {
     let flood = Flood::new(&scene, |persona| signed(persona.origin(&consent), persona.key)).await;
     let run = flood.run();
     attacks.attack_often(&mut scene, "consents without end", &[COOKIE, RATE], run).await;
-    // What is over its rate is refused before its layer's signature is looked at, which is none here.
+    // The rate limit applies before the layer's signature is checked. That signature is invalid
+    // here.
     let run = flood.after(|persona| badly_signed(persona.origin(&consent)));
     let name = "consents over their rate that nobody signed";
     attacks.attack_often(&mut scene, name, &[CHAIN, RATE], run).await;
@@ -39,7 +40,7 @@ pub async fn run(attacks: &mut Attacks) {
     attacks.end(scene).await;
 }
 
-/// Some connections from one address, each with the same request over and over.
+/// Several connections from one address, each repeating the same request.
 struct Flood<F> {
     wires: Vec<Wire>,
     make: F,
@@ -52,7 +53,7 @@ impl<F: Fn(&Persona<'_>) -> Layer> Flood<F> {
         Self { wires: join_all(wires).await, make }
     }
 
-    /// Asks until the address was told often enough that it asks too often.
+    /// Sends requests until enough of them have been rate limited.
     async fn run(&self) -> Vec<Ending> {
         let asked = self.wires.iter().map(|wire| async {
             let (mut endings, mut refused) = (Vec::new(), 0);
@@ -66,7 +67,7 @@ impl<F: Fn(&Persona<'_>) -> Layer> Flood<F> {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Asks for something else, of which some is over the rate again.
+    /// Sends a different request, which is also rate limited some of the time.
     async fn after(&self, make: impl Fn(&Persona<'_>) -> Layer) -> Vec<Ending> {
         let wire = &self.wires[0];
         let mut endings = Vec::new();

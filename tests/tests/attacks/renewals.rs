@@ -1,4 +1,4 @@
-//! Renewals of what has ended, is another's, or is nobody's.
+//! Renewals of grants that are revoked, expired, unknown, or another persona's.
 
 use cmtp_codec::session::{GrantName, Message, Parties, Renew, Transcript};
 use cmtp_spec::{Status, binding, uses};
@@ -22,7 +22,7 @@ pub async fn run(attacks: &mut Attacks) {
     over(attacks).await;
 }
 
-/// [SES-12] A grant that has ended.
+/// [SES-12] A revoked grant.
 async fn ended(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let (wire, other) = (scene.wire().await, scene.wire().await);
@@ -50,7 +50,7 @@ async fn ended(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a renewal after all of its persona's were hung up", GRANT, run).await;
 }
 
-/// [SES-12] [SES-2] Grants of others.
+/// [SES-12] [SES-2] Other personas' grants.
 async fn foreign(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let victim = key(42);
@@ -66,7 +66,7 @@ async fn foreign(attacks: &mut Attacks, scene: &mut Scene) {
     let run = async { persona.send(&seen).await };
     let name = "a renewal of another's grant under the other's signature";
     attacks.attack(scene, name, SIGNATURE, run).await;
-    // What the victim sent on its connection, byte for byte, taken to the thief's.
+    // Replay the victim's exact bytes on the thief's connection.
     let theirs = scene.wire().await;
     let as_victim = Persona { wire: &theirs, key: &victim };
     let origin = signed(as_victim.origin(&as_victim.renew(grant)), &victim);
@@ -79,7 +79,7 @@ async fn foreign(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.end(other).await;
 }
 
-/// [SES-9] Signatures by another, for another, or of another step.
+/// [SES-9] Signatures with the wrong signer, parties or step.
 async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     type Spoil = fn(&Persona<'_>, Transcript, Said) -> Said;
     let table: [(&str, Spoil); 9] = [
@@ -127,7 +127,7 @@ async fn signatures(attacks: &mut Attacks, scene: &mut Scene) {
     }
 }
 
-/// [SES-6] What the message says, and what carries it.
+/// [SES-6] Invalid messages and origins.
 async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     let persona_key = key(7);
     let wire = scene.wire().await;
@@ -150,21 +150,21 @@ async fn messages(attacks: &mut Attacks, scene: &mut Scene) {
     }
     let run = async { wire.exchange(&[], &persona.origin(&persona.renew(grant))).await };
     attacks.attack(scene, "a renewal in an origin that is not signed", MALFORMED, run).await;
-    // A consent's cookie beside a renewal says nothing: it is the signature that counts.
+    // A consent's cookie has no effect on a renewal. Only the signature counts.
     let confirm = persona.confirmed().await;
     let said = persona.next(binding::SESSION_RENEW, &confirm, &Renew { grant }.to_bytes());
     let run = async { persona.send(&said).await };
     attacks.attack(scene, "a renewal signed as if it were a consent", SIGNATURE, run).await;
 }
 
-/// [SES-12] A grant whose time is over: neither renewed, nor are its tokens taken.
+/// [SES-12] An expired grant cannot be renewed, and its tokens are rejected.
 async fn over(attacks: &mut Attacks) {
     let persona_key = key(7);
     let (clock, data) = (Clock::new(), tempfile::tempdir().unwrap());
-    // The grant is made in the past, and has ended at the true time.
+    // The grant is created in the past, so it has expired at the real time.
     clock.set("-70");
     let node = clock.start(data.path(), "[session]\ngrant-seconds = 60\n").unwrap();
-    // Whoever is served meanwhile has a token of the operator's.
+    // The bystander uses an operator token.
     let mut scene = Scene::on(node, "{}").await.with_operator();
     let wire = scene.wire().await;
     let persona = Persona { wire: &wire, key: &persona_key };

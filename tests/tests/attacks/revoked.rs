@@ -1,4 +1,4 @@
-//! Tokens that were revoked, and hangups of what is another's.
+//! Revoked tokens, and attempts to revoke another persona's tokens.
 
 use cmtp_codec::{Auth, Digest, Frame, SigningKey};
 use cmtp_spec::{Status, binding};
@@ -23,7 +23,7 @@ pub async fn run(attacks: &mut Attacks) {
     after_kill(attacks).await;
 }
 
-/// [SES-17] A session's token after its hangup, on the connection that showed it and on others.
+/// [SES-17] A revoked session token, on the connection that presented it and on others.
 async fn used_on(attacks: &mut Attacks, scene: &mut Scene) {
     let holder = key(7);
     let (wire, open, fresh) = (scene.wire().await, scene.wire().await, scene.wire().await);
@@ -50,7 +50,7 @@ async fn used_on(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a list of sessions under a token that was hung up", REVOKED, run).await;
 }
 
-/// [SES-15] All tokens of a grant end with it, whichever of them names it.
+/// [SES-15] Revoking a grant revokes all of its tokens, whichever one names it.
 async fn by_another_name(attacks: &mut Attacks, scene: &mut Scene) {
     let holder = key(7);
     let wire = scene.wire().await;
@@ -58,7 +58,7 @@ async fn by_another_name(attacks: &mut Attacks, scene: &mut Scene) {
     let (first, kept) = (persona.session().await, persona.session().await);
     let later = issued(&persona.send(&persona.renew(first.grant)).await.answer());
     assert_ne!(first.token, later.token);
-    // By the jti of the first, under another grant's token.
+    // Revoke by the first token's jti, using another grant's token.
     let named = format!("[\"{}\"]", first.grant);
     assert_eq!(persona.hang_up(&kept.token, Some(&named)).await.answer().status(), Status::OK);
     let run = shows(&wire, &first.token, &holder);
@@ -67,7 +67,7 @@ async fn by_another_name(attacks: &mut Attacks, scene: &mut Scene) {
         .await;
     let run = shows(&wire, &later.token, &holder);
     attacks.attack(scene, "a later token of a grant that was hung up by name", REVOKED, run).await;
-    // By the jti of a later one.
+    // Revoke by a later token's jti.
     let second = persona.session().await;
     let named = format!("[\"{}.1\"]", second.grant);
     assert_eq!(persona.hang_up(&kept.token, Some(&named)).await.answer().status(), Status::OK);
@@ -80,7 +80,7 @@ async fn by_another_name(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "a token after all of its persona's were hung up", REVOKED, run).await;
 }
 
-/// [SES-15] Tokens that the operator made by hand.
+/// [SES-15] Tokens that the operator granted manually.
 async fn operators(attacks: &mut Attacks, scene: &mut Scene) {
     let holder = key(12);
     let wire = scene.wire().await;
@@ -97,7 +97,8 @@ async fn operators(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "an operator's token after the hangup of its holder", REVOKED, run).await;
 }
 
-/// [SES-15] [SES-5] What is another's gets 403, and is in the journal: a token was accepted.
+/// [SES-15] [SES-5] Revoking another persona's token gets 403. The rejection is journalled, because
+/// a token was accepted.
 async fn hangups(attacks: &mut Attacks, scene: &mut Scene) {
     let thief = key(66);
     let wire = scene.wire().await;
@@ -130,7 +131,7 @@ async fn hangups(attacks: &mut Attacks, scene: &mut Scene) {
         wire.exchange(&[wire.auth(&own.token, &thief)], &origin).await
     };
     attacks.attack(scene, "a hangup that nobody signed", BAD, run).await;
-    // [SES-5] No such target is for everybody, and the scope covers none.
+    // [SES-5] None of these targets is open to everyone, and the scope covers none of them.
     let uncovered = Fate::Logged(Status::FORBIDDEN);
     for (name, target) in [
         ("a hangup in the read form", "0xI:session:hangup"),
@@ -140,14 +141,14 @@ async fn hangups(attacks: &mut Attacks, scene: &mut Scene) {
         let run = async { persona.call(wire.auth(&own.token, &thief), target, None).await };
         attacks.attack(scene, name, uncovered, run).await;
     }
-    // [SES-5] A list shows one's own alone.
+    // [SES-5] Callers can list only their own sessions.
     let auth = wire.auth(&own.token, &thief);
     let listed = persona.call(auth, binding::SESSION_LIST, None).await.answer();
     let listed: Value = serde_json::from_slice(listed.last().data().unwrap()).unwrap();
     let names: Vec<_> =
         listed["grants"].as_array().unwrap().iter().map(|it| &it["grant"]).collect();
     assert_eq!(names, [&Value::from(own.grant.to_string())]);
-    // A session for one target is no session for another, nor for what the node's operator may.
+    // A session for one target gives no access to other targets or to operator functions.
     let narrow = persona.session_with(br#"{"scope":{"read":["0xS:time"],"write":[]}}"#).await;
     let run = async { persona.call(wire.auth(&narrow.token, &thief), "0xS:echo", None).await };
     attacks.attack(scene, "a call beyond the wanted scope", FORBIDDEN, run).await;
@@ -159,7 +160,7 @@ async fn hangups(attacks: &mut Attacks, scene: &mut Scene) {
     attacks.attack(scene, "an erasure by who is not the operator", FORBIDDEN, run).await;
 }
 
-/// [SES-17] After `kill -9` and a start.
+/// [SES-17] Revocations survive `kill -9` and a restart.
 async fn after_kill(attacks: &mut Attacks) {
     let holder = key(7);
     let mut scene = Scene::new("").await;

@@ -1,4 +1,4 @@
-//! A node, somebody with a session there, and the list of what was tried on them.
+//! The attack fixture: a node, a bystander with a session, and a record of the attacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -16,28 +16,28 @@ use cmtp_tests::wire::{Answer, Ending, Wire, salt};
 use futures::FutureExt;
 use tokio::time::timeout;
 
-/// What must become of an attack.
+/// The expected outcome of an attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Refused with this status before a token was accepted, and counted under this reason.
+    /// Rejected with this status before a token was accepted, and counted under this reason.
     Counted(Status, &'static str),
-    /// Refused with this status after a token was accepted: an entry of its own.
+    /// Rejected with this status after a token was accepted, with its own journal entry.
     Logged(Status),
     /// The stream is reset.
     Reset(CloseCode),
-    /// The connection is closed, and so many refusals were counted under this reason.
+    /// The connection is closed, and this many rejections are counted under this reason.
     Closed(CloseCode, u64, &'static str),
 }
 
-/// A node, and whoever has a session there while it is attacked.
+/// A node, and a bystander that has a session there during the attacks.
 pub struct Scene {
     pub node: Node,
     pub key: SigningKey,
     pub issued: Issued,
     wire: Wire,
-    /// What its journal must have counted, and by which attacks.
+    /// Expected rejection counts by reason, with the attacks that caused them.
     counted: BTreeMap<&'static str, (u64, Vec<String>)>,
-    /// Which entries of refusals it must hold, and by which attacks.
+    /// Expected rejection entries by status, with the attacks that caused them.
     logged: BTreeMap<u16, (u64, Vec<String>)>,
 }
 
@@ -46,12 +46,12 @@ impl Scene {
         Self::with_answer(config, "{}").await
     }
 
-    /// One that needs this answer to its call.
+    /// Creates a scene whose node requires this answer to its call.
     pub async fn with_answer(config: &str, answer: &str) -> Self {
         Self::on(Node::start(config), answer).await
     }
 
-    /// The same on a node that is already running.
+    /// Like [`Scene::with_answer`], on a node that is already running.
     pub async fn on(node: Node, answer: &str) -> Self {
         let wire = Wire::connect(&node).await;
         let key = key(42);
@@ -60,31 +60,31 @@ impl Scene {
         Self { node, key, issued, wire, counted: BTreeMap::new(), logged: BTreeMap::new() }
     }
 
-    /// A connection from an address that nobody had before.
+    /// Connects from an unused address.
     pub async fn wire(&self) -> Wire {
         Wire::connect_from(fresh_address(), &self.node).await
     }
 
-    /// Kills the node and starts it again; who has the session connects again.
+    /// Kills and restarts the node, and reconnects the bystander.
     pub async fn kill(&mut self) {
         self.node.kill();
         self.node.restart();
         self.wire = Wire::connect(&self.node).await;
     }
 
-    /// What an echo with this token and this key is answered on `wire`.
+    /// Sends an echo with this token and key on `wire`.
     pub async fn echo(&self, wire: &Wire, token: &str, key: &SigningKey) -> Ending {
         let origin = wire.origin(key, "0xS:echo").with_body(salt(), "hello");
         wire.exchange(&[wire.auth(token, key)], &origin).await
     }
 
-    /// Whether the session that was there before the attacks is still served.
+    /// Returns whether the bystander's session is still served.
     async fn serves(&self) -> bool {
         let echoed = self.echo(&self.wire, &self.issued.token, &self.key).await;
         matches!(echoed, Ending::Answer(answer) if answer.status() == Status::OK)
     }
 
-    /// Whoever is served meanwhile has a token of the operator's, which no setting of sessions touches.
+    /// Gives the bystander an operator token, which session settings do not affect.
     pub fn with_operator(mut self) -> Self {
         let to = self.key.public().to_string();
         self.issued.token = self.node.grant(&to, &["--scope", "0xS:**"]);
@@ -121,17 +121,17 @@ pub fn key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()
 }
 
-/// What ran, and what went wrong.
+/// A record of the attacks and their failures.
 #[derive(Default)]
 pub struct Attacks {
     names: BTreeSet<String>,
-    /// A line for each.
+    /// One line per attack.
     rows: Vec<String>,
     failed: Vec<String>,
 }
 
 impl Attacks {
-    /// Runs an attack, and then asks the node whether it serves who has a session.
+    /// Runs an attack, then checks that the node still serves the bystander.
     pub async fn attack(
         &mut self,
         scene: &mut Scene,
@@ -142,7 +142,8 @@ impl Attacks {
         self.attack_often(scene, name, &[fate], async { vec![run.await] }).await;
     }
 
-    /// The same of one that is made of many tries, each of which must have one of these fates, and one the last.
+    /// Runs an attack of many attempts. Each must have one of these fates, and at least one must
+    /// have the last.
     pub async fn attack_often(
         &mut self,
         scene: &mut Scene,
@@ -152,7 +153,7 @@ impl Attacks {
     ) {
         let last = *fates.last().expect("a fate");
         self.begin(name);
-        // One that panics must not hide those behind it.
+        // A panic must not hide later attacks.
         match timeout(HANGS, AssertUnwindSafe(run).catch_unwind()).await {
             Ok(Ok(endings)) => {
                 let came = endings.iter().filter(|ending| {
@@ -178,7 +179,8 @@ impl Attacks {
         }
     }
 
-    /// One on a client, by a node that is none: what the client says then, or what is wrong with that.
+    /// Records a fake node's attack on a client. `ended` is the client's error, or a description of
+    /// the failure.
     pub fn attack_client(&mut self, name: &str, ended: Result<String, String>) {
         self.begin(name);
         match ended {
@@ -187,7 +189,7 @@ impl Attacks {
         }
     }
 
-    /// Opens a session at what was attacked, stops it, and compares what it counted.
+    /// Opens a session at the attacked node, stops the node, and checks its counts.
     pub async fn end(&mut self, scene: Scene) {
         let wire = scene.wire().await;
         let (newcomer, issued) = (key(43), Persona { wire: &wire, key: &key(43) }.session().await);
@@ -196,13 +198,13 @@ impl Attacks {
         self.stop(scene).await;
     }
 
-    /// Stops it, and compares what it counted.
+    /// Stops the node and checks its counts.
     pub async fn stop(&mut self, mut scene: Scene) {
         scene.node.signal("TERM");
         // Waiting for the process would keep this side from acknowledging.
         assert_eq!(scene.wire.close_code().await, Some(CloseCode::NO_ERROR));
         assert_eq!(scene.node.wait().code(), Some(0));
-        // [JRN-9] Each is counted by its reason; [SES-3] and costs the node no entry.
+        // [JRN-9] Each rejection is counted by reason, [SES-3] without an entry of its own.
         let mut counted = refusals(&scene.node);
         counted.retain(|reason, _| !OF_CONNECTIONS.contains(&reason.as_str()));
         for (reason, (wanted, by)) in &scene.counted {
@@ -227,7 +229,8 @@ impl Attacks {
         assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));
     }
 
-    /// A line for each attack, their number, and all that failed. `least` catches a table that lost rows by mistake.
+    /// Reports each attack, the total and all failures. `least` catches a table that lost rows by
+    /// mistake.
     pub fn report(self, least: usize) {
         self.rows.iter().for_each(|row| println!("{row}"));
         println!("{} attacks, {} accepted", self.names.len(), self.failed.len());
@@ -242,7 +245,7 @@ impl Attacks {
     }
 }
 
-/// What is wrong with an ending that should have been this.
+/// Describes how `ending` differs from `fate`, if it does.
 fn fault(fate: Fate, ending: &Ending) -> Option<String> {
     match (fate, ending) {
         (Fate::Counted(status, reason), Ending::Answer(answer)) => {
@@ -266,7 +269,7 @@ fn fault(fate: Fate, ending: &Ending) -> Option<String> {
     }
 }
 
-/// What is wrong with the answer to an attack that is refused before a token was accepted.
+/// Describes any fault in the response to an attack that was rejected before a token was accepted.
 fn told(answer: &Answer, status: Status) -> Option<String> {
     if answer.status() != status {
         return Some(format!("got {}", answer.status()));
@@ -276,7 +279,7 @@ fn told(answer: &Answer, status: Status) -> Option<String> {
     if !message.seal.unlogged || message.seal.receipt.is_some() {
         return Some("with a receipt".to_owned());
     }
-    // Origin and admission: nothing was served, and nothing is given away.
+    // Only the origin and the admit layer: nothing was served and nothing is leaked.
     let fields = || answer.last().fields().map(|field| field.name.as_str());
     let mut secrets = fields().filter(|name| name.starts_with(SECRETS));
     let is_bare = answer.last().data().is_none() && secrets.next().is_none();
@@ -284,12 +287,13 @@ fn told(answer: &Answer, status: Status) -> Option<String> {
     (!is_bare || layers != 2).then(|| "with more than a refusal".to_owned())
 }
 
-/// What a program is told, and a person.
+/// Returns the machine-readable remedy and the human-readable message.
 fn sentence(answer: &Answer) -> (&str, &str) {
     (answer.remedy(), answer.last().text(FieldIndex::DETAIL).unwrap_or_default())
 }
 
-/// [STA-3] The one remedy and sentence for all reasons of a kind; `None` where an origin is at fault, which anybody can see.
+/// [STA-3] Returns the remedy and message that all reasons of a kind share. Returns `None` for a
+/// faulty origin, which is no secret.
 fn sentence_for(status: Status, reason: &str) -> Option<(&'static str, &'static str)> {
     let is_session = reason.starts_with("session-") || reason.starts_with("outside-");
     let (remedy, detail) = match (status, reason) {
@@ -316,9 +320,9 @@ fn sentence_for(status: Status, reason: &str) -> Option<(&'static str, &'static 
 }
 
 const NO_SESSION: &str = "no session: open one (cmtp login URL), with an identity of yours (cmtp id new makes the first)";
-/// Reasons that no attack here is about: connections that came to nothing.
+/// Reasons for failed connections, which no attack here targets.
 const OF_CONNECTIONS: [&str; 4] = ["alpn", "handshake", "address-not-validated", "no-place"];
-/// First bytes of the fields of the handshake.
+/// Prefix of the handshake's field names.
 const SECRETS: &str = "session-";
-/// Far longer than any attack takes: one that would go on for ever fails by its name.
+/// A timeout far longer than any attack takes, so that a hanging attack fails by name.
 const HANGS: Duration = Duration::from_secs(60);

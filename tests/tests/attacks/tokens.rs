@@ -1,4 +1,5 @@
-//! Tokens that are none: a real session's, with one thing changed, and shown on a connection where everything else is right.
+//! Invalid tokens: a real session token with one change, presented on an otherwise valid
+//! connection.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::Ed25519KeyPair;
@@ -53,7 +54,7 @@ pub async fn run(attacks: &mut Attacks) {
     retired(attacks).await;
 }
 
-/// [NKY-8] What a token key signed that was taken back.
+/// [NKY-8] Tokens signed by a token key that was withdrawn.
 async fn retired(attacks: &mut Attacks) {
     let mut scene = Scene::new("").await;
     let (token, key) = (scene.issued.token.clone(), key(42));
@@ -69,9 +70,9 @@ async fn retired(attacks: &mut Attacks) {
             break wire;
         }
     };
-    // Whoever is served meanwhile has a token by the new key.
+    // The bystander uses a token from the new key.
     scene.issued.token = scene.node.grant(&key.public().to_string(), &["--scope", "0xS:**"]);
-    // The list does not have it any more: it is a stranger's.
+    // The key is no longer listed, so it counts as unknown.
     let fate = Fate::Counted(Status::TOKEN_INVALID, HEADER);
     let run = async {
         let origin = wire.origin(&key, "0xS:echo");
@@ -95,7 +96,7 @@ async fn retired(attacks: &mut Attacks) {
     attacks.end(scene).await;
 }
 
-/// Algorithms, types and keys taken for one another. [ADM-1]
+/// Algorithm, type and key confusion. [ADM-1]
 fn confusion(scene: &Scene, good: &Forge, keys: &KeyList) -> Vec<Row> {
     let root: PublicKey = scene.node.did.parse().unwrap();
     let node = SigningKey::from_seed(&good.seed).unwrap();
@@ -190,7 +191,7 @@ fn confusion(scene: &Scene, good: &Forge, keys: &KeyList) -> Vec<Row> {
     .collect()
 }
 
-/// Things that other verifiers take from a header. [ADM-1]
+/// Header parameters that other verifiers honour. [ADM-1]
 fn headers(good: &Forge) -> Vec<Row> {
     let own = key(42).public();
     let jwk = json!({"kty": "OKP", "crv": "Ed25519", "x": BASE64URL_NOPAD.encode(&own.0)});
@@ -245,7 +246,7 @@ fn headers(good: &Forge) -> Vec<Row> {
     ]
 }
 
-/// Claims that say more, less, or the same twice. [ADM-1] [ADM-2] [ADM-3] [ADM-6]
+/// Extra, missing and duplicate claims. [ADM-1] [ADM-2] [ADM-3] [ADM-6]
 fn claims(good: &Forge) -> Vec<Row> {
     let other = key(9).public();
     let x = json!(BASE64URL_NOPAD.encode(&other.0));
@@ -326,7 +327,7 @@ fn claims(good: &Forge) -> Vec<Row> {
     ]
 }
 
-/// [ADM-4] Times that are over, not yet, or too far from one another.
+/// [ADM-4] Tokens that are expired, not yet valid, or valid for too long.
 fn times(good: &Forge) -> Vec<Row> {
     let now = now() / 1_000_000;
     let times = |iat: u64, nbf: u64, exp: u64| {
@@ -353,7 +354,7 @@ fn times(good: &Forge) -> Vec<Row> {
     ]
 }
 
-/// [ADM-5] The same token, spelt otherwise.
+/// [ADM-5] Alternative encodings of the same token.
 fn encodings(token: &str) -> Vec<Row> {
     let (head, rest) = token.split_once('.').unwrap();
     let (text, signature) = token.rsplit_once('.').unwrap();
@@ -382,7 +383,7 @@ fn encodings(token: &str) -> Vec<Row> {
     ]
 }
 
-/// What another node made, or was made for another. [ADM-2] [SES-12]
+/// Tokens issued by or for another node. [ADM-2] [SES-12]
 fn foreign(scene: &Scene, other: &Scene, good: &Forge) -> Vec<Row> {
     let theirs = forge(&other.node, &other.issued.token);
     let mut renamed = theirs.clone();
@@ -436,7 +437,7 @@ fn members(object: &mut Value) -> &mut serde_json::Map<String, Value> {
     object.as_object_mut().expect("an object")
 }
 
-/// Header and claims as bytes, signed as the node signs.
+/// Signs raw header and claim bytes as the node does.
 fn signed_text(forge: &Forge, header: &[u8], claims: &[u8]) -> Vec<u8> {
     let pair = Ed25519KeyPair::from_seed_unchecked(&forge.seed).unwrap();
     let text = format!("{}.{}", BASE64URL_NOPAD.encode(header), BASE64URL_NOPAD.encode(claims));
@@ -444,7 +445,7 @@ fn signed_text(forge: &Forge, header: &[u8], claims: &[u8]) -> Vec<u8> {
     format!("{text}.{signature}").into()
 }
 
-/// The claims with another number, which no library need be able to write.
+/// Replaces a claim with a literal number, which a JSON library might be unable to write.
 fn again_number(forge: &Forge, name: &str, number: &str) -> Vec<u8> {
     let mut forge = forge.clone();
     forge.claims[name] = json!("number");
@@ -461,7 +462,7 @@ fn unsigned(forge: &Forge, algorithm: &str, signature: &[u8]) -> Text {
     format!("{text}.{}", BASE64URL_NOPAD.encode(signature)).into()
 }
 
-/// The old confusion: a MAC whose key is what everybody knows.
+/// The classic algorithm confusion: a MAC keyed with public data.
 fn hashed(forge: &Forge, secret: &[u8]) -> Text {
     let Text(text) = unsigned(forge, "HS256", b"");
     let text = String::from_utf8(text).unwrap();
@@ -470,7 +471,7 @@ fn hashed(forge: &Forge, secret: &[u8]) -> Text {
     format!("{signed}.{}", BASE64URL_NOPAD.encode(mac.as_ref())).into()
 }
 
-/// The seed of the node's log key, since an attack is to know as much as may be.
+/// Returns the seed of the node's log key. Attacks get as much knowledge as possible.
 fn log_seed(scene: &Scene) -> [u8; 32] {
     online_seed(&scene.node, "log")
 }
@@ -485,7 +486,7 @@ fn values(forge: &Forge) -> String {
     json!(names.map(|name| &forge.claims[name])).to_string()
 }
 
-/// The token with a bit set in the last character of its signature that no byte takes.
+/// Sets an unused bit in the last character of the token's signature.
 fn stray_bits(token: &str) -> String {
     let alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let last = token.chars().last().unwrap();

@@ -1,4 +1,4 @@
-//! Unidirectional streams: control streams that are none, and types that nobody knows.
+//! Unidirectional streams: invalid control streams and unknown stream types.
 
 use cmtp_codec::Frame;
 use cmtp_spec::{CloseCode, Status};
@@ -97,7 +97,8 @@ pub async fn run(cases: &mut Cases) {
                 }
                 Then::Finish => control.finish().map(|()| None).unwrap(),
                 Then::Reset => {
-                    // Types are read in the order of the streams: once the second is stopped the first has its type.
+                    // Types are read in stream order. Once the second stream is stopped, the
+                    // first's type is known.
                     let mut second = wire.connection.open_uni().await.unwrap();
                     second.write_all(&[0x01]).await.unwrap();
                     second.stopped().await.unwrap();
@@ -120,7 +121,7 @@ enum Then {
     Reset,
 }
 
-/// [QUI-5] Types that this version does not have are no error.
+/// [QUI-5] Stream types unknown to this version are not an error.
 async fn unknown_types(cases: &mut Cases, scene: &Scene) {
     for (name, bytes) in [
         ("an unknown stream type", vec![0x01, 1, 2, 3]),
@@ -151,11 +152,11 @@ async fn unknown_types(cases: &mut Cases, scene: &Scene) {
             open.push(stream);
             assert!(open.len() <= 4, "the node lets a client open more than it needs");
         }
-        // [QUI-4] And opens none in both directions itself.
+        // [QUI-4] The node opens no bidirectional streams.
         said(wire.connection.accept_bi().now_or_never().is_none())
     };
     cases.case(scene, "unidirectional streams without end", End::AsSaid, run).await;
-    // Beside the stream that was given back because its type is not known there is always room for a control stream.
+    // A stream that was stopped for its unknown type always leaves capacity for a control stream.
     let run = async {
         let wire = scene.wire().await;
         for n in 0..100_u8 {

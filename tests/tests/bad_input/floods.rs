@@ -1,4 +1,4 @@
-//! Streams without end.
+//! Stream floods.
 
 use cmtp_spec::{CloseCode, Status, limits};
 use cmtp_tests::wire::{Wire, salt};
@@ -28,7 +28,7 @@ pub async fn run(cases: &mut Cases) {
     let run = async {
         let wire = scene.wire().await;
         while let Ok((mut send, _recv)) = wire.connection.open_bi().await {
-            // The stream may be stopped, and the connection over, before all is written.
+            // The stream may be stopped, or the connection closed, before the write completes.
             let _over = send.write_all(&[0x20, 0x00]).await;
             let _over = send.finish();
         }
@@ -44,14 +44,14 @@ pub async fn run(cases: &mut Cases) {
         while let Ok((mut send, mut recv)) = wire.connection.open_bi().await {
             let _over = send.write_all(&request).await;
             let _over = send.finish();
-            // The answer has begun, and is not wanted.
+            // Cancel the response after it has started.
             let _over = recv.read_chunk(1, true).await;
             let _over = recv.stop(7_u32.into());
         }
         wire.close_code().await.map_or(End::Other, End::Closed)
     };
     cases.case(&scene, "answers that are not wanted", closed, run).await;
-    // Whoever also takes answers may cancel as often.
+    // A client that also reads responses may cancel equally often.
     let run = async {
         let wire = scene.wire().await;
         for _ in 0..2 * limits::STREAM_RESETS_MAX {
@@ -72,7 +72,8 @@ pub async fn run(cases: &mut Cases) {
     let run = async {
         let wire = scene.wire().await;
         assert_eq!(scene.echo(&wire, vec![1]).await.answer().status(), Status::OK);
-        // The echo's own place is given back with others only: QUIC announces an eighth of them at a time.
+        // The echo's stream credit is returned only in a batch: QUIC announces an eighth of the
+        // limit at a time.
         said(fills(&wire, limits::REQUEST_STREAMS - 1).await)
     };
     cases.case(&scene, "more streams than may be open", End::AsSaid, run).await;
@@ -89,7 +90,7 @@ pub async fn run(cases: &mut Cases) {
     cases.case(&few, "resets above a lower limit", closed, run).await;
 }
 
-/// Whether so many streams can be open at a time, and no more.
+/// Returns whether exactly `streams` streams can be open concurrently.
 async fn fills(wire: &Wire, streams: u64) -> bool {
     let mut open = Vec::new();
     for _ in 0..streams {

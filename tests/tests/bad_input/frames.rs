@@ -1,4 +1,4 @@
-//! Frames that are cut, too long, in the wrong place or of no known type.
+//! Frames that are truncated, too long, misplaced or of an unknown type.
 
 use cmtp_codec::{Digest, Frame, Receipt, Seal};
 use cmtp_spec::{CloseCode, EntryType, Status};
@@ -39,7 +39,7 @@ pub async fn run(cases: &mut Cases) {
         ("cut within LAYER", good[..good.len() - 1].to_vec(), reset(CloseCode::MALFORMED)),
         ("cut before BODY", head.clone(), reset(CloseCode::MALFORMED)),
         ("cut before END", with_body[..with_body.len() - 19].to_vec(), reset(CloseCode::MALFORMED)),
-        // [FRM-1] Bytes left over, or missing, are malformed.
+        // [FRM-1] Extra or missing bytes are malformed.
         (
             "LAYER with a byte too many",
             Raw { tail: vec![0], ..Raw::new(&scene) }.frame(),
@@ -71,7 +71,7 @@ pub async fn run(cases: &mut Cases) {
             [vec![0x02], long(5)].concat(),
             reset(CloseCode::MALFORMED),
         ),
-        // [FRM-7] [FRM-8] [QUI-15] [QUI-16] [QUI-19] Each in its place.
+        // [FRM-7] [FRM-8] [QUI-15] [QUI-16] [QUI-19] Frame order.
         ("BODY before LAYER", before(&frame(raw::BODY, b"x")), reset(CloseCode::UNEXPECTED)),
         ("END before LAYER", before(&end()), reset(CloseCode::UNEXPECTED)),
         ("END twice", in_body(&[end(), end()].concat()), reset(CloseCode::UNEXPECTED)),
@@ -126,7 +126,7 @@ pub async fn run(cases: &mut Cases) {
             after(&[0x21, 0x00].repeat(17)),
             reset(CloseCode::LIMIT_EXCEEDED),
         ),
-        // [FRM-5] What has no place on a request stream.
+        // [FRM-5] Frames that are not allowed on a request stream.
         (
             "SEAL from a client",
             after(&encoded(&Frame::Seal(Box::new(seal.clone())))),
@@ -160,7 +160,7 @@ pub async fn run(cases: &mut Cases) {
         ),
         ("SEAL without items", after(&seal_item(&[])), reset(CloseCode::MALFORMED)),
         ("CORE from a client", core(0), reset(CloseCode::UNEXPECTED)),
-        // [FRM-11] The version stands on the wire in CORE only.
+        // [FRM-11] On the wire, the version appears only in CORE.
         ("CORE of another version", core(1), reset(CloseCode::MALFORMED)),
         ("SETTINGS on a request stream", after(&[0x10, 0x00]), reset(CloseCode::UNEXPECTED)),
         ("GOAWAY on a request stream", before(&[0x12, 0x01, 0x08]), reset(CloseCode::UNEXPECTED)),
@@ -178,13 +178,13 @@ pub async fn run(cases: &mut Cases) {
         ),
     ];
     for (name, bytes, wanted) in table {
-        // [QUI-8] An error on a request stream ends that stream, with the code that names it.
+        // [QUI-8] An error on a request stream resets that stream with the matching code.
         cases.case(&scene, name, wanted, scene.answered(&bytes, &origin)).await;
     }
     auth_frames(cases, &scene).await;
 }
 
-/// AUTH itself, as the first frame.
+/// Invalid AUTH frames at the start of a stream.
 async fn auth_frames(cases: &mut Cases, scene: &Scene) {
     let good = Raw::new(scene).frame();
     let auth = |payload: &[u8]| [frame(raw::AUTH, payload), good.clone()].concat();

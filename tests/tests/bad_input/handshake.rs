@@ -1,4 +1,4 @@
-//! What comes before there is a connection: wrong protocols, wrong versions, handshakes that go nowhere.
+//! Connection setup: wrong protocols, wrong versions and stalled handshakes.
 
 use std::net::SocketAddr;
 
@@ -39,7 +39,7 @@ pub async fn run(cases: &mut Cases) {
     half_open(cases).await;
 }
 
-/// Datagrams that begin no connection.
+/// Datagrams that do not start a connection.
 async fn datagrams(cases: &mut Cases, scene: &Scene) {
     for (name, version) in
         [("QUIC version 2", 0x6b33_43cf), ("an unknown QUIC version", 0x0a0a_0a0a)]
@@ -62,14 +62,14 @@ async fn datagrams(cases: &mut Cases, scene: &Scene) {
         let run = async {
             let socket = socket().await;
             socket.send_to(&datagram, scene.address()).await.unwrap();
-            // The node is done with the datagram once it answers the next.
+            // The node has processed the datagram once it responds to the next.
             said(negotiates(&socket, scene.address(), 0x0a0a_0a0a).await)
         };
         cases.case(scene, name, End::AsSaid, run).await;
     }
 }
 
-/// [LIM-6] As many connections as there are places.
+/// [LIM-6] The connection limit.
 async fn places(cases: &mut Cases) {
     for (name, key) in [
         ("more connections than the node holds", "connections-max"),
@@ -90,13 +90,13 @@ async fn places(cases: &mut Cases) {
     cases.case(&scene, "a connection without packets", End::Silence, run).await;
 }
 
-/// Handshakes whose client falls silent behind its first datagram.
+/// Handshakes whose client goes silent after its first datagram.
 async fn half_open(cases: &mut Cases) {
     let scene = Scene::new("[limits]\nhandshakes-retry = 0");
     let run = async {
         let (address, mut heard) = relay(scene.address(), usize::MAX).await;
         let wire = Wire::connect_to(address, TransportConfig::default()).await.unwrap();
-        // [LIM-7] Retry comes first, and whoever answers it is served.
+        // [LIM-7] The node sends Retry first, and serves a client that responds to it.
         assert!(is_retry(&heard.recv().await.unwrap()));
         scene.echo(&wire, vec![1]).await.into()
     };
@@ -122,7 +122,7 @@ async fn half_open(cases: &mut Cases) {
         let (address, mut heard) = relay(scene.address(), 1).await;
         tokio::spawn(dial(address));
         heard.recv().await.unwrap();
-        // [LIM-3] The node ends the one that stalls, or it would answer nobody after this case.
+        // [LIM-3] The node closes the stalled handshake. Otherwise it could serve no later case.
         dial(scene.address()).await
     };
     cases.case(&scene, "more handshakes than the node takes", End::Refused, run).await;
@@ -135,7 +135,8 @@ async fn dial(address: SocketAddr) -> End {
     }
 }
 
-/// Carries datagrams to the node and back: of the client's only the first `through`. Node's are handed out, too.
+/// Relays datagrams to and from the node, forwarding only the client's first `through`. The node's
+/// datagrams are also copied to the returned channel.
 async fn relay(node: SocketAddr, through: usize) -> (SocketAddr, mpsc::UnboundedReceiver<Vec<u8>>) {
     let (front, back) = (socket().await, socket().await);
     back.connect(node).await.unwrap();
@@ -154,7 +155,7 @@ async fn relay(node: SocketAddr, through: usize) -> (SocketAddr, mpsc::Unbounded
                     }
                 }
                 Ok(length) = back.recv(&mut here) => {
-                    // Whether anybody listens is the case's business.
+                    // A case may have dropped the receiver.
                     let _heard = tell.send(here[..length].to_vec());
                     if let Some(client) = client {
                         let _lost = front.send_to(&here[..length], client).await;
@@ -171,7 +172,8 @@ async fn socket() -> UdpSocket {
     UdpSocket::bind(("127.0.0.1", 0)).await.unwrap()
 }
 
-/// Whether the node answers an Initial of this version with the versions that it has (RFC 9000 section 17.2.1).
+/// Returns whether the node responds to an Initial of this version with Version Negotiation (RFC
+/// 9000 section 17.2.1).
 async fn negotiates(socket: &UdpSocket, node: SocketAddr, version: u32) -> bool {
     socket.send_to(&initial(version, 1200), node).await.unwrap();
     let mut answer = vec![0; 2048];
@@ -187,7 +189,7 @@ async fn negotiates(socket: &UdpSocket, node: SocketAddr, version: u32) -> bool 
     }
 }
 
-/// The header of an Initial packet, and nothing that could be opened.
+/// Returns an Initial packet header with a payload that cannot be decrypted.
 fn initial(version: u32, length: usize) -> Vec<u8> {
     let mut datagram = vec![0xc3];
     datagram.extend_from_slice(&version.to_be_bytes());

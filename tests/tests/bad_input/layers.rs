@@ -163,7 +163,7 @@ pub async fn run(cases: &mut Cases) {
         // [FRM-6]
         ("a withheld field", withheld(good(), 1), malformed),
         ("a private field of a third form", withheld(good(), 2), malformed),
-        // [LAY-9] and what stands where a signature must, or must not.
+        // [LAY-9] Missing and unexpected signatures.
         ("signed without a signature", spoilt(|raw| raw.flags = vec![0x01]), malformed),
         ("a signature without the flag", spoilt(|raw| raw.tail = vec![7; 64]), malformed),
         (
@@ -187,7 +187,7 @@ pub async fn run(cases: &mut Cases) {
         cases.case(&scene, name, End::Reset(code), scene.behind_auth(&bytes)).await;
     }
     signatures(cases, &scene).await;
-    // [LAY-6] What is odd and allowed: an unknown literal name, an empty value, a name of 128 bytes.
+    // [LAY-6] Unusual but valid: an unknown literal name, an empty value, a 128-byte name.
     let odd = good().with(literal(b"x-odd", b"")).with(literal(&[b'n'; 128], &[0xff; 16_384]));
     let run = async {
         let wire = scene.wire().await;
@@ -200,7 +200,7 @@ pub async fn run(cases: &mut Cases) {
     cases.case(&scene, "fields as long as they may be", End::AsSaid, run).await;
 }
 
-/// [LAY-9] A layer that is signed and whose signature is not its own.
+/// [LAY-9] Signed layers with invalid signatures.
 async fn signatures(cases: &mut Cases, scene: &Scene) {
     let wire = scene.wire().await;
     let origin = wire.origin(&scene.key, "0xS:echo");
@@ -211,7 +211,7 @@ async fn signatures(cases: &mut Cases, scene: &Scene) {
     of_another.signature = good.signature;
     let mut bits = good.clone();
     if let Some(signature) = &mut bits.signature {
-        // S + L is no canonical S: the same equation, and refused.
+        // S + L satisfies the same equation, but is not canonical and is rejected.
         signature.0[63] |= 0xe0;
     }
     let bad_chain = End::Reset(CloseCode::BAD_CHAIN);

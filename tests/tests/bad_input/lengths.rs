@@ -5,7 +5,7 @@ use cmtp_spec::{CloseCode, FieldIndex, Status, limits};
 use super::raw::{self, GREATEST, Raw, field, frame, literal, varint};
 use super::scene::{Cases, End, Scene, encoded};
 
-/// Frames, and the most that each may hold.
+/// Frame types and their maximum lengths.
 const FRAMES: [(&str, u64, u64); 11] = [
     ("LAYER", raw::LAYER, limits::LAYER_FRAME_MAX),
     ("BODY", raw::BODY, limits::BODY_FRAME_MAX),
@@ -23,7 +23,8 @@ const FRAMES: [(&str, u64, u64); 11] = [
 pub async fn run(cases: &mut Cases) {
     let scene = Scene::new("");
     for (name, frame_type, most) in FRAMES {
-        // [CNV-4] [LIM-1] [LIM-2] Only the header is sent, and no end of the stream: nothing is waited for.
+        // [CNV-4] [LIM-1] [LIM-2] Only the header is sent and the stream stays open. The node must
+        // not wait for more.
         for (words, length) in
             [("of 2^62 − 1", GREATEST.to_vec()), ("above its limit", varint(most + 1))]
         {
@@ -102,7 +103,7 @@ pub async fn run(cases: &mut Cases) {
     for (name, bytes, code) in table {
         cases.case(&scene, name, End::Reset(code), scene.behind_auth(&bytes)).await;
     }
-    // A header bomb: as many and as large unknown frames as are allowed, and the most fields. It is a request.
+    // A header bomb, with unknown frames and fields at their limits. It is still a valid request.
     let bomb = [
         frame(0x21, &vec![0; limits::UNKNOWN_FRAME_MAX as usize]).repeat(15),
         (4..limits::FIELDS_MAX).fold(good(), |raw, _| raw.with(literal(b"x", &[0; 500]))).frame(),
@@ -118,7 +119,7 @@ pub async fn run(cases: &mut Cases) {
     cases.case(&scene, "a header bomb within the limits", End::AsSaid, run).await;
     let bomb = fields(10_000_usize.min(limits::LAYER_FRAME_MAX as usize / 12));
     cases.case(&scene, "a header bomb", End::Reset(limit), scene.behind_auth(&bomb)).await;
-    // [LIM-2] A body above the node's limit is refused with 413, whatever is still to come.
+    // [LIM-2] A body above the node's limit is rejected with 413, whatever is still to come.
     let small = Scene::new("body-max = 1000");
     for (name, length, status) in [
         ("a body at the limit", 1000, Status::OK),
@@ -130,7 +131,7 @@ pub async fn run(cases: &mut Cases) {
     }
 }
 
-/// How a stream ends on which these bytes stand behind AUTH, and which goes on.
+/// Sends these bytes after AUTH, leaves the stream open, and returns the outcome.
 async fn promised(scene: &Scene, bytes: &[u8]) -> End {
     let wire = scene.wire().await;
     let (mut send, recv) = wire.open().await;

@@ -1,4 +1,4 @@
-//! Well-formed origins that the node refuses, each with the status of the check that fails first.
+//! Well-formed origins that the node rejects, each with the status of the first failing check.
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Layer, SigningKey};
@@ -32,7 +32,7 @@ pub async fn run(cases: &mut Cases) {
     let segments = format!("0xS{}", ":a".repeat(limits::TARGET_SEGMENTS_MAX as usize));
     let bad_request = Status::BAD_REQUEST;
     let table = [
-        // [ADM-9] The order of the checks: an origin that fails several is refused for the first.
+        // [ADM-9] Check order: an origin that fails several checks is rejected for the first.
         ("wrong audience", audience(other.public().0), Status::WRONG_AUDIENCE),
         ("an audience of zeros", audience([0; 32]), Status::WRONG_AUDIENCE),
         (
@@ -43,7 +43,7 @@ pub async fn run(cases: &mut Cases) {
             },
             Status::WRONG_AUDIENCE,
         ),
-        // [IDM-3] A node MUST refuse an id whose time is further than `id-window` from its clock.
+        // [IDM-3] A node MUST reject an id whose time is further than `id-window` from its clock.
         ("an id too old", id_at(time - hour - minute), Status::ID_OUTSIDE_WINDOW),
         ("an id of 1970", id_at(0), Status::ID_OUTSIDE_WINDOW),
         ("an id in the future", id_at(time + hour + minute), Status::ID_OUTSIDE_WINDOW),
@@ -83,7 +83,7 @@ pub async fn run(cases: &mut Cases) {
         let run = async { refused(&scene, &origin, status).await };
         cases.case(&scene, name, End::Status(status), run).await;
     }
-    // [STA-2] [ADM-11] Without a token nothing else is looked at.
+    // [STA-2] [ADM-11] Without a token, nothing else is checked.
     for (name, origin) in [
         ("no token", origin("0xS:echo")),
         ("no token, and a target that is none", origin("nonsense")),
@@ -98,7 +98,7 @@ pub async fn run(cases: &mut Cases) {
     }
 }
 
-/// The status of an answer that is, where it refuses, all that [STA-1] and [ADM-11] ask of a refusal.
+/// Returns the response's status. A rejection must also satisfy [STA-1] and [ADM-11].
 async fn refused(scene: &Scene, origin: &Layer, status: Status) -> End {
     match scene.ask(origin).await {
         Ending::Answer(answer) if status == Status::OK => End::Status(answer.status()),

@@ -1,11 +1,11 @@
-//! Layers and frames byte by byte, as the codec would never write them.
+//! Layers and frames built byte by byte, in forms that the codec never writes.
 
 use cmtp_spec::FieldIndex;
 use cmtp_tests::wire::now;
 
 use super::scene::Scene;
 
-/// An origin in pieces, each of which a case may spoil.
+/// An origin in pieces, any of which a case may corrupt.
 #[derive(Clone)]
 pub struct Raw {
     pub step: Vec<u8>,
@@ -13,18 +13,18 @@ pub struct Raw {
     pub status: Vec<u8>,
     pub actor: Vec<u8>,
     pub time: Vec<u8>,
-    /// In place of the number of public fields.
+    /// Overrides the number of public fields.
     pub public_count: Option<Vec<u8>>,
     pub public: Vec<Vec<u8>>,
-    /// In place of the number of private fields.
+    /// Overrides the number of private fields.
     pub private_count: Option<Vec<u8>>,
     pub private: Vec<Vec<u8>>,
-    /// Behind all of it.
+    /// Trailing bytes.
     pub tail: Vec<u8>,
 }
 
 impl Raw {
-    /// A good one, for an echo.
+    /// Creates a valid origin for an echo.
     pub fn new(scene: &Scene) -> Self {
         let root: cmtp_codec::PublicKey = scene.node.did.parse().unwrap();
         let now = now();
@@ -51,19 +51,19 @@ impl Raw {
         }
     }
 
-    /// A public field more.
+    /// Adds a public field.
     pub fn with(mut self, field: Vec<u8>) -> Self {
         self.public.push(field);
         self
     }
 
-    /// A private field more, with this form byte and salt.
+    /// Adds a private field, with a form byte and salt.
     pub fn with_private(mut self, field: &[u8]) -> Self {
         self.private.push([&[0][..], &[7; 16], field].concat());
         self
     }
 
-    /// Another public field in place of the one that stands at `place`.
+    /// Replaces the public field at index `place`.
     pub fn with_field(mut self, place: usize, field: Vec<u8>) -> Self {
         self.public[place] = field;
         self
@@ -93,12 +93,12 @@ impl Raw {
     }
 }
 
-/// A field by its number.
+/// Encodes a field with a known index.
 pub fn field(index: FieldIndex, value: &[u8]) -> Vec<u8> {
     numbered(index.0, value)
 }
 
-/// A field by any number.
+/// Encodes a field with an arbitrary index.
 pub fn numbered(index: u64, value: &[u8]) -> Vec<u8> {
     [varint(index), varint(value.len() as u64), value.to_vec()].concat()
 }
@@ -129,7 +129,7 @@ pub fn long(value: u64) -> Vec<u8> {
     (value | 0xc000_0000_0000_0000).to_be_bytes().to_vec()
 }
 
-/// 2^62 − 1, the greatest that a varint can promise.
+/// 2^62 − 1, the largest varint.
 pub const GREATEST: [u8; 8] = [0xff; 8];
 
 pub const LAYER: u64 = 0x02;

@@ -1,4 +1,5 @@
-//! More requests and bytes than a node has room for: it refuses or waits, and never holds more.
+//! Requests and bytes beyond a node's capacity. The node rejects or waits, and never exceeds its
+//! limits.
 
 use cmtp_codec::Layer;
 use cmtp_spec::{CloseCode, FieldIndex, Status};
@@ -15,7 +16,7 @@ pub async fn run(cases: &mut Cases) {
     heads(cases).await;
 }
 
-/// [LIM-9] One request is in flight as long as its answer is not taken.
+/// [LIM-9] A request stays in flight until its response is read.
 async fn in_flight(cases: &mut Cases) {
     let scene = Scene::new("[limits]\nin-flight-max = 1");
     let run = async {
@@ -24,12 +25,12 @@ async fn in_flight(cases: &mut Cases) {
         let wire = Wire::connect_to(scene.address(), transport).await.unwrap();
         let origin = wire.origin(&scene.key, "0xS:echo").with_body(salt(), vec![7; 5_000_000]);
         let (_send, mut recv) = begin(&scene, &wire, &layer(&origin)).await;
-        // Its answer has begun, so it has the place.
+        // Its response has started, so it occupies the slot.
         recv.read_chunk(1, true).await.unwrap();
         let refused = scene.echo(&scene.wire().await, b"x".to_vec()).await.answer();
         assert_eq!(refused.last().number(FieldIndex::RETRY_AFTER), Some(1));
         assert_eq!(refused.remedy(), "wait");
-        // A refusal like any other: sealed, and with R0.
+        // An ordinary rejection: sealed, and with R0.
         assert!(refused.replay.message.seal.receipt.is_some());
         End::Status(refused.status())
     };
@@ -38,7 +39,7 @@ async fn in_flight(cases: &mut Cases) {
         .await;
 }
 
-/// [LIM-10] A body that finds no room waits until another gives some back.
+/// [LIM-10] A body that exceeds the remaining budget waits until another releases some.
 async fn bodies(cases: &mut Cases) {
     let scene =
         Scene::new("[limits]\nbody-memory-max = 100000\nbody-rate-min = 0\nbody-timeout-ms = 6000");
@@ -50,7 +51,7 @@ async fn bodies(cases: &mut Cases) {
         let (mut send, mut recv) = first.open().await;
         send.set_priority(1).unwrap();
         send.write_all(&[encoded(&scene.auth(&first)), held].concat()).await.unwrap();
-        // This request is sent after those bytes, so the node has them when it answers.
+        // This request is sent after those bytes, so the node has them when it responds.
         assert_eq!(scene.echo(&first, vec![7]).await.answer().status(), Status::OK);
         let second = scene.wire().await;
         let mut ended = Vec::new();
@@ -73,18 +74,18 @@ async fn bodies(cases: &mut Cases) {
         said(ended == ["the one that stalls", "the one that waits"])
     };
     cases.case(&scene, "more bytes of bodies than there is room for", End::AsSaid, run).await;
-    // A body above all of the room is never waited for.
+    // A body larger than the whole budget is rejected without waiting.
     let run = async { scene.echo(&scene.wire().await, vec![7; 100_001]).await.into() };
     let wanted = End::Status(Status::BODY_TOO_LARGE);
     cases.case(&scene, "a body above all of the room", wanted, run).await;
 }
 
-/// [LIM-10] Heads that are not whole have room of their own on each connection.
+/// [LIM-10] Incomplete heads have a separate budget on each connection.
 async fn heads(cases: &mut Cases) {
     let scene = Scene::new("[limits]\nhead-memory-max = 131072");
     let run = async {
         let wire = scene.wire().await;
-        // What a header promises counts, whether or not it comes.
+        // The length that a header declares counts, whether or not the bytes arrive.
         let begun = frame(raw::LAYER, &[0; 65_000])[..100].to_vec();
         let mut held = Vec::new();
         for _ in 0..2 {
@@ -92,7 +93,7 @@ async fn heads(cases: &mut Cases) {
             send.write_all(&begun).await.unwrap();
             held.push((send, recv));
         }
-        // A small request finds room beside them; it came later, so their headers are read.
+        // A small request still fits. It was sent later, so their headers have been read.
         assert_eq!(scene.echo(&wire, vec![1]).await.answer().status(), Status::OK);
         let origin = wire.origin(&scene.key, "0xS:echo");
         let origin = (0..3).fold(origin, |origin, _| large(origin));
@@ -102,7 +103,7 @@ async fn heads(cases: &mut Cases) {
         let other = scene.wire().await;
         assert_eq!(scene.echo(&other, vec![1]).await.answer().status(), Status::OK);
         assert!((&mut answer).now_or_never().is_none());
-        // A head that is taken back gives its room to the next.
+        // A cancelled head releases its budget to the next.
         for (mut send, _recv) in held {
             send.reset(7_u32.into()).unwrap();
         }
@@ -111,7 +112,7 @@ async fn heads(cases: &mut Cases) {
     cases.case(&scene, "more heads than there is room for", End::Status(Status::OK), run).await;
 }
 
-/// A request whose end is sent.
+/// Sends a complete request.
 async fn begin(scene: &Scene, wire: &Wire, request: &[u8]) -> (SendStream, RecvStream) {
     let (mut send, recv) = wire.open().await;
     send.write_all(&[&encoded(&scene.auth(wire)), request].concat()).await.unwrap();

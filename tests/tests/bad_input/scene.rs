@@ -1,4 +1,4 @@
-//! A node, a caller, and the list of what was tried on them.
+//! The test fixture: a node, a caller, and a record of the cases.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -14,24 +14,24 @@ use futures::FutureExt;
 use quinn::{ConnectionError, TransportConfig, TransportErrorCode};
 use tokio::time::timeout;
 
-/// How something ended.
+/// The outcome of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// With an answer of this status.
+    /// A response with this status.
     Status(Status),
-    /// With a reset of the stream.
+    /// A stream reset.
     Reset(CloseCode),
     /// The node closed the connection.
     Closed(CloseCode),
     /// The node stopped reading the stream.
     Stopped(CloseCode),
-    /// QUIC refused the connection.
+    /// QUIC rejected the connection.
     Refused,
-    /// The handshake ended with this TLS alert.
+    /// The handshake failed with this TLS alert.
     Alert(u8),
-    /// Nothing was heard of the connection any more.
+    /// The connection went silent.
     Silence,
-    /// The node did as the case says.
+    /// The node behaved as the case describes.
     AsSaid,
     /// Something else.
     Other,
@@ -49,12 +49,12 @@ impl From<Ending> for End {
     }
 }
 
-/// Whether what a case says is so.
+/// Converts a case's condition to an outcome.
 pub fn said(holds: bool) -> End {
     if holds { End::AsSaid } else { End::Other }
 }
 
-/// A node with its configuration, and a caller who has a token for it.
+/// A configured node, and a caller with a token for it.
 pub struct Scene {
     pub node: Node,
     pub key: SigningKey,
@@ -82,13 +82,13 @@ impl Scene {
         wire.auth(&self.token, &self.key)
     }
 
-    /// Bytes behind a good AUTH, on a connection of their own.
+    /// Sends bytes after a valid AUTH, on a new connection.
     pub async fn behind_auth(&self, bytes: &[u8]) -> End {
         let root: PublicKey = self.node.did.parse().unwrap();
         self.answered(bytes, &wire::origin(root, &self.key, "0xS:echo")).await
     }
 
-    /// The same, where an answer is verified with this origin.
+    /// Like [`Scene::behind_auth`], but verifies a response against `origin`.
     pub async fn answered(&self, bytes: &[u8], origin: &Layer) -> End {
         let wire = self.wire().await;
         let mut all = encoded(&self.auth(&wire));
@@ -96,19 +96,20 @@ impl Scene {
         wire.exchange_bytes(&all, origin).await.into()
     }
 
-    /// An origin behind a good AUTH, on a connection of its own.
+    /// Sends an origin after a valid AUTH, on a new connection.
     pub async fn ask(&self, origin: &Layer) -> Ending {
         let wire = self.wire().await;
         wire.exchange(&[self.auth(&wire)], origin).await
     }
 
-    /// What an echo with this body is answered on `wire`.
+    /// Sends an echo with this body on `wire`.
     pub async fn echo(&self, wire: &Wire, body: Vec<u8>) -> Ending {
         let origin = wire.origin(&self.key, "0xS:echo").with_body(salt(), body);
         wire.exchange(&[self.auth(wire)], &origin).await
     }
 
-    /// Whether an echo is answered on a new connection. Tries again if the node is still full, or if a short limit was missed.
+    /// Checks that an echo succeeds on a new connection. Retries if the node is still full, or if a
+    /// short timeout expired.
     async fn lives(&self) -> Result<(), String> {
         loop {
             let wire = match Wire::connect_to(self.address(), TransportConfig::default()).await {
@@ -131,7 +132,7 @@ impl Scene {
     }
 }
 
-/// How a handshake ended that came to nothing.
+/// Returns the outcome of a failed handshake.
 pub fn refused(error: &ConnectionError) -> End {
     match error {
         ConnectionError::ConnectionClosed(close) => match u64::from(close.error_code) {
@@ -161,7 +162,7 @@ pub fn layer(layer: &Layer) -> Vec<u8> {
     bytes.to_vec()
 }
 
-/// What ran, and what went wrong.
+/// A record of the cases and their failures.
 #[derive(Default)]
 pub struct Cases {
     names: Vec<String>,
@@ -169,7 +170,7 @@ pub struct Cases {
 }
 
 impl Cases {
-    /// Runs a case, and then asks the node whether it lives.
+    /// Runs a case, then checks that the node still responds.
     pub async fn case(
         &mut self,
         scene: &Scene,
@@ -179,7 +180,7 @@ impl Cases {
     ) {
         assert!(!self.names.iter().any(|known| known == name), "two cases are called {name}");
         self.names.push(name.to_owned());
-        // A case that panics must not hide those behind it.
+        // A panic must not hide later cases.
         match timeout(HANGS, AssertUnwindSafe(run).catch_unwind()).await {
             Ok(Ok(end)) if end == wanted => {}
             Ok(Err(_panic)) => {
@@ -194,7 +195,8 @@ impl Cases {
         }
     }
 
-    /// The number of cases, and all that failed. `least` catches a table that lost rows by mistake.
+    /// Reports the number of cases and all failures. `least` catches a table that lost rows by
+    /// mistake.
     pub fn report(self, least: usize) {
         println!("{} cases of bad input ran", self.names.len());
         assert!(self.names.len() >= least, "only {} cases ran", self.names.len());
@@ -202,5 +204,5 @@ impl Cases {
     }
 }
 
-/// Far longer than any case takes: a case that would go on for ever fails by its name.
+/// A timeout far longer than any case takes, so that a hanging case fails by name.
 const HANGS: Duration = Duration::from_secs(30);

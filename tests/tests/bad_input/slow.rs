@@ -1,4 +1,4 @@
-//! Peers that begin and do not go on. The node's times are lowered, so that it loses its patience soon.
+//! Peers that start and then stall. The node's timeouts are lowered so that they expire quickly.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn slow_bodies(cases: &mut Cases) {
     ] {
         cases.case(&scene, name, TIMEOUT, stalled(&scene, &bytes)).await;
     }
-    // 100 bytes a second where 4,096 are asked for.
+    // 100 bytes a second, against a required 4,096.
     let drop = frame(raw::BODY, &[7]);
     cases.case(&scene, "a body that drips", TIMEOUT, dripping(&scene, &head, &drop)).await;
 }
@@ -74,7 +74,7 @@ async fn unfinished_bodies(cases: &mut Cases) {
     cases.case(&patient, "a body in its own time", End::Status(Status::OK), run).await;
 }
 
-/// [LIM-5] Above and below what the node's own buffers take.
+/// [LIM-5] Responses larger and smaller than the node's buffers.
 async fn answers(cases: &mut Cases) {
     let scene = Scene::new("[limits]\nanswer-timeout-ms = 1000");
     for (name, length) in [
@@ -90,7 +90,7 @@ fn head(scene: &Scene) -> Vec<u8> {
     Raw { flags: vec![0x02], ..Raw::new(scene) }.frame()
 }
 
-/// How a stream ends on which these bytes stand behind AUTH, and nothing more comes.
+/// Sends these bytes after AUTH, stalls, and returns the outcome.
 async fn stalled(scene: &Scene, bytes: &[u8]) -> End {
     let wire = scene.wire().await;
     let (mut send, recv) = wire.open().await;
@@ -98,7 +98,7 @@ async fn stalled(scene: &Scene, bytes: &[u8]) -> End {
     wire.read_answer(recv, &wire.origin(&scene.key, "0xS:echo")).await.into()
 }
 
-/// The same, where `drop` comes again and again, slowly.
+/// Like [`stalled`], but keeps sending `drop` slowly.
 async fn dripping(scene: &Scene, first: &[u8], drop: &[u8]) -> End {
     let wire = scene.wire().await;
     let (mut send, recv) = wire.open().await;
@@ -106,7 +106,7 @@ async fn dripping(scene: &Scene, first: &[u8], drop: &[u8]) -> End {
     let first = if first.is_empty() { &large[..4] } else { first };
     send.write_all(&[&encoded(&scene.auth(&wire)), first].concat()).await.unwrap();
     let drip = async {
-        // How slow the peer is; what is waited for is the node's answer below.
+        // This interval only paces the peer. The test waits for the node's response below.
         let mut ticks = tokio::time::interval(Duration::from_millis(10));
         loop {
             ticks.tick().await;
@@ -122,7 +122,7 @@ async fn dripping(scene: &Scene, first: &[u8], drop: &[u8]) -> End {
     }
 }
 
-/// How an echo of so many bytes ends for a client that reads none of it.
+/// Sends an echo of `length` bytes, reads none of the response, and returns the outcome.
 async fn untaken(scene: &Scene, length: usize) -> End {
     let mut transport = TransportConfig::default();
     transport.stream_receive_window(4096_u32.into());

@@ -1,4 +1,5 @@
-//! Tokens and proofs that a node must not accept: all are told the same, and none costs it anything that lasts.
+//! Tokens and proofs that a node must reject. All get the same response, and none has a lasting
+//! cost.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,7 +30,7 @@ pub async fn run(cases: &mut Cases) {
         cases.case(&scene, name, End::Status(Status::TOKEN_INVALID), run).await;
     }
     proofs(cases, &scene, &mut told).await;
-    // [STA-3] All are told the same.
+    // [STA-3] All get the same response.
     let all_alike = async { said(told.len() == 1) };
     cases.case(&scene, "all bad tokens are told the same", End::AsSaid, all_alike).await;
     // Before a token is accepted nothing is written.
@@ -151,7 +152,7 @@ fn table(scene: &Scene) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Good tokens in wrong hands.
+/// Valid tokens presented by the wrong party.
 async fn proofs(cases: &mut Cases, scene: &Scene, told: &mut BTreeSet<String>) {
     let other = SigningKey::from_seed(&[9; 32]).unwrap();
     let first = scene.wire().await;
@@ -164,13 +165,13 @@ async fn proofs(cases: &mut Cases, scene: &Scene, told: &mut BTreeSet<String>) {
         }
         frame => frame,
     };
-    // A name, who proves, and whose origin it is.
+    // Each row has a name, the AUTH frame, and the origin's actor.
     type Show<'a> = Box<dyn Fn(&Wire) -> Frame + 'a>;
     let table: [(&str, Show, &SigningKey); 5] = [
         ("a proof with another key", Box::new(|wire| wire.auth(&scene.token, &other)), &scene.key),
         ("a proof with a bit turned", Box::new(spoilt), &scene.key),
         ("AUTH replayed on another connection", Box::new(|_| replayed.clone()), &scene.key),
-        // [ADM-10] Proved, and an origin by somebody else, though that one signed it.
+        // [ADM-10] A valid proof, with an origin that a different actor signed.
         ("an origin by another actor", Box::new(|wire| scene.auth(wire)), &other),
         ("another actor's token", Box::new(|wire| wire.auth(&others_token, &other)), &scene.key),
     ];
@@ -184,7 +185,7 @@ async fn proofs(cases: &mut Cases, scene: &Scene, told: &mut BTreeSet<String>) {
         };
         cases.case(scene, name, End::Status(Status::TOKEN_INVALID), run).await;
     }
-    // [QUI-11] [QUI-12] What one connection knows another does not.
+    // [QUI-11] [QUI-12] A token accepted on one connection is unknown on another.
     let run = async {
         assert_eq!(scene.echo(&first, b"x".to_vec()).await.answer().status(), Status::OK);
         let wire = scene.wire().await;
@@ -197,7 +198,7 @@ async fn proofs(cases: &mut Cases, scene: &Scene, told: &mut BTreeSet<String>) {
     cases.case(scene, "a digest that another connection knows", wanted, run).await;
 }
 
-/// [QUI-14] Connections that show too many.
+/// [QUI-14] Connections that present too many tokens.
 async fn budgets(cases: &mut Cases, scene: &Scene) {
     let closed = End::Closed(CloseCode::AUTH_FAILED);
     let run = async {
@@ -208,7 +209,7 @@ async fn budgets(cases: &mut Cases, scene: &Scene) {
             let answer = wire.exchange(std::slice::from_ref(&bad), &origin).await.answer();
             assert_eq!(answer.status(), Status::TOKEN_INVALID);
         }
-        // The last answer may be lost with the connection.
+        // The last response may be lost when the connection closes.
         let _last = wire.exchange(&[bad], &origin).await;
         wire.close_code().await.map_or(End::Other, End::Closed)
     };
@@ -224,7 +225,7 @@ async fn budgets(cases: &mut Cases, scene: &Scene) {
         wire.close_code().await.map_or(End::Other, End::Closed)
     };
     cases.case(scene, "too many bad proofs at once", closed, run).await;
-    // Digests that are not known, and expired tokens, are honest mistakes.
+    // Unknown digests and expired tokens are honest mistakes.
     let run = async {
         let wire = scene.wire().await;
         let origin = wire.origin(&scene.key, "0xS:echo");
@@ -245,7 +246,7 @@ async fn budgets(cases: &mut Cases, scene: &Scene) {
     cases.case(&lowered, "one bad token where none is borne with", closed, run).await;
 }
 
-/// [ADM-11] The status of an answer that carries `unlogged` and no R0.
+/// [ADM-11] Returns the status of a response that carries `unlogged` and no R0.
 fn not_logged(answer: &Answer) -> End {
     let seal = &answer.replay.message.seal;
     assert!(seal.unlogged && seal.receipt.is_none());
@@ -264,7 +265,7 @@ fn unsigned(forge: &Forge, algorithm: &str) -> String {
     format!("{}.{}", part(&header), part(&forge.claims))
 }
 
-/// The old confusion: a MAC whose key is what everybody knows, the node's public key.
+/// The classic algorithm confusion: a MAC keyed with the node's public key.
 fn keyed(forge: &Forge, scene: &Scene) -> String {
     let text = unsigned(forge, "HS256");
     let root: cmtp_codec::PublicKey = scene.node.did.parse().unwrap();
@@ -273,7 +274,7 @@ fn keyed(forge: &Forge, scene: &Scene) -> String {
     format!("{text}.{}", BASE64URL_NOPAD.encode(mac.as_ref()))
 }
 
-/// A token with other claims, signed well.
+/// Returns a correctly signed token with different claims.
 fn replaced(forge: &Forge, claims: &[u8]) -> String {
     let pair = aws_lc_rs::signature::Ed25519KeyPair::from_seed_unchecked(&forge.seed).unwrap();
     let header = BASE64URL_NOPAD.encode(forge.header.to_string().as_bytes());
@@ -281,7 +282,7 @@ fn replaced(forge: &Forge, claims: &[u8]) -> String {
     format!("{text}.{}", BASE64URL_NOPAD.encode(pair.sign(text.as_bytes()).as_ref()))
 }
 
-/// The token with a bit set in the last character of its signature that no byte takes.
+/// Sets an unused bit in the last character of the token's signature.
 fn stray_bits(token: &str) -> String {
     let alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let last = token.chars().last().unwrap();
@@ -289,7 +290,8 @@ fn stray_bits(token: &str) -> String {
     format!("{}{other}", &token[..token.len() - 1])
 }
 
-/// Names and lengths of the node's files. Log and index are left out: they take up what good callers did, whenever they get to it.
+/// Returns the names and sizes of the node's files. Excludes the log and the index, which record
+/// valid requests asynchronously.
 fn files(folder: &Path) -> BTreeSet<(String, u64)> {
     let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries

@@ -1,4 +1,4 @@
-//! Who calls the node all the while, and what becomes of it.
+//! Background callers and their results.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,38 +16,38 @@ use tokio::time::sleep;
 use crate::health::{Health, Subject, lock};
 use crate::world::{Disturbance, World};
 
-/// All callers, each with one request after the other.
+/// All callers. Each sends one request at a time.
 pub(crate) struct Callers {
     shared: Arc<Shared>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 struct Shared {
-    /// With a token that holds.
+    /// A caller with a valid token.
     caller: Mutex<Arc<Caller>>,
-    /// How often each was served.
+    /// Number of requests served for each caller.
     answered: [AtomicU64; CALLERS],
     is_over: AtomicBool,
-    /// What is disturbed now, and was before: a refusal may be of that.
+    /// The current and the previous disturbance. Either may cause a rejection.
     disturbances: Mutex<(Disturbance, Disturbance)>,
     received: Mutex<Received>,
-    /// Bodies of writes that the service on the bus was given, with how often.
+    /// Write bodies that the NATS service received, with their counts.
     served: Mutex<HashMap<String, u32>>,
     health: Arc<Health>,
 }
 
-/// What came of it.
+/// The callers' results.
 #[derive(Default)]
 pub(crate) struct Received {
-    /// Of each write that State acknowledged.
+    /// Receipts of all writes that State acknowledged.
     pub(crate) state: Vec<Receipt>,
-    /// Refusals by what was disturbed and what they said, with how often.
+    /// Rejection counts by disturbance and message.
     pub(crate) refused: BTreeMap<(Disturbance, &'static str), u64>,
-    /// Those that do not name what is the cause.
+    /// Rejections that do not name their cause.
     pub(crate) unnamed: BTreeSet<String>,
 }
 
-/// What a caller asks for.
+/// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wish {
     Write,
@@ -56,7 +56,7 @@ enum Wish {
 }
 
 impl Callers {
-    /// Begins, with a service on the bus that answers.
+    /// Starts the callers and a NATS service.
     pub(crate) async fn begin(world: &World, health: &Arc<Health>) -> Self {
         let shared = Arc::new(Shared {
             caller: Mutex::new(Arc::new(Caller::allowed(&world.node, &GRANT))),
@@ -77,7 +77,7 @@ impl Callers {
                     let body = String::from_utf8_lossy(&request.payload).into_owned();
                     *lock(&shared.served).entry(body).or_default() += 1;
                     let reply = request.reply.expect("who asks waits for an answer");
-                    // A bus that is gone loses it, and the node says so.
+                    // If NATS is down, the reply is lost and the node reports that.
                     let _lost = client.publish(reply, request.payload).await;
                 }
             });
@@ -90,24 +90,24 @@ impl Callers {
         Self { tasks: tasks.collect(), shared }
     }
 
-    /// How often each was served so far.
+    /// Returns the number of requests served for each caller.
     pub(crate) fn answered(&self) -> [u64; CALLERS] {
         std::array::from_fn(|number| self.shared.answered[number].load(Ordering::Relaxed))
     }
 
-    /// What is disturbed from now on.
+    /// Records the current disturbance.
     pub(crate) fn during(&self, disturbance: Disturbance) {
         let mut disturbances = lock(&self.shared.disturbances);
         *disturbances = (disturbance, disturbances.0);
     }
 
-    /// Gives them a new token, before the old one ends.
+    /// Replaces the callers' token before it expires.
     pub(crate) fn renew(&self, node: &Node) {
         let mut caller = lock(&self.shared.caller);
         *caller = Arc::new(caller.renewed(node, &GRANT));
     }
 
-    /// Ends, and checks what the service on the bus was given.
+    /// Stops the callers and checks the writes that the NATS service received.
     pub(crate) async fn end(self) -> Received {
         self.shared.is_over.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -164,7 +164,7 @@ impl Shared {
         }
     }
 
-    /// The answer, where it is no refusal.
+    /// Returns the response, or `None` if the request is rejected.
     async fn ask(&self, connection: &Connection, request: &PreparedRequest) -> Option<Answer> {
         match connection.send(request).await {
             Ok(answer) if answer.is_success() => {
@@ -177,13 +177,13 @@ impl Shared {
                 None
             }
             Err(error) => {
-                // Nothing of this is between a caller and the node.
+                // No disturbance affects the path between a caller and the node.
                 panic!("{error} during {:?}", lock(&self.disturbances).0);
             }
         }
     }
 
-    /// A refusal has to name its cause.
+    /// Checks that a rejection names its cause.
     fn judge(&self, answer: &Answer) {
         if answer.status() == Status::STORAGE_FULL {
             self.health.set(Subject::Full, true);
@@ -204,10 +204,10 @@ impl Shared {
     }
 }
 
-/// How a refusal names its cause.
+/// The texts by which rejections name each cause.
 const CAUSES: [(Disturbance, &str); 8] = [
     (Disturbance::BusGone, "the bus was lost while the service had the request"),
-    // It is back, and its service is not yet.
+    // NATS is back, but the service is not yet.
     (Disturbance::BusGone, "no service answers this target"),
     (Disturbance::BusGone, "the bus is not connected"),
     (Disturbance::BusGone, "the service did not answer in time"),
@@ -218,5 +218,5 @@ const CAUSES: [(Disturbance, &str); 8] = [
 ];
 const CALLERS: usize = 9;
 const GRANT: [&str; 4] = ["--scope", "0xS:**", "--write", "0xS:**"];
-/// Between two requests of one caller.
+/// Delay between a caller's requests.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! Whether `/healthz` says what is the case.
+//! Checks `/healthz` against the actual state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cmtp_tests::http::get;
 use cmtp_tests::wire::now;
 
-/// What `/healthz` may speak of.
+/// A condition that `/healthz` can report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
     Full,
@@ -22,7 +22,7 @@ pub(crate) enum Subject {
 impl Subject {
     const ALL: [Self; 5] = [Self::Full, Self::Stalled, Self::Bus, Self::Clock, Self::Issuer];
 
-    /// How it speaks of it.
+    /// Returns the text that `/healthz` reports for this condition.
     const fn words(self) -> &'static str {
         match self {
             Self::Full => "the journal's disk is full",
@@ -33,20 +33,20 @@ impl Subject {
         }
     }
 
-    /// For how long it may say something else than what is so.
+    /// Returns the time for which `/healthz` may lag the actual state.
     const fn patience(self) -> Duration {
         Duration::from_secs(match self {
-            // It looks at each request, and once a second.
+            // The node checks on each request and once a second.
             Self::Full | Self::Stalled | Self::Clock => 3,
-            // It connects again after up to four seconds.
+            // The node reconnects within four seconds.
             Self::Bus => 6,
-            // An issuer that failed is asked again after a minute.
+            // The node retries a failed identity provider after a minute.
             Self::Issuer => 65,
         })
     }
 }
 
-/// Asks all the time, and compares.
+/// A monitor that polls `/healthz` and compares it with the actual state.
 #[derive(Debug)]
 pub(crate) struct Health {
     port: u16,
@@ -56,12 +56,12 @@ pub(crate) struct Health {
     asking: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the node's clock says, and its journal.
+/// The node's clock and journal time.
 #[derive(Debug, Default)]
 struct Clocks {
-    /// By how many microseconds the node's clock is off.
+    /// Offset of the node's clock, in microseconds.
     offset: i64,
-    /// The latest time of an entry that a caller was told of, microseconds since 1970.
+    /// The latest entry time that a caller has seen, in microseconds since 1970.
     latest: u64,
 }
 
@@ -74,7 +74,7 @@ impl Clocks {
 #[derive(Debug, Default)]
 struct Standing {
     is: bool,
-    /// Since when `/healthz` says otherwise.
+    /// Start of the current mismatch with `/healthz`.
     wrong_since: Option<Instant>,
     longest: Duration,
     times: u32,
@@ -90,7 +90,7 @@ impl Health {
         let kept = Arc::clone(&clocks);
         let asking = thread::spawn(move || {
             while !ends.load(Ordering::Relaxed) {
-                // The clock reaches the journal's time while nobody is answered, too.
+                // The clock catches up with the journal even while no requests are served.
                 set(&watched, Subject::Clock, lock(&kept).are_behind());
                 look(port, &watched);
                 thread::sleep(Duration::from_millis(100));
@@ -99,18 +99,19 @@ impl Health {
         Self { port, standings, clocks, is_over, asking: Mutex::new(Some(asking)) }
     }
 
-    /// What is the case from now on.
+    /// Records whether a condition is now true.
     pub(crate) fn set(&self, subject: Subject, is: bool) {
         set(&self.standings, subject, is);
     }
 
-    /// The node's clock is off by so many microseconds from now on.
+    /// Records the offset of the node's clock, in microseconds.
     pub(crate) fn set_clock(&self, offset: i64) {
         lock(&self.clocks).offset = offset;
         self.look_at_clocks(0);
     }
 
-    /// The node sealed an entry under this time, which those that come later keep until its clock has reached it.
+    /// Records the time of a sealed entry. Later entries reuse it until the node's clock catches
+    /// up.
     pub(crate) fn look_at_clocks(&self, entry: u64) {
         let is_behind = {
             let mut clocks = lock(&self.clocks);
@@ -120,19 +121,20 @@ impl Health {
         self.set(Subject::Clock, is_behind);
     }
 
-    /// Whether that is the case.
+    /// Returns whether a condition is true.
     pub(crate) fn is(&self, subject: Subject) -> bool {
         lock(&self.standings)[&subject].is
     }
 
-    /// Whether `/healthz` has nothing more to say than what time it is.
+    /// Returns whether `/healthz` has nothing to report, apart from the clock.
     pub(crate) fn is_well(&self) -> bool {
         let text = String::from_utf8(get(self.port, "/healthz").expect("an answer").1);
         let text = text.expect("text");
         text.lines().all(|line| line == "ok" || line.starts_with(Subject::Clock.words()))
     }
 
-    /// Asks no more, and says how truthful it was: whether it was never late by more than it may.
+    /// Stops polling and reports accuracy. Returns whether `/healthz` always stayed within its
+    /// allowed lag.
     pub(crate) fn end(&self) -> bool {
         self.is_over.store(true, Ordering::Relaxed);
         let asking = lock(&self.asking).take();
@@ -180,9 +182,9 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
     }
 }
 
-/// By how much clocks may differ: `clock-skew-max`, in microseconds.
+/// Maximum clock skew (`clock-skew-max`), in microseconds.
 const SKEW: u64 = 300_000_000;
-/// Whatever else is wrong may have the node's own session end, which it then opens again.
+/// Any other fault may close the node's own session, which the node then reopens.
 const SESSION: &str = "warning: the node has no session of its own for now: ";
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

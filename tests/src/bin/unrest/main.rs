@@ -1,9 +1,10 @@
-//! A node under load whose world is disturbed, one thing after the other: `unrest [--seconds N] [--seed N]`, as root, with `CMTP_BIN`
-//! and `CMTP_VENV` as for tests.
+//! Injects faults, one at a time, around a node under load: `unrest [--seconds N] [--seed N]`. Run
+//! as root, with `CMTP_BIN` and `CMTP_VENV` as for tests.
 //!
-//! The bus, the machine's clock, the disk, who reads the log, and an outside issuer fail and come back, [`PACE`] seconds for each
-//! time, in an order that the seed decides. Ends with 1 unless the node lives through all of it, no write that was acknowledged is
-//! lost, `/healthz` says at each moment what is wrong and nothing else, and every refusal names its cause.
+//! NATS, the clock, the disk, the log reader and an identity provider fail and recover. Each fault
+//! takes [`PACE`] seconds, and the seed determines the order. Exits 1 unless the node survives, no
+//! acknowledged write is lost, `/healthz` always reports exactly the current faults, and every
+//! rejection names its cause.
 
 mod callers;
 mod health;
@@ -24,7 +25,7 @@ use crate::world::{Disturbance, World};
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
-    // What fails in a task or thread of its own ends it all, and what was started with it.
+    // A panic in any task or thread stops the whole run and its child processes.
     let (hook, failed) = (std::panic::take_hook(), Arc::new(Notify::new()));
     let fails = Arc::clone(&failed);
     std::panic::set_hook(Box::new(move |panic| {
@@ -55,7 +56,7 @@ async fn disturb(count: u64, seed: u64) {
     let begun = Instant::now();
     println!("{count} disturbances by seed {seed}");
     for number in 0..count {
-        // Each kind once before any comes again.
+        // Run every kind once before repeating any.
         let kinds = Disturbance::ALL.len() as u64;
         if number % kinds == 0 {
             world.shuffle(&mut dice);
@@ -69,7 +70,7 @@ async fn disturb(count: u64, seed: u64) {
         println!("{:>6.0?} {number:>3} {disturbance:?} for {hold:.1?}", begun.elapsed());
         let answered = callers.answered();
         world.disturb(disturbance, hold, &health, &mut dice).await;
-        // Everybody is served again.
+        // All callers are served again.
         let served = callers.answered();
         let all = async || served.iter().zip(callers.answered()).all(|(&before, now)| now > before);
         until(&format!("all callers are served again after {disturbance:?}"), all).await;
@@ -100,7 +101,7 @@ async fn disturb(count: u64, seed: u64) {
     assert!(received.unnamed.is_empty(), "every refusal names its cause");
 }
 
-/// What chance decides, the same for the same seed.
+/// A seeded pseudorandom number generator.
 #[derive(Debug)]
 pub(crate) struct Dice(u64);
 
@@ -117,5 +118,5 @@ impl Dice {
 
 /// Seconds from one disturbance to the next.
 const PACE: u64 = 18;
-/// So many disturbances last less long than a token.
+/// Number of disturbances between token renewals. They take less than a token's lifetime.
 const RENEWAL: u64 = 25;

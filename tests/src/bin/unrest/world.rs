@@ -1,4 +1,4 @@
-//! What stands around the node, and how it fails.
+//! The node's environment and its failure modes.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,10 +15,10 @@ use tokio::time::sleep;
 use crate::Dice;
 use crate::health::{Health, Subject};
 
-/// Something that goes wrong for a while.
+/// A temporary fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disturbance {
-    /// Nothing: what is refused then has no excuse.
+    /// No fault. Any rejection is an error.
     Calm,
     BusGone,
     BusHangs,
@@ -47,7 +47,7 @@ impl Disturbance {
     ];
 }
 
-/// The node, and what it depends on.
+/// The node and its dependencies.
 pub(crate) struct World {
     pub(crate) node: Node,
     pub(crate) bus: NatsServer,
@@ -93,14 +93,14 @@ impl World {
         }
     }
 
-    /// A client of the bus that outlives it.
+    /// Returns a NATS client that survives server restarts.
     pub(crate) async fn client(&self) -> Client {
         let options = async_nats::ConnectOptions::new()
             .reconnect_delay_callback(|_attempts| Duration::from_millis(100));
         options.connect(&self.bus.url).await.expect("the bus is there")
     }
 
-    /// Another order of all disturbances.
+    /// Shuffles the order of the disturbances.
     pub(crate) fn shuffle(&mut self, dice: &mut Dice) {
         for last in (1..self.order.len()).rev() {
             self.order.swap(last, dice.below(last as u64 + 1) as usize);
@@ -111,7 +111,7 @@ impl World {
         self.order[number as usize]
     }
 
-    /// Disturbs the node for so long, and tells what `/healthz` has to say.
+    /// Applies a disturbance for the given time, and records the expected `/healthz` state.
     pub(crate) async fn disturb(
         &mut self,
         what: Disturbance,
@@ -142,7 +142,7 @@ impl World {
             }
             Disturbance::DiskFull => {
                 let ballast = self.volume.fill();
-                // Its journal goes on in what it has set aside.
+                // The journal first uses up its preallocated space.
                 until("requests are refused", async || health.is(Subject::Full)).await;
                 sleep(hold).await;
                 drop(ballast);
@@ -169,7 +169,7 @@ impl World {
                 self.log.process = read(&self.log.pipe);
             }
             Disturbance::IssuerGone | Disturbance::IssuerConfused => {
-                // It has new keys, which nobody can have.
+                // The provider rotates to new keys, which cannot be cached yet.
                 self.issuer_key = self.issuer_key % 200 + 1;
                 let is_gone = what == Disturbance::IssuerGone;
                 self.issuer.set((!is_gone).then(|| "<html>Sign in</html>".to_owned()));
@@ -193,13 +193,13 @@ impl World {
         }
     }
 
-    /// Sets the node's clock so many minutes off.
+    /// Offsets the node's clock by `minutes`.
     fn move_clock(&self, minutes: i64, health: &Health) {
         self.clock.set(&format!("{minutes:+}m"));
         health.set_clock(minutes * 60_000_000);
     }
 
-    /// Opens a session with a token of the issuer's, under its newest key.
+    /// Opens a session with a token signed by the identity provider's newest key.
     fn log_in(&self) -> (bool, String) {
         let roles = json!({ "roles": "admins" });
         let token = token_of(self.issuer_key, &self.person.did, "realm_access", roles);
@@ -213,7 +213,7 @@ impl World {
     }
 }
 
-/// Who reads the node's log from a pipe, and keeps it.
+/// A reader that collects the node's log from a pipe.
 struct LogReader {
     pipe: PathBuf,
     process: Child,
@@ -257,7 +257,7 @@ target = "0xSW:order:*"
 to = "nats:order"
 timeout-ms = 3000
 "#;
-/// MiB; what is not written takes no room on the machine's disk.
+/// Volume size in MiB. Unwritten blocks use no space on the host's disk.
 const VOLUME: u64 = 4096;
-/// After which the node says that the disk takes nothing.
+/// Time after which the node reports a stalled disk.
 const STALL: Duration = Duration::from_secs(5);
