@@ -217,7 +217,7 @@ mod tests {
     use cmtp_codec::merkle::Tree;
 
     #[test]
-    fn the_edge_has_the_root_of_all_leaves() {
+    fn edge_root_matches_full_tree() {
         let (mut edge, mut leaves) = (Edge::default(), Vec::new());
         for number in 0..70_u8 {
             leaves.push(leaf(&[number]));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_smaller_or_another_checkpoint_is_a_fault() {
+    fn shrunk_or_conflicting_checkpoint_is_a_fault() {
         let at = |size, byte| Checkpoint { origin: "x".into(), size, root: Digest([byte; 32]) };
         assert!(order(&[at(1, 0), at(2, 0), at(3, 1)]).is_empty());
         assert_eq!(order(&[at(2, 0), at(1, 0)]).len(), 1);

@@ -70,7 +70,7 @@ fn logged(node: &Node, size: u64) -> SignedCheckpoint {
 }
 
 #[test]
-fn a_node_that_runs_is_sound_and_so_is_its_archive() {
+fn running_node_and_its_archive_are_sound() {
     // [AUD-1] [AUD-9] [AUD-10] [AUD-12]
     let port = reserve_port();
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
@@ -120,7 +120,7 @@ fn a_node_that_runs_is_sound_and_so_is_its_archive() {
 }
 
 #[test]
-fn what_a_node_erased_is_counted_and_holds() {
+fn erased_entries_are_counted_and_verify() {
     // [AUD-8]
     let node = Node::start(CONFIG);
     let home = Home::new();
@@ -142,7 +142,7 @@ fn what_a_node_erased_is_counted_and_holds() {
 }
 
 #[test]
-fn a_log_that_is_served_is_enough() {
+fn served_log_is_enough_to_audit() {
     // [AUD-3]
     let port = reserve_port();
     let node = Node::start(&format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n"));
@@ -174,7 +174,7 @@ fn a_log_that_is_served_is_enough() {
 }
 
 #[test]
-fn entries_are_found_by_what_they_are() {
+fn search_filters_entries() {
     let node = Node::start(CONFIG);
     let home = Home::new();
     calls(&node, &home, 5);
@@ -213,7 +213,7 @@ fn entries_are_found_by_what_they_are() {
 }
 
 #[test]
-fn an_exchange_is_walked_through() {
+fn exchange_is_shown_step_by_step() {
     let node = Node::start("");
     let home = Home::new();
     let saved = calls(&node, &home, 1);
@@ -251,7 +251,7 @@ fn found(
 }
 
 #[test]
-fn writes_that_nobody_closed_are_found_once_the_log_goes_on() {
+fn unfinished_writes_are_reported_once_the_log_advances() {
     // [AUD-7]
     let open = |maker: &mut Maker| {
         maker.write(false);
@@ -267,13 +267,13 @@ fn writes_that_nobody_closed_are_found_once_the_log_goes_on() {
 }
 
 #[test]
-fn a_message_that_skipped_a_step_is_found_although_every_hash_is_right() {
+fn skipped_step_is_reported_despite_valid_hashes() {
     // [AUD-6]
     assert_eq!(found(Maker::read_unadmitted, |_| ()), [(Some(3), None, "process")]);
 }
 
 #[test]
-fn a_log_begins_with_its_own_name() {
+fn log_must_start_with_its_own_origin() {
     // [AUD-1]
     let node = cmtp_codec::SigningKey::from_seed(&[1; 32]).expect("a seed").public();
     let origin = Digest::of(cmtp_codec::log::log_origin(&node, 0).as_bytes());
@@ -290,7 +290,7 @@ fn a_log_begins_with_its_own_name() {
 }
 
 #[test]
-fn notes_are_what_their_entries_say() {
+fn notes_must_match_their_entries() {
     // [AUD-4]
     let other = |entry_type| {
         move |maker: &mut Maker| {
@@ -329,7 +329,7 @@ fn a_file_without_entries_is_read_once() {
 }
 
 #[test]
-fn the_clock_of_a_node_is_held_to_its_entries() {
+fn node_clock_is_checked_against_entry_times() {
     // [RCP-15]
     let late = |later: &[u64]| {
         let later: Vec<u64> = later.iter().map(|seconds| seconds * 1_000_000).collect();
@@ -358,7 +358,7 @@ fn erase(archive: &Archive, index: usize, cores: bool) {
 }
 
 #[test]
-fn what_is_erased_is_said_and_what_is_said_is_erased() {
+fn erasures_must_match_erasure_entries() {
     // [AUD-8]
     let says = |entry_type: EntryType| {
         move |maker: &mut Maker| {
@@ -396,7 +396,7 @@ fn what_is_erased_is_said_and_what_is_said_is_erased() {
 }
 
 #[test]
-fn a_receipt_proves_an_omission_and_two_prove_two_stories() {
+fn receipts_prove_omissions_and_split_views() {
     // [AUD-10] [AUD-11]
     let folder = tempfile::tempdir().expect("a temporary directory");
     let make = |name: &str, status: Status, (more, later): (usize, u64)| {
@@ -443,7 +443,7 @@ fn a_receipt_proves_an_omission_and_two_prove_two_stories() {
 }
 
 #[test]
-fn a_log_that_shrank_or_changed_since_the_last_audit_is_found() {
+fn log_that_shrank_or_changed_since_last_audit_is_reported() {
     // [AUD-9]
     let folder = tempfile::tempdir().expect("a temporary directory");
     let home = Home::empty();

@@ -135,7 +135,7 @@ fn assert_same(entries: &[[u8; 68]], node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_sees_every_index_once_whatever_is_killed() {
+async fn reader_sees_every_index_once_across_kills() {
     // [AUS-1] [AUS-2] [AUS-3]
     let mut server = Server::start();
     let metrics = SocketAddr::from(([127, 0, 0, 1], reserve_port()));
@@ -192,7 +192,7 @@ async fn a_reader_sees_every_index_once_whatever_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_that_is_there_keeps_its_configuration_and_takes_no_message_twice() {
+async fn existing_stream_keeps_its_configuration_and_rejects_duplicates() {
     // [AUS-2] [AUS-3] [AUS-5]
     let server = Server::start();
     let context = server.context().await;
@@ -255,7 +255,7 @@ async fn a_wait_for_the_duplicate_window_is_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_no_acknowledgement_comes_the_stream_is_read() {
+async fn stream_is_read_back_if_no_acknowledgement_arrives() {
     // [AUS-3]
     let server = Server::start();
     let folder = tempfile::tempdir().unwrap();
@@ -316,7 +316,7 @@ async fn a_node_on_a_restored_backup_publishes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_named_by_the_log_that_is_written() {
+async fn message_ids_name_the_current_log() {
     // [AUS-2]
     let folder = tempfile::tempdir().unwrap();
     let (data, backup) = (folder.path().join("data"), folder.path().join("backup"));
@@ -350,7 +350,7 @@ async fn messages_are_named_by_the_log_that_is_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_over_cmtp_are_the_journal_and_do_not_keep_themselves_going() {
+async fn entries_over_cmtp_match_the_journal_without_a_feedback_loop() {
     // [AUS-6] [AUS-7] [AUS-8]
     let node = Node::start("");
     let writer = Caller::new(&node);
@@ -391,7 +391,7 @@ async fn entries_over_cmtp_are_the_journal_and_do_not_keep_themselves_going() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_over_cmtp_need_scope_and_an_index_that_is_there() {
+async fn entries_over_cmtp_need_scope_and_an_existing_index() {
     let node = Node::start("");
     let allowed = Caller::allowed(&node, &["--scope", "0xE:audit"]);
     let connection = allowed.connect().await;
