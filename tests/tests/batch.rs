@@ -1,4 +1,4 @@
-//! Several keys of State in one write, all or none. `cmtp-spec/spec/27-state.md`, section Batches.
+//! Atomic writes to several State keys. See `cmtp-spec/spec/27-state.md`, section Batches.
 
 mod files;
 
@@ -15,7 +15,7 @@ use cmtp_tests::{Home, Node, python, root};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-/// To all of State, and of its changes.
+/// Grants access to all of State and its change feeds.
 const ALL: &[&str] = &["--scope", "0xS:**", "--scope", "0xE:**", "--write", "0xS:**"];
 
 fn request(target: &str, body: impl ToString) -> Request {
@@ -36,7 +36,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Status and reason of an answer, for a person who reads that a test failed.
+/// Returns the status and reason of a response, for readable test failures.
 fn said(answer: &Answer) -> (Status, String) {
     (answer.status(), answer.detail().unwrap_or_default().to_owned())
 }
@@ -48,7 +48,7 @@ fn cmtp(node: &Node, home: &Home, command: &str, target: &str, more: &[&str]) ->
 }
 
 #[test]
-fn a_file_of_lines_is_written_whole_or_not_at_all() {
+fn a_batch_file_is_written_atomically() {
     // [STT-6]
     let mut node = Node::start("");
     let home = Home::new();
@@ -85,7 +85,7 @@ fn a_file_of_lines_is_written_whole_or_not_at_all() {
     let error = text(&output.stderr);
     assert!(output.status.code() == Some(2) && error.contains("line 2: "), "{error}");
 
-    // From memory, from the disk, and with an index that is made anew.
+    // Read from memory, from disk, and with a rebuilt index.
     for round in 0..3 {
         let get = |key: &str| cmtp(&node, &home, "get", &format!("0x001:{key}"), &[]).stdout;
         assert_eq!(get("photo"), b"\xff\xd8\0", "{round}");
@@ -116,7 +116,7 @@ fn a_file_of_lines_is_written_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn each_key_is_judged_as_if_it_had_been_the_target() {
+async fn each_key_is_authorized_as_its_own_target() {
     // [STT-7]
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("policies")).unwrap();
@@ -130,7 +130,7 @@ async fn each_key_is_judged_as_if_it_had_been_the_target() {
     let (address, mine) = (["--write", "0xS:0x001"], ["--write", "0xS:0x001:mine"]);
     let below = ["--write", "0xS:0x001:**"];
     let read = ["--scope", "0xS:**"];
-    // What may be written, the keys, and the status with what its reason names.
+    // Write scope, keys, expected status, and text expected in the reason.
     for (scope, keys, status, names) in [
         ([address, mine].concat(), ["mine", "mine2"], Status::FORBIDDEN, "0xSW:0x001:mine2"),
         ([address, mine].concat(), ["yours", "mine"], Status::FORBIDDEN, "0xSW:0x001:yours"),
@@ -142,7 +142,7 @@ async fn each_key_is_judged_as_if_it_had_been_the_target() {
             Status::BAD_REQUEST,
             "0xSW:0x001:orders:7",
         ),
-        // To write to keys is not to write to the address, nor is to read.
+        // Neither write access to the keys nor read access permits a write to the address.
         (below.to_vec(), ["mine", "yours"], Status::FORBIDDEN, "0xSW:0x001"),
         ([address, read].concat(), ["mine", "yours"], Status::FORBIDDEN, "0xSW:0x001:mine"),
     ] {
@@ -168,14 +168,14 @@ async fn each_key_is_judged_as_if_it_had_been_the_target() {
     let both = json!([{ "key": "mine", "value": "x" }, { "key": "yours", "value": "y" }]);
     let answer = send(&caller, "0xSW:0x001", &both).await;
     assert_eq!(said(&answer), (Status::OK, String::new()));
-    // Below a key as below an address.
+    // A batch works under a key as it does under an address.
     let answer = send(&all, "0xSW:0x001:mine", &both).await;
     assert_eq!(said(&answer), (Status::OK, String::new()));
     assert_eq!(get(&all, "mine:yours").await.body().unwrap(), "y");
 }
 
 #[tokio::test]
-async fn what_no_policy_permits_is_forbidden_and_not_missing_though_no_route_is_for_the_address() {
+async fn a_denied_batch_is_forbidden_even_if_its_address_has_no_route() {
     // [POL-1]
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("policies")).unwrap();
@@ -194,13 +194,13 @@ async fn what_no_policy_permits_is_forbidden_and_not_missing_though_no_route_is_
         let answer = list(&format!("0xS:{address}")).await.unwrap();
         assert_eq!(answer.status(), status, "{:?}", said(&answer));
     }
-    // Without a verb there is nothing that could be permitted.
+    // Without a verb there is no operation to authorize.
     let plain = Request::new(Fqmn::parse("0xS:0x001").unwrap());
     assert_eq!(caller.call(plain).await.unwrap().status(), Status::NOT_FOUND);
 }
 
 #[tokio::test]
-async fn what_is_no_batch_is_refused_and_writes_nothing() {
+async fn an_invalid_batch_is_rejected_and_writes_nothing() {
     let node = Node::start("");
     let all = Caller::new(&node).connect().await;
     let key = |more: &str| format!(r#"[{{"key":"a","value":"x"}},{{"key":"b"{more}}}]"#);
@@ -237,7 +237,7 @@ async fn what_is_no_batch_is_refused_and_writes_nothing() {
         assert!(answer.detail().unwrap().contains(names), "{shown}: {:?}", said(&answer));
         assert_eq!(get(&all, "a").await.status(), Status::NOT_FOUND, "{shown}");
     }
-    // What is said of the whole is meant for a key, and a verb that is none would replace a value.
+    // Per-key fields are invalid on a whole batch, and an unknown verb would overwrite a value.
     let version = Field::number(FieldIndex::IF_STATE_VERSION, 0);
     let ttl = Field::new("ttl", "9").unwrap();
     let list = Field::new("verb", "btach").unwrap();
@@ -258,13 +258,13 @@ async fn what_is_no_batch_is_refused_and_writes_nothing() {
     assert_eq!(get(&all, "999").await.body().unwrap(), "");
 }
 
-/// Keys of each batch: ten times what people write at once.
+/// Keys per batch: ten times a typical batch.
 const KEYS: usize = 200;
-/// Batches that are written before the node is killed, each time.
+/// Number of batches written before each kill.
 const BATCHES: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_kills_the_node_finds_each_batch_whole() {
+async fn batches_stay_atomic_across_kills() {
     // [STT-1] [STT-6]
     let mut node = Node::start("[journal]\nsegment-bytes = 1048576\n");
     let caller = Arc::new(Caller::new(&node));
@@ -283,7 +283,7 @@ async fn whoever_kills_the_node_finds_each_batch_whole() {
     let connection = caller.connect_to(&node).await;
     let first = get(&connection, "0").await;
     let versions = first.number(FieldIndex::STATE_VERSION);
-    // A batch whose answer was lost is done once, however often it was sent.
+    // A batch whose response was lost is applied once, however often it was sent.
     assert_eq!(versions, Some(*done.borrow() as u64));
     for key in 1..KEYS {
         let other = get(&connection, &key.to_string()).await;
@@ -292,7 +292,7 @@ async fn whoever_kills_the_node_finds_each_batch_whole() {
     }
 }
 
-/// Writes the same keys again and again, all with one value, until enough batches are done.
+/// Repeatedly writes one value to the same keys, until enough batches are done.
 async fn write(writer: usize, caller: Arc<Caller>, done: Arc<watch::Sender<usize>>) {
     let mut connection = caller.connect().await;
     while *done.borrow() < 5 * BATCHES {
@@ -301,7 +301,7 @@ async fn write(writer: usize, caller: Arc<Caller>, done: Arc<watch::Sender<usize
         let batch = request("0xSW:0x001", Value::from_iter(keys));
         let batch = connection.prepare(batch.valid_for(Duration::from_secs(300))).unwrap();
         let mut answer = caller.insist(&mut connection, &batch).await;
-        // A node takes connections before it takes requests.
+        // A node accepts connections before it accepts requests.
         while answer.status() == Status::UNAVAILABLE {
             answer = caller.insist(&mut connection, &batch).await;
         }
@@ -311,7 +311,7 @@ async fn write(writer: usize, caller: Arc<Caller>, done: Arc<watch::Sender<usize
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_erased_batch_is_gone_from_each_key_and_who_follows_sees_it_as_one() {
+async fn an_erased_batch_is_gone_from_each_key_and_is_one_event_in_the_feed() {
     // [ERA-6] [EVT-3] [STT-8]
     let mut node = Node::start("");
     let all = Caller::new(&node).connect().await;
@@ -335,7 +335,7 @@ async fn an_erased_batch_is_gone_from_each_key_and_who_follows_sees_it_as_one() 
 
     let again = json!([{ "key": "size", "value": "5" }]);
     assert_eq!(said(&send(&all, "0xSW:0x001", again).await).0, Status::OK);
-    // Found by a key of it, though no layer names that as its target.
+    // The batch is found by one of its keys, although no layer has that key as its target.
     let output = node.cmtpd(&["erase", "--redact", "--yes", "--of", "0xS:0x001:back\\slash"]);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let keys = ["color", "deep:down", "back\\slash", "size"];
@@ -360,7 +360,7 @@ async fn an_erased_batch_is_gone_from_each_key_and_who_follows_sees_it_as_one() 
         assert!(read.status.success(), "{}{}", text(&read.stdout), text(&read.stderr));
         node.restart();
     }
-    // [ERA-6] Versions go on.
+    // [ERA-6] Version numbers continue.
     let connection = caller.connect_to(&node).await;
     let next = send(&connection, "0xSW:0x001", json!([{ "key": "color", "value": "blue" }])).await;
     let next: Value = serde_json::from_slice(&next.body().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! kill -9 under load: what was answered is in the journal, and nothing is executed twice.
+//! kill -9 under load: every acknowledged request is in the journal, and none is executed twice.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use cmtp_tests::{NatsServer, Node, round_trip};
 use futures::StreamExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_answered_survives_kill_9_and_nothing_is_executed_twice() {
+async fn acknowledged_writes_survive_kill_9_and_run_once() {
     let rounds: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap());
     let nats = NatsServer::start();
     let mut node = Node::start(&format!(
@@ -20,7 +20,7 @@ async fn what_was_answered_survives_kill_9_and_nothing_is_executed_twice() {
     let caller = Arc::new(Caller::new(&node));
     let slots: Vec<_> = (0..SLOTS)
         .map(|slot| {
-            // One in four goes over the bus, where the effect is not the node's.
+            // One request in four goes over NATS, so its effect is outside the node.
             let family = if slot % 4 == 0 { "orders" } else { "crash" };
             let target = format!("0xSW:{family}:{slot}");
             tokio::spawn(Arc::clone(&load).write(Arc::clone(&caller), target, slot))
@@ -61,7 +61,7 @@ async fn what_was_answered_survives_kill_9_and_nothing_is_executed_twice() {
     );
 }
 
-/// A reader that was written from chapter 17 alone finds what the node itself finds.
+/// Checks that a reader written from chapter 17 alone agrees with the node.
 fn independent_reader_agrees(node: &Node) {
     let read = node.read_by_peer();
     let own = node.cmtpd(&["journal", "check", "--json"]).stdout;
@@ -78,7 +78,7 @@ fn independent_reader_agrees(node: &Node) {
     }
 }
 
-/// A service that counts what it is given.
+/// Runs a service that counts the requests it receives.
 async fn serve_orders(nats: &NatsServer, load: Arc<Load>) {
     let client = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = client.subscribe("orders").await.unwrap();
@@ -92,7 +92,7 @@ async fn serve_orders(nats: &NatsServer, load: Arc<Load>) {
     });
 }
 
-/// Bodies begin with their slot's number.
+/// Bodies start with their slot's number.
 fn is_order(body: &str) -> bool {
     body.split(' ').next().unwrap().parse::<usize>().unwrap().is_multiple_of(4)
 }

@@ -1,5 +1,5 @@
-//! The log over kills and power cuts, under load: nothing that was seen or answered is gone afterwards or another.
-//! Needs root, `mkfs.ext4` and `strace`.
+//! Kills and power cuts under load: no observed checkpoint or acknowledged entry is lost or
+//! changed. Needs root, `mkfs.ext4` and `strace`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use cmtp_tests::wire::Wire;
 use cmtp_tests::{Home, Node, Volume, reserve_port};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_stands_by_what_it_said_over_kill_9() {
+async fn the_log_stays_consistent_across_kill_9() {
     // [LOG-2] [LOG-5] [LOG-6] [LOG-7]
     let rounds = count("CMTP_ROUNDS");
     let port = reserve_port();
@@ -27,7 +27,7 @@ async fn a_log_stands_by_what_it_said_over_kill_9() {
         load.round(&mut node, 500 + round * 137 % 1_000);
         let before = watcher.seen().last().cloned();
         node.restart();
-        // Asked of the node itself, too: the proof from what was seen before the kill.
+        // Also request a consistency proof from the last checkpoint seen before the kill.
         grew(&caller, before.as_ref(), &key).await;
     }
     let mut seen = watcher.finish();
@@ -35,7 +35,7 @@ async fn a_log_stands_by_what_it_said_over_kill_9() {
     let held = entries(&node).len() as u64;
     assert_eq!(faults(port, &key, held, &seen, load.received()), [""; 0]);
     println!("{rounds} kills, {}, {} checkpoints seen: all stand", load.summary(), seen.len());
-    // The same judge, had the node said something else once.
+    // Control: the same check fails if one observation differs.
     let middle = seen.len() / 2;
     seen[middle].root.0[0] ^= 1;
     let found = faults(port, &key, held, &seen, load.received());
@@ -43,7 +43,7 @@ async fn a_log_stands_by_what_it_said_over_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_stands_by_what_it_said_over_power_cuts() {
+async fn the_log_stays_consistent_across_power_cuts() {
     // [LOG-2] [LOG-5]
     let cuts = count("CMTP_POWER_CUTS");
     let port = reserve_port();
@@ -57,7 +57,7 @@ async fn a_log_stands_by_what_it_said_over_power_cuts() {
         let seen = watcher.seen();
         let left = Left::after_cut(&volume, port, &key, &seen, load.received());
         assert_eq!(left.faults, [""; 0], "cut {cut}");
-        // It goes on from what the cut left.
+        // Continue from the disk state after the cut.
         (volume, node) = (left.volume, left.node.expect("no fault"));
     }
     let seen = watcher.finish();
@@ -65,10 +65,11 @@ async fn a_log_stands_by_what_it_said_over_power_cuts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_sync_is_found_out() {
+async fn a_node_that_does_not_sync_is_detected() {
     let port = reserve_port();
     let volume = Volume::new(VOLUME);
-    // What makes a node is on the disk, so that it's what it answers that is lost, and not its name.
+    // Get the node's initial files onto the disk, so that the cut loses responses, not its
+    // identity.
     let mut node = Node::start_in(volume.path(), &config(port), &[]);
     let key = Wire::connect(&node).await.log_key();
     let mut load = Load::new();
@@ -76,7 +77,8 @@ async fn a_node_that_does_not_sync_is_found_out() {
     let left = Left::after_cut(&volume, port, &key, &[], load.received());
     assert_eq!(left.faults, [""; 0], "as long as it syncs");
     drop(left);
-    // The kernel is never asked; the node is told that all is well. As a grandchild strace leaves the node to be killed.
+    // strace skips each sync and reports success. It runs as a grandchild, so the node can still be
+    // killed directly.
     let out = volume.path().with_extension("strace");
     let strace = ["strace", "-D", "-f", "-qq", "-e", "trace=fsync,fdatasync", "-e"];
     let left_out = ["inject=fsync,fdatasync:retval=0", "-o", out.to_str().unwrap()];
@@ -94,11 +96,11 @@ async fn a_node_that_does_not_sync_is_found_out() {
     assert!(lost, "{:?}", left.faults);
 }
 
-/// Echoes over `cmtp bench`, and every answer to them.
+/// Echo load from `cmtp bench`, and all responses to it.
 struct Load {
     home: Home,
     receipts: Receipts,
-    /// While there was load.
+    /// Total time under load.
     time: Duration,
 }
 
@@ -109,12 +111,12 @@ impl Load {
         Self { home, receipts, time: Duration::ZERO }
     }
 
-    /// Loads the node, and kills it after so many answers.
+    /// Loads the node, and kills it after `answers` responses.
     fn round(&mut self, node: &mut Node, answers: usize) {
         let wanted = self.receipts.received().len() + answers;
         let begun = Instant::now();
         let file = self.receipts.path().to_str().unwrap();
-        // Longer than it's loaded: it ends where it is dropped.
+        // The duration outlasts the round. The process is killed on drop.
         let bench = ["--seconds", "600", "--in-flight", "256", "--size", "16", "--receipts", file];
         let mut running = self.home.bench(node, bench);
         self.receipts.reached(wanted);
@@ -137,9 +139,9 @@ impl Load {
     }
 }
 
-/// What a power cut leaves, with its node started on it, and what is wrong with that.
+/// A volume after a power cut, the node started on it, and the faults found.
 struct Left {
-    /// Before its volume, so that it is gone first.
+    /// Declared before the volume so that it is dropped first.
     node: Option<Node>,
     volume: Volume,
     faults: Vec<String>,
@@ -174,7 +176,7 @@ impl Left {
     }
 }
 
-/// The node proves that its log begins with `before`.
+/// Checks that the node proves its log consistent with `before`.
 async fn grew(caller: &Caller, before: Option<&Checkpoint>, key: &VerifierKey) {
     let size = before.map_or(0, |before| before.size);
     let target = Fqmn::parse(&format!("0xI:log:checkpoint:[{size}]")).unwrap();
@@ -184,7 +186,7 @@ async fn grew(caller: &Caller, before: Option<&Checkpoint>, key: &VerifierKey) {
     Growth::parse(&text).unwrap().verify(before, key).unwrap();
 }
 
-/// Small logs, so that they are moved many times, and a checkpoint as often as there can be one.
+/// Configures small logs, to force many moves, and the shortest checkpoint interval.
 fn config(port: u16) -> String {
     format!(
         "[http]\nlisten = \"127.0.0.1:{port}\"\n[journal]\nsegment-bytes = 1048576\n[log]\ninterval-ms = 20\n"
@@ -195,5 +197,5 @@ fn count(variable: &str) -> usize {
     std::env::var(variable).map_or(3, |it| it.parse().unwrap())
 }
 
-/// MiB: room for 50 cuts.
+/// Volume size in MiB, enough for 50 cuts.
 const VOLUME: u64 = 128;

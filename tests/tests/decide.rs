@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const SALT: Salt = Salt([1; 16]);
 
-/// A journal whose responses the test makes up.
+/// A journal with forged responses.
 struct Forger {
     maker: Maker,
     /// The fields of the next admit layers.
@@ -45,7 +45,8 @@ impl Forger {
         })
     }
 
-    /// Notes policies that allow all but `forbidden`, and returns the admit fields that name them.
+    /// Records policies that allow all but `forbidden`, and returns the admit fields that name
+    /// them.
     fn note_policies(&mut self, forbidden: &str) -> Vec<Field> {
         let text = format!(
             r#"@id("all") permit (principal, action, resource);
@@ -79,7 +80,7 @@ fn audit(home: &Home, line: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-fn an_honest_node_decided_as_the_auditor_does() {
+fn the_auditor_reproduces_the_decisions_of_an_honest_node() {
     // [AUD-14]
     let (node, home, other) = (Node::start(""), Home::new(), Home::new());
     let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| ["--scope", it, "--write", it]).concat();
@@ -113,7 +114,7 @@ fn an_honest_node_decided_as_the_auditor_does() {
         code == Some(0) && said.contains("decisions 14\n  decisions-not-checked 0\n"),
         "{said}"
     );
-    // The erased write, and the first behind it of `a` and of `b`.
+    // The erased write, and the next write to each of `a` and `b`.
     assert!(
         node.cmtpd(&["erase", "--forget", "--of", "0xS:0x001:first", "--yes"]).status.success()
     );

@@ -1,4 +1,5 @@
-//! `cmtp disclose`: what it shows verifies, and what it hides can't be found out. `cmtp-spec/spec/12-stored.md`, Redaction.
+//! `cmtp disclose`: disclosed data verifies, and hidden data can't be recovered. See
+//! `cmtp-spec/spec/12-stored.md`, section Redaction.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ struct Scene {
     saved: PathBuf,
 }
 
-/// Fields of few possible values, such as somebody would guess.
+/// Fields with few possible values, which are easy to guess.
 const HIDDEN: [(&str, &str); 2] = [("x-consent", "yes"), ("x-age", "41")];
 const SHOWN: (&str, &str) = ("x-city", "Linz");
 const BODY: &str = "hi, auditor";
@@ -72,7 +73,7 @@ fn layers(message: &Message) -> impl Iterator<Item = &Layer> {
 }
 
 #[test]
-fn what_is_named_shows_and_nothing_else() {
+fn only_the_named_fields_are_disclosed() {
     // [STO-8] [STO-9]
     let scene = Scene::new();
     let original = fs::read(&scene.saved).unwrap();
@@ -82,7 +83,7 @@ fn what_is_named_shows_and_nothing_else() {
         assert!(!has(&copy, value.as_bytes()) || value.len() < 3, "{value}");
     }
     assert!(has(&original, BODY.as_bytes()) && !has(&copy, BODY.as_bytes()), "bodies are hidden");
-    // The salts are what hides a value that has few others beside it; they are gone.
+    // Salts protect guessable values, so the copy must not contain them.
     let mut salts = 0;
     for layer in layers(&message(&original)) {
         for private in &layer.private {
@@ -109,7 +110,7 @@ fn what_is_named_shows_and_nothing_else() {
 }
 
 #[test]
-fn a_guess_at_what_is_hidden_cant_be_confirmed() {
+fn a_guess_at_a_hidden_value_cant_be_confirmed() {
     let scene = Scene::new();
     let copy = scene.shown(&["--field", SHOWN.0]);
     let copied = message(&copy);
@@ -137,7 +138,7 @@ fn a_guess_at_what_is_hidden_cant_be_confirmed() {
         }
         assert!(!has(&copy, &cmtp_codec::Digest::of(value.as_bytes()).0));
     }
-    // With the salt it would have been: the guesses are made as the leaves are.
+    // Control: with the right salt, the same computation confirms the guess.
     for private in &known.private {
         let Private::Disclosed { salt, field } = private else { panic!("all is there") };
         let is_hidden = hidden.contains(&hash::private_leaf(salt, field));
@@ -158,10 +159,10 @@ fn layers_bodies_and_wrong_names() {
     let first = bodies(&scene.shown(&["--body", "--layer", "0"]));
     assert_eq!(first.iter().filter(|it| **it).count(), 1);
     assert!(first[0]);
-    // Without any all is hidden; the public fields show.
+    // With no options, only the public fields are visible.
     let copy = scene.shown(&[]);
     assert!(bodies(&copy).iter().all(|it| !it) && has(&copy, b"0xS:echo"));
-    // A copy of a copy shows less, and never more.
+    // A copy of a copy can disclose less, but never more.
     let (output, copy) = scene.disclose(&["--field", "X-City"]);
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
     let again = scene.home.file("again.cmtp");
@@ -185,7 +186,7 @@ fn layers_bodies_and_wrong_names() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         assert!(err(&output).contains(said), "{arguments:?}: {}", err(&output));
     }
-    // What does not hold is not passed on.
+    // An invalid file is not disclosed.
     let mut broken = fs::read(&scene.saved).unwrap();
     let at = broken.windows(BODY.len()).position(|it| it == BODY.as_bytes()).unwrap();
     broken[at] ^= 1;

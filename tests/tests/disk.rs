@@ -11,7 +11,7 @@ use cmtp_tests::{NatsServer, Node, Volume, reserve_port, round_trip, until};
 use futures::StreamExt;
 use futures::future::join_all;
 
-/// Small logs, so that they are moved many times.
+/// Small logs, to force many moves.
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n";
 
 fn health(port: u16) -> String {
@@ -27,7 +27,7 @@ fn write_on(load: &Arc<Load>, caller: &Arc<Caller>) -> Vec<tokio::task::JoinHand
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_answered_survives_a_power_cut() {
+async fn acknowledged_writes_survive_a_power_cut() {
     let cuts: usize = std::env::var("CMTP_POWER_CUTS").map_or(3, |it| it.parse().unwrap());
     let volume = Volume::new(64);
     let node = Node::start_in(volume.path(), CONFIG, &[]);
@@ -37,8 +37,8 @@ async fn what_was_answered_survives_a_power_cut() {
     let mut left = Vec::new();
     for cut in 0..cuts {
         load.reached(load.received().len() + 30 + cut * 41 % 200).await;
-        // What the disk holds at this moment is what a power cut leaves. The node stands still while it is copied, as
-        // nothing changes at the moment of the cut either; what its files hold in memory only is not in the copy.
+        // A copy of the device simulates a power cut: it lacks data that is only cached in memory.
+        // The node is paused so that nothing changes during the copy.
         node.signal("STOP");
         let received = load.received();
         left.push((received, volume.copy()));
@@ -60,7 +60,7 @@ async fn what_was_answered_survives_a_power_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_refused_and_resumes_by_itself() {
+async fn a_full_disk_rejects_requests_until_space_is_freed() {
     // [JRN-4]
     let volume = Volume::new(24);
     let port = reserve_port();
@@ -68,7 +68,7 @@ async fn a_full_disk_is_refused_and_resumes_by_itself() {
     let mut node = Node::start_in(volume.path(), &config, &[]);
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
-    // For its next start: a configuration that is larger than the room that will be left in its log.
+    // For the next start, use a configuration larger than the space that will be left in the log.
     let names = (0..60).map(|name| format!("\"{name}{}\" = \"0xS:echo\"\n", "n".repeat(900)));
     let config = format!("{config}[names]\n{}", names.collect::<String>());
     std::fs::write(volume.path().join("cmtpd.toml"), config).unwrap();
@@ -87,19 +87,19 @@ async fn a_full_disk_is_refused_and_resumes_by_itself() {
     let (request, answer) = refused;
     assert_eq!((answer.status(), answer.remedy()), (Status::STORAGE_FULL, Some("wait")));
     assert!(answer.retry_after().is_some());
-    // Reads are refused, too: nothing is answered that can't be recorded.
+    // Reads are rejected too: the node serves nothing that it can't record.
     let target = cmtp_codec::Fqmn::parse("0xS:disk:full").unwrap();
-    // [STT-9] The value takes no room again, so the request is what does not fit.
+    // [STT-9] The value is not stored again, so the request itself must be too large to fit.
     let read = cmtp_client::Request::new(target).body("x".repeat(21_000));
     let read = connection.call(read).await.unwrap();
     assert_eq!(read.status(), Status::STORAGE_FULL);
-    // A node that is started on a full disk refuses, too, even where it has something to note.
+    // A node started on a full disk also rejects requests, even if it has a note to record.
     node.kill();
     node.restart();
     let again = caller.insist(&mut connection, &request).await;
     assert_eq!(again.status(), Status::STORAGE_FULL);
     assert!(health(port).starts_with("the journal's disk is full\n"));
-    // [NKY-15] Its operator is told all the same.
+    // [NKY-15] The operator still gets the status.
     let status = node.cmtpd(&["status"]);
     let said = String::from_utf8_lossy(&status.stdout);
     assert!(
@@ -107,9 +107,9 @@ async fn a_full_disk_is_refused_and_resumes_by_itself() {
         "{said}"
     );
     drop(ballast);
-    // It does not take a request for the node to notice: there may be none while it says that it takes none.
+    // The node must notice without a request, since none may arrive while it reports unhealthy.
     until("the node sees that there is room", async || health(port) == "ok\n").await;
-    // The same bytes, by the same process: there is room again, and the refusal had claimed nothing.
+    // The same process accepts the same bytes: there is space, and the rejection claimed nothing.
     let resumed = caller.insist(&mut connection, &request).await;
     assert_eq!(resumed.status(), Status::OK);
     answers.push(Receipt::of(&resumed));
@@ -119,7 +119,7 @@ async fn a_full_disk_is_refused_and_resumes_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_loses_no_answer_of_mode_async() {
+async fn a_full_disk_loses_no_response_in_async_mode() {
     // [JRN-4] [JRN-20]
     let volume = Volume::new(24);
     let mut node = Node::start_in(volume.path(), &format!("{CONFIG}mode = \"async\"\n"), &[]);
@@ -129,7 +129,7 @@ async fn a_full_disk_loses_no_answer_of_mode_async() {
     let request = || cmtp_client::Request::new(target.clone()).body(vec![b'x'; 20_000]);
     let mut answered = 0;
     let refused = loop {
-        // Their receipts leave before they are written.
+        // The receipts are sent before the entries are written.
         let answers = join_all((0..16).map(|_| connection.call(request()))).await;
         let answers: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
         answered += answers.iter().filter(|answer| answer.is_success()).count();
@@ -149,7 +149,7 @@ async fn a_full_disk_loses_no_answer_of_mode_async() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outcome_that_had_no_room_is_recorded_as_unknown_once_there_is_some() {
+async fn an_outcome_that_did_not_fit_is_recorded_as_unknown_once_space_is_freed() {
     // [IDM-2] [RCP-3]
     let (volume, nats) = (Volume::new(24), NatsServer::start());
     let route = "[[route]]\ntarget = \"0xSW:large\"\nto = \"nats:large\"\n";
@@ -160,7 +160,7 @@ async fn an_outcome_that_had_no_room_is_recorded_as_unknown_once_there_is_some()
     round_trip(&service).await;
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
-            // Its outcome takes more of a log than its intent.
+            // The outcome needs more log space than the intent.
             service.publish(request.reply.unwrap(), vec![b'x'; 700_000].into()).await.unwrap();
         }
     });
@@ -190,14 +190,14 @@ async fn an_outcome_that_had_no_room_is_recorded_as_unknown_once_there_is_some()
     };
     assert_eq!(open(), 1);
     drop(ballast);
-    // Nobody sends it again, and the node is not started anew.
+    // This needs neither a retry nor a restart.
     until("the write is closed", async || open() == 0).await;
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_takes_nothing_is_said_and_waited_for() {
+async fn a_stalled_disk_is_reported_and_waited_for() {
     let volume = Volume::new(24);
     let port = reserve_port();
     let config = format!("{CONFIG}[http]\nlisten = \"127.0.0.1:{port}\"\n");
@@ -216,10 +216,10 @@ async fn a_disk_that_takes_nothing_is_said_and_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_fails_ends_the_node_and_nothing_is_acknowledged() {
+async fn a_disk_failure_stops_the_node_and_nothing_is_acknowledged() {
     // [JRN-5]
     let folder = tempfile::tempdir().unwrap();
-    // The 40th fdatasync of the node fails, and with it everything that waits for it.
+    // The node's 40th fdatasync fails, and so does everything that waits for it.
     let strace = ["strace", "-f", "-qq", "-e", "trace=fdatasync", "-e"];
     let inject = "inject=fdatasync:error=EIO:when=40+";
     let output = folder.path().join("strace.out");
@@ -238,7 +238,7 @@ async fn a_disk_that_fails_ends_the_node_and_nothing_is_acknowledged() {
     };
     assert!(lost.is_outcome_unknown(), "{lost}");
     assert!(answers.len() >= 30, "{} answers before", answers.len());
-    // It says so and ends, with an exit code that tells a supervisor.
+    // The node reports the error and exits with a failure code for its supervisor.
     assert_eq!(node.wait().code(), Some(1));
     check(&Node::stopped(folder.path()), &answers, 0);
 }

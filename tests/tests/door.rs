@@ -1,4 +1,4 @@
-//! `cmtp door`: what programs get that speak HTTP, also of services that do, whether it is proved, and what is not let through.
+//! `cmtp door`: responses to HTTP clients, HTTP services, verification, and rejected requests.
 
 mod attacks;
 mod calls;

@@ -1,4 +1,4 @@
-//! A node under load that is stopped in order and started again: `cmtp bench` notices nothing but new connections.
+//! Graceful restarts under load: `cmtp bench` sees only new connections.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use cmtp_tests::{Home, Node, Running, binary, until};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn a_load_goes_on_over_stops_and_starts() {
+async fn load_continues_across_restarts() {
     let stops: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap()).min(20);
     let mut node = Node::start("[journal]\nsegment-bytes = 4194304\n");
     let home = Home::new();
@@ -25,14 +25,16 @@ async fn a_load_goes_on_over_stops_and_starts() {
     let mut bench = Running::start(&mut bench);
     let mut before = 0;
     for _ in 0..stops {
-        // More answers than were in flight when the last node exited, so the load has reached this one.
+        // More responses than were in flight when the last node exited, so the load has reached
+        // this one.
         receipts.reached(before + 100);
         node.signal("TERM");
         assert_eq!(node.wait().code(), Some(0), "a node that is told to stop ends in order");
         before = receipts.received().len();
         node.restart();
     }
-    // A slot sends its next request after an answer. Once each has a new answer, no request is left behind.
+    // A slot sends its next request after a response. Once each slot has a new response, no older
+    // request is pending.
     receipts.reached(before + 100);
     let earlier = receipts.received().len();
     until("every slot is answered after the last restart", async || {

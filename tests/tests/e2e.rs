@@ -1,4 +1,4 @@
-//! The command line against a real node, and a client in Python that was written from the specification alone.
+//! The CLI, and a Python client written from the specification alone, against a real node.
 
 use std::fs;
 use std::process::Output;
@@ -15,7 +15,7 @@ const CONFIG: &str = r#"
     to = "local:hello"
 "#;
 
-/// Long enough that no hash or salt has it by chance.
+/// Long enough not to occur in a hash or salt by chance.
 const BODY: &str = "hi, auditor";
 
 struct Scene {
@@ -38,7 +38,7 @@ impl Scene {
         self.home.cmtp(fixed.iter().chain(arguments))
     }
 
-    /// A saved answer of an echo.
+    /// Returns a saved echo response.
     fn saved(&self) -> (String, Vec<u8>) {
         let path = self.home.file("saved.cmtp");
         let name = path.to_str().unwrap().to_owned();
@@ -61,12 +61,12 @@ fn err(output: &Output) -> String {
 }
 
 #[test]
-fn calls_are_answered_and_verified() {
+fn calls_succeed_and_are_verified() {
     let scene = Scene::new();
     let output = scene.call("0xS:echo", &["--data", "hello"]);
     assert_exit(&output, 0);
     assert_eq!(out(&output), "hello");
-    // Loopback: the node was pinned with a line on stderr, and is known from then on.
+    // On loopback, the node is pinned on first use, with a notice on stderr.
     assert!(err(&output).contains(&scene.node.did), "{}", err(&output));
     let output = scene.call("helloworld.mcom", &["Dexter"]);
     assert_exit(&output, 0);
@@ -97,7 +97,7 @@ fn json_has_the_shape_of_a_cmesh_message() {
 }
 
 #[test]
-fn refusals_say_what_to_do() {
+fn errors_say_what_to_do() {
     let scene = Scene::new();
     let url = scene.node.url("0xS:echo");
     // [STA-2]
@@ -113,7 +113,7 @@ fn refusals_say_what_to_do() {
     let output = scene.call("0xE:orders", &[]);
     assert_exit(&output, 1);
     assert!(err(&output).contains("forbidden"), "{}", err(&output));
-    // A token of somebody else.
+    // Another user's token.
     let other = Home::new();
     let output = other.cmtp(["call", &url, "--token", &scene.token]);
     assert_ne!(output.status.code(), Some(0));
@@ -127,7 +127,7 @@ fn trust_is_decided_before_anything_is_sent() {
     let output = scene.call("0xS:echo", &["--pin", &other]);
     assert_exit(&output, 3);
     assert!(err(&output).contains(&scene.node.did), "{}", err(&output));
-    // A node that was known under another DID is refused.
+    // A node that is pinned under another DID is rejected.
     assert_exit(&scene.call("0xS:echo", &[]), 0);
     let known = scene.home.file("known_nodes");
     let text = fs::read_to_string(&known).unwrap();
@@ -135,7 +135,7 @@ fn trust_is_decided_before_anything_is_sent() {
     let output = scene.call("0xS:echo", &[]);
     assert_exit(&output, 3);
     assert!(err(&output).contains(&other), "{}", err(&output));
-    // Nobody there.
+    // Nothing listens on this port.
     let output = scene.home.cmtp(["call", "cmtp://127.0.0.1:9/0xS:echo", "--token", &scene.token]);
     assert_exit(&output, 3);
 }
@@ -150,28 +150,28 @@ fn usage_errors_exit_with_2() {
 }
 
 #[test]
-fn a_saved_answer_is_judged_offline() {
+fn a_saved_response_is_verified_offline() {
     let scene = Scene::new();
     let (name, file) = scene.saved();
     let pin = ["--pin", &scene.node.did];
     let verify =
         |home: &Home, arguments: &[&str]| home.cmtp(["verify", &name].iter().chain(arguments));
     assert_exit(&verify(&scene.home, &pin), 0);
-    // Known from the call.
+    // The call pinned the node.
     assert_exit(&verify(&scene.home, &[]), 0);
-    // Nothing to trust.
+    // No node is trusted.
     let output = verify(&Home::empty(), &[]);
     assert_exit(&output, 5);
     // Another node's DID.
     assert_exit(&verify(&scene.home, &["--pin", &Home::new().did]), 4);
-    // An unlogged refusal proves nothing, whoever is trusted.
+    // An unlogged rejection proves nothing, regardless of which node is trusted.
     let refused = scene.home.file("refused.cmtp");
     let refused = refused.to_str().unwrap();
     let url = scene.node.url("0xS:echo");
     assert_exit(&scene.home.cmtp(["call", &url, "--save", refused]), 1);
     assert_exit(&scene.home.cmtp(["verify", refused, "--pin", &scene.node.did]), 5);
 
-    // One byte of the answer's body.
+    // Change one byte of the response body.
     let place = file.windows(BODY.len()).rposition(|bytes| bytes == BODY.as_bytes()).unwrap();
     let mut changed = file.clone();
     changed[place] ^= 1;
@@ -185,7 +185,7 @@ fn a_saved_answer_is_judged_offline() {
     assert_exit(&verify(&Home::empty(), &[]), 5);
 }
 
-/// The answer changed and hashed again from end to end, as anybody can do who has any key.
+/// Changes the response and recomputes all hashes, which anyone can do with any key.
 fn rehashed(file: &[u8]) -> Vec<u8> {
     let mut message = Unverified::from_stored(file.to_vec()).unwrap().into_untrusted();
     let forger = SigningKey::from_seed(&[66; 32]).unwrap();
@@ -201,13 +201,13 @@ fn rehashed(file: &[u8]) -> Vec<u8> {
     let entry: Entry = receipt.entry(Status::OK, chain.length(), message.seal.hash);
     receipt.statement.root = entry.leaf();
     receipt.signature = receipt.statement.sign(&forger);
-    // Nothing ties it to the real node: the forger leaves the key list out where it would give him away.
+    // Nothing ties it to the real node. Omit the key list, which would expose the forgery.
     message.seal.keys = None;
     message.to_stored().to_vec()
 }
 
 #[test]
-fn every_changed_byte_of_a_saved_answer_is_noticed() {
+fn every_changed_byte_of_a_saved_response_is_detected() {
     let scene = Scene::new();
     let (_, file) = scene.saved();
     let pin = scene.node.did.parse().unwrap();
@@ -226,7 +226,7 @@ fn every_changed_byte_of_a_saved_answer_is_noticed() {
 }
 
 #[test]
-fn inspect_shows_what_is_there_and_where_it_breaks() {
+fn inspect_shows_the_contents_and_locates_damage() {
     let scene = Scene::new();
     let (name, file) = scene.saved();
     let output = scene.home.cmtp(["inspect", &name]);
@@ -261,9 +261,9 @@ fn a_peer_written_from_the_specification_alone() {
     assert_exit(&output, 0);
     assert_eq!(out(&output).trim_end(), "ahoy");
     assert!(err(&output).contains("authentic"), "{}", err(&output));
-    // What it saved is what our own tools verify.
+    // Our own tools verify the file that the peer saved.
     assert_exit(&scene.home.cmtp(["verify", saved, "--pin", &scene.node.did]), 0);
-    // Of several files each is judged, and the gravest result counts.
+    // Each file is verified, and the worst result counts.
     let mut bytes = std::fs::read(saved).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

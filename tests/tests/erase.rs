@@ -1,4 +1,5 @@
-//! Erasure: what was erased is nowhere any more, and everything else holds. `cmtp-spec/spec/17-journal.md`, section Erasure.
+//! Erasure: erased data is gone everywhere, and everything else stays valid. See
+//! `cmtp-spec/spec/17-journal.md`, section Erasure.
 
 mod selection;
 
@@ -18,13 +19,13 @@ use cmtp_tests::{Home, NatsServer, Node, python, root, round_trip};
 use futures::StreamExt;
 use serde_json::Value;
 
-/// Tests send a request again at their end, which on a busy machine is past the default of 30 seconds.
+/// Tests resend a request at their end, which on a busy machine exceeds the 30-second default.
 const VALIDITY: Duration = Duration::from_secs(900);
-/// Long enough that no hash or key has it by chance.
+/// Long enough not to occur in a hash or key by chance.
 const CANARY: &str = "a canary that nobody may hear again";
 const CONFIG: &str = "[journal]\nsegment-bytes = 262144\n";
 
-/// A request that holds the canary in a private field and, where it has one, in its body.
+/// Returns a request with the canary in a private field and in its body, if it has one.
 fn request(connection: &Connection, target: &str) -> PreparedRequest {
     let field = Field::new("x-secret", CANARY).unwrap();
     let request = Request::new(Fqmn::parse(target).unwrap()).field(field).body(CANARY);
@@ -35,7 +36,7 @@ fn seal(answer: &Answer) -> String {
     answer.replay().message.seal.hash.to_string()
 }
 
-/// Runs `cmtpd erase`, and gives what it says.
+/// Runs `cmtpd erase` and returns its result.
 fn erase(node: &Node, degree: &str, message: &str) -> Value {
     let output = node.cmtpd(&["erase", degree, message, "--yes", "--json"]);
     assert!(output.status.success(), "{degree} {message}: {}", err(&output));
@@ -52,7 +53,7 @@ fn err(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// What the journal still has of the message with this seal, as a file that anyone may read.
+/// Exports the remains of the message with this seal as an unencrypted file.
 fn export(node: &Node, seal: &str) -> Option<Vec<u8>> {
     let entry = entries(node).into_iter().find(|entry| entry["seal"] == seal)?;
     let output = node.cmtpd(&["journal", "export", &entry["index"].to_string()]);
@@ -72,14 +73,14 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The files in which these bytes stand.
+/// Returns the files that contain `wanted`.
 fn grep(folder: &Path, wanted: &[u8]) -> Vec<PathBuf> {
-    // A file that the node recycles just now has another name when it is looked for again.
+    // The node may recycle, and so rename, a file between the listing and the read.
     let is_in = |path: &PathBuf| fs::read(path).is_ok_and(|bytes| has(&bytes, wanted));
     files(folder).into_iter().filter(is_in).collect()
 }
 
-/// The keys of every entry, from the files of the journal.
+/// Reads the keys of every entry from the journal files.
 fn keys(node: &Node) -> BTreeMap<u64, [u8; EncryptionKeys::LENGTH]> {
     let root: PublicKey = node.did.parse().unwrap();
     let mut found = BTreeMap::new();
@@ -102,7 +103,7 @@ fn keys(node: &Node) -> BTreeMap<u64, [u8; EncryptionKeys::LENGTH]> {
     found
 }
 
-/// A message, its keys, and the proof that whoever has these can read it.
+/// A message and its keys, which are checked to decrypt it.
 struct Known {
     seal: String,
     keys: Vec<(u64, [u8; EncryptionKeys::LENGTH])>,
@@ -126,7 +127,7 @@ fn known(node: &Node, seal: &str) -> Known {
     Known { seal: seal.to_owned(), keys }
 }
 
-/// Neither the canary nor a key that reads it stands anywhere under the data directory.
+/// Checks that the data directory contains neither the canary nor a key that decrypts it.
 fn is_gone(node: &Node, known: &Known, degree: &str) {
     assert_eq!(grep(node.data(), CANARY.as_bytes()), Vec::<PathBuf>::new());
     for (index, keys) in &known.keys {
@@ -144,7 +145,7 @@ fn is_gone(node: &Node, known: &Known, degree: &str) {
     assert!(listed.iter().filter(of).any(|entry| entry["type"] == degree), "it is noted");
 }
 
-/// The journal holds together, as the node and as a reader see it that was written from the chapter alone.
+/// Checks the journal with the node and with a reader written from the specification alone.
 fn holds(node: &Node) -> Value {
     let output = node.cmtpd(&["journal", "check", "--json"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -187,7 +188,7 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     let other_written = caller.insist(&mut connection, &other).await;
     let echo = request(&connection, "0xS:echo");
     let echoed = caller.insist(&mut connection, &echo).await;
-    // [STT-9] A read leaves no copy of the value; the next one has the canary in its request.
+    // [STT-9] A read leaves no copy of the value. The next read has the canary in its request.
     let bare = read(&caller, &mut connection, "0xS:0x001:secret").await;
     let get = request(&connection, "0xS:0x001:secret");
     let value = caller.insist(&mut connection, &get).await;
@@ -201,13 +202,13 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     assert!(!has(&export(&node, &seal(&bare)).unwrap(), CANARY.as_bytes()));
     assert!(ticked.keys.len() > 1, "a stream has several pieces");
 
-    // While it runs.
+    // Erase while the node runs.
     let result = erase(&node, "--redact", &written.seal);
     assert_eq!((&result["erased"], &result["again"]), (&"redacted".into(), &false.into()));
     is_gone(&node, &written, "redacted");
-    // [ERA-6] What it made is gone, too, …
+    // [ERA-6] The value that the request wrote is gone too.
     is_erased(&read(&caller, &mut connection, "0xS:0x001:secret").await);
-    // [ERA-5] … and it is not executed again, nor journalled.
+    // [ERA-5] A retry is neither executed nor journalled.
     let before = entries(&node).len();
     is_erased(&caller.insist(&mut connection, &write).await);
     assert_eq!(entries(&node).len(), before);
@@ -217,13 +218,13 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     let index = ticked.keys[0].0.to_string();
     erase(&node, "--redact", &index);
     is_gone(&node, &ticked, "redacted");
-    // Said again, it is done already; and what was redacted can be forgotten.
+    // Erasing again changes nothing. A redacted message can still be forgotten.
     let again = erase(&node, "--redact", &ticked.seal);
     assert_eq!(again["again"], true);
     erase(&node, "--forget", &ticked.seal);
     is_gone(&node, &ticked, "forgotten");
 
-    // While it does not.
+    // Erase while the node is stopped.
     node.signal("TERM");
     assert_eq!(node.wait().code(), Some(0));
     assert!(!node.data().join("address").exists(), "nobody listens");
@@ -234,7 +235,7 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     let check = holds(&node);
     assert_eq!((&check["erased"], &check["pending"]), (&5.into(), &0.into()));
 
-    // A start knows it all again.
+    // The erasures persist across a restart.
     node.restart();
     is_erased(&caller.insist(&mut connection, &write).await);
     is_erased(&caller.insist(&mut connection, &other).await);
@@ -243,7 +244,7 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
     for erased in [&written, &other_written, &echoed, &value, &ticked] {
         assert_eq!(grep(node.data(), &erased.keys[0].1[..32]), Vec::<PathBuf>::new());
     }
-    // [ERA-6] What is written next goes on with the versions.
+    // [ERA-6] The next write continues the version numbers.
     let next = caller.write(&connection, "0xSW:0x001:secret", "no canary");
     let next = caller.insist(&mut connection, &next).await;
     assert_eq!(next.status(), Status::CREATED);
@@ -256,18 +257,18 @@ async fn erased_while_it_runs_and_while_it_does_not(mode: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_erased_is_nowhere_any_more_in_mode_wal() {
+async fn erased_data_is_gone_in_wal_mode() {
     // [ERA-1] [ERA-3]
     erased_while_it_runs_and_while_it_does_not("wal").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_erased_is_nowhere_any_more_in_mode_async() {
+async fn erased_data_is_gone_in_async_mode() {
     erased_while_it_runs_and_while_it_does_not("async").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crash_before_the_keys_were_destroyed_is_made_good_at_the_next_start() {
+async fn an_interrupted_erasure_is_completed_at_the_next_start() {
     // [ERA-2]
     let mut node = Node::start(CONFIG);
     let caller = Caller::new(&node);
@@ -277,13 +278,13 @@ async fn a_crash_before_the_keys_were_destroyed_is_made_good_at_the_next_start()
     let echo = request(&connection, "0xS:echo");
     let echoed = seal(&caller.insist(&mut connection, &echo).await);
     let written = known(&node, &written);
-    // The first erasure has the log moved, so that the keys have a file of their own.
+    // The first erasure moves the log, so that the keys have their own file.
     erase(&node, "--redact", &echoed);
     let path = node.data().join("journal/00000000000000000000.keys");
     let stood = fs::read(&path).unwrap();
     erase(&node, "--forget", &written.seal);
     node.kill();
-    // The entry is durable, and the node died before it destroyed a key.
+    // Simulate a crash after the entry became durable and before any key was destroyed.
     fs::write(&path, stood).unwrap();
     assert!(!grep(node.data(), &written.keys[0].1[..32]).is_empty());
     let check = holds(&node);
@@ -298,7 +299,7 @@ async fn a_crash_before_the_keys_were_destroyed_is_made_good_at_the_next_start()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_destroyed_key_that_no_entry_tells_of_is_found() {
+async fn a_destroyed_key_without_an_erasure_entry_is_detected() {
     // [ERA-8]
     let mut node = Node::start(CONFIG);
     let caller = Caller::new(&node);
@@ -312,7 +313,7 @@ async fn a_destroyed_key_that_no_entry_tells_of_is_found() {
     holds(&node);
     let path = node.data().join("journal/00000000000000000000.keys");
     let whole = fs::read(&path).unwrap();
-    // The message's own, those of a note, and more than the entry tells of.
+    // Destroy a message's key, a note's key, and more keys than the erasure entry records.
     let redacted = known_index(&node, &first);
     for (index, bytes) in [(second.keys[0].0, 0..32), (0, 0..32), (redacted, 32..64)] {
         let mut keys = whole.clone();
@@ -335,7 +336,7 @@ fn known_index(node: &Node, seal: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_one_message_that_has_ended_is_refused() {
+async fn only_a_single_completed_message_can_be_erased() {
     // [ERA-4] [ERA-7]
     let nats = NatsServer::start();
     let node = Node::start(&format!(
@@ -368,11 +369,11 @@ async fn what_is_not_one_message_that_has_ended_is_refused() {
     assert!(refused(&node, "99999").contains("no message with entry 99999"));
     assert!(refused(&node, &"0".repeat(64)).contains("no message with seal"));
     assert!(refused(&node, "hello").contains("hello: expected a seal"));
-    // Its own seal names one, and the other stays.
+    // A message's own seal selects only that message. The other stays.
     erase(&node, "--redact", &seals[0]);
     assert!(has(&export(&node, &seals[1]).unwrap(), CANARY.as_bytes()));
 
-    // A write that the service has and did not answer.
+    // A write that the service has received but not responded to.
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = service.subscribe("orders").await.unwrap();
     round_trip(&service).await;
@@ -392,7 +393,7 @@ async fn what_is_not_one_message_that_has_ended_is_refused() {
     erase(&node, "--redact", &known.seal);
     is_gone(&node, &known, "redacted");
 
-    // Nobody but the node's operator.
+    // Only the node's operator may erase.
     let token = node.grant(&key(3).public().to_string(), &["--write", "0xI:**"]);
     let args = Field::bytes(FieldIndex::ARGS, format!("[\"redact\",\"{}\"]", seals[1]));
     let origin = wire.origin(&key(3), "0xIW:erase").with_private(salt(), args);
@@ -404,7 +405,7 @@ async fn what_is_not_one_message_that_has_ended_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_refusal_of_an_erased_write_is_not_journalled_whatever_was_asked_for() {
+async fn the_rejection_of_an_erased_write_is_never_journalled() {
     // [ERA-5]
     let node = Node::start(CONFIG);
     let wire = Wire::connect(&node).await;
@@ -425,7 +426,7 @@ async fn the_refusal_of_an_erased_write_is_not_journalled_whatever_was_asked_for
 }
 
 #[test]
-fn nobody_is_asked_where_nobody_is() {
+fn erase_fails_without_a_terminal_a_journal_or_a_mode() {
     let node = Node::start(CONFIG);
     let output = node.cmtpd(&["erase", "--redact", "1"]);
     assert_eq!(output.status.code(), Some(1));
@@ -438,7 +439,7 @@ fn nobody_is_asked_where_nobody_is() {
     assert_eq!(output.status.code(), Some(2));
 }
 
-/// Runs a command on a terminal, answers the question that it asks there, and ends as it does.
+/// Script that runs a command on a terminal, replies to its prompt, and exits with its status.
 const ON_A_TERMINAL: &str = "
 import os, pty, sys
 pid, terminal = pty.fork()
@@ -458,7 +459,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_person_is_asked_and_may_say_no() {
+async fn the_operator_is_prompted_and_may_decline() {
     let node = Node::start(CONFIG);
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
@@ -480,7 +481,7 @@ async fn a_person_is_asked_and_may_say_no() {
 }
 
 #[test]
-fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
+fn all_messages_about_a_user_or_a_key_are_erased() {
     let mut node = Node::start(CONFIG);
     let (ada, bob) = (Home::new(), Home::new());
     let run = |node: &Node, who: &Home, command: &str, target: &str, more: &[&str]| {
@@ -498,7 +499,7 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
     for (who, key) in [(&ada, "color"), (&bob, "color"), (&bob, "colors"), (&ada, "food")] {
         says(&node, who, "put", &format!("0x001:{key}"), &["blue"]);
     }
-    // Others are told of both, of which the journal has no copy: [STT-9].
+    // [STT-9] Others read both, but the journal stores no copy of those responses.
     says(&node, &bob, "list", "0x001", &[]);
     says(&node, &ada, "pub", "visits", &["hello"]);
     says(&node, &bob, "sub", "visits", &["--from", "1", "--count", "1", "--json"]);
@@ -529,9 +530,10 @@ fn all_that_tells_of_a_person_or_of_a_key_is_erased() {
         assert_eq!(still(&node, word), Vec::<String>::new());
     }
     assert!(err(&run(&node, &bob, "get", "0x001:color", &[])).contains("410"));
-    // What is only called alike, and what others said, stays.
+    // Keys with similar names and messages from other users stay.
     assert_eq!(says(&node, &bob, "get", "0x001:colors", &[]), "blue");
-    // [EVT-1] An event's number stays taken, also the last one's, whether the index knows it or is made anew.
+    // [EVT-1] Event numbers are never reused, not even the last one, and not after an index
+    // rebuild.
     let events = |node: &Node, count: &str| {
         says(node, &bob, "sub", "visits", &["--from", "1", "--count", count])
     };

@@ -1,5 +1,5 @@
-//! What a new user does wrong: each time the message names what is at fault and what to do, and the exit code says which kind
-//! it is.
+//! Common mistakes of new users. Each message names the cause and the fix, and the exit code gives
+//! the kind of error.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
@@ -11,7 +11,7 @@ use cmtp_tests::wire::{Forge, now};
 use cmtp_tests::{Home, Node, binary};
 use serde_json::json;
 
-/// What was done, its arguments, the exit code, and what standard error has to name: culprit first, then cure.
+/// Description, arguments, exit code, and the texts expected on standard error: cause, then fix.
 type Row<'a> = (&'a str, Vec<&'a str>, i32, Vec<&'a str>);
 
 fn check(rows: Vec<Row<'_>>, run: impl Fn(&[&str]) -> Output) {
@@ -22,7 +22,7 @@ fn check(rows: Vec<Row<'_>>, run: impl Fn(&[&str]) -> Output) {
         for part in named {
             assert!(said.contains(part), "{what}: {part:?} is not named\n{said}");
         }
-        // A cause is said once.
+        // The cause appears only once.
         let causes = said.matches("(os error").count();
         assert!(causes <= 1, "{what}: {said}");
     }
@@ -39,7 +39,7 @@ fn cmtpd(arguments: &[&str], data: &Path) -> Output {
 }
 
 #[test]
-fn a_caller_without_what_it_takes() {
+fn missing_credentials() {
     let (node, home, other) = (Node::start(""), Home::new(), Home::new());
     let url = node.url("0xS:echo");
     // Without an identity, with and without a token.
@@ -177,7 +177,7 @@ fn a_caller_without_what_it_takes() {
 }
 
 #[test]
-fn a_person_with_personas() {
+fn persona_errors() {
     let (home, old, locked) = (Home::new(), Home::empty(), Home::empty());
     let path = |home: &Home, name: &str| home.file(name).to_str().unwrap().to_owned();
     let letter = path(&home, "letter.txt");
@@ -300,12 +300,12 @@ fn a_person_with_personas() {
 }
 
 #[test]
-fn a_node_that_is_not_the_one_meant() {
+fn wrong_or_unreachable_node() {
     let (node, home) = (Node::start(""), Home::new());
     let other = Home::new().did;
     let url = node.url("0xS:echo");
     let pinned = format!("cmtp://{other}@{}/0xS:echo", node.address);
-    // A port that somebody holds who does not answer.
+    // A port that is bound but never responds.
     let held = UdpSocket::bind("127.0.0.1:0").unwrap();
     let silent = held.local_addr().unwrap().to_string();
     let silent_url = format!("cmtp://{silent}/0xS:echo");
@@ -358,7 +358,7 @@ fn a_node_that_is_not_the_one_meant() {
 }
 
 #[test]
-fn a_home_that_is_not_one() {
+fn invalid_home_directory() {
     let home = Home::new();
     let known = home.file("known_nodes");
     fs::write(&known, "127.0.0.1:4433 is mine\n").unwrap();
@@ -384,7 +384,7 @@ fn a_home_that_is_not_one() {
 }
 
 #[test]
-fn a_command_line_that_says_nothing_sensible() {
+fn invalid_command_line() {
     let home = Home::new();
     let host = "cmtp://127.0.0.1:1";
     let url = |target: &str| format!("{host}/{target}");
@@ -435,7 +435,7 @@ fn a_command_line_that_says_nothing_sensible() {
 }
 
 #[test]
-fn an_operator_who_grants() {
+fn grant_errors() {
     let did = Home::new().did;
     let data = tempfile::tempdir().unwrap();
     let grant = |more: &[&'static str]| [&["grant", "--to", &did], more].concat();
@@ -484,13 +484,13 @@ fn an_operator_who_grants() {
         ),
     ];
     check(rows, |arguments| cmtpd(arguments, data.path()));
-    // From then on nothing is to be said.
+    // From here on there is nothing to report.
     let output = cmtpd(&grant(&["--scope", "0xS:**"]), data.path());
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
 #[test]
-fn a_node_that_can_not_start() {
+fn node_startup_errors() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start("");
     let data = folder.path().join("data");
@@ -672,7 +672,7 @@ fn a_node_that_can_not_start() {
     ];
     check(rows, |arguments| {
         let output = cmtpd(arguments, &data);
-        // A node that can't start has not said that it listens.
+        // A node that fails to start must not report that it listens.
         assert!(!String::from_utf8_lossy(&output.stdout).contains("listens"), "{arguments:?}");
         output
     });
@@ -680,7 +680,7 @@ fn a_node_that_can_not_start() {
 }
 
 #[test]
-fn policies_that_are_none() {
+fn invalid_policies() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (data, missing) = (path("data"), path("missing"));
@@ -759,7 +759,7 @@ fn policies_that_are_none() {
 }
 
 #[test]
-fn an_auditor_of_what_is_not_there() {
+fn audit_of_missing_input() {
     let folder = tempfile::tempdir().unwrap();
     let empty = folder.path().to_str().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -797,7 +797,7 @@ fn an_auditor_of_what_is_not_there() {
 }
 
 #[test]
-fn keys_that_can_not_be_replaced() {
+fn key_rotation_errors() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (data, other, file) = (path("data"), path("other"), path("root.key"));
@@ -890,7 +890,7 @@ fn keys_that_can_not_be_replaced() {
         vec![&locked, "cannot unlock it", "check the passphrase"],
     )];
     check(rows, wrong);
-    // The root key is elsewhere, and the file without which no node is there is gone.
+    // The root key is stored elsewhere, and the node's required key file is missing.
     fs::remove_file(Path::new(&data).join("online.keys")).unwrap();
     let rows: Vec<Row<'_>> =
         vec![("no keys", vec!["did"], 1, vec!["online.keys", "restore it from a backup"])];

@@ -1,4 +1,5 @@
-//! Followers of channels and change feeds, and the routes that lead there. `cmtp-spec/spec/29-events.md`.
+//! Followers of channels and change feeds, and the routes to them. See
+//! `cmtp-spec/spec/29-events.md`.
 
 mod output;
 pub(crate) mod program;
@@ -25,7 +26,7 @@ fn follow(caller: &Caller, target: &str, from: Beginning) -> Events {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_cut_before_its_first_event_misses_none() {
+async fn a_follower_disconnected_before_its_first_event_misses_none() {
     // [EVT-4]
     for (followed, written) in [("0xE:alarms", "0xEW:alarms"), ("0xE:0xS:0x001", "0xSW:0x001:a")] {
         let mut node = Node::start("");
@@ -109,7 +110,7 @@ fn a_route_that_would_lose_its_writes_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_stream_without_events_begins_at_once() {
+async fn a_stream_without_events_starts_at_once() {
     // [EVT-4]
     let node = Node::start("");
     let caller = Caller::allowed(&node, &ALL);
@@ -123,7 +124,7 @@ async fn a_stream_without_events_begins_at_once() {
         let field = Field::new(field, value).unwrap();
         let request = Request::new(Fqmn::parse(target).unwrap()).field(field);
         let mut stream = connection.open(request).await.unwrap();
-        // A client gives up on a response that does not begin.
+        // A client times out if the response does not start.
         until("the serve layer is sealed", async || {
             let next = timeout(Duration::from_millis(50), stream.next()).await;
             // The node's own work may add an entry to the audit stream.

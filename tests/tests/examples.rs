@@ -1,4 +1,4 @@
-//! Every example of the crates runs, and does what it says.
+//! Runs every example of the crates and checks its behaviour.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -14,7 +14,7 @@ fn run(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).output().unwrap()
 }
 
-/// Standard output of what succeeded.
+/// Returns the standard output of a command that must have succeeded.
 fn out(output: &Output) -> String {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}");
@@ -51,10 +51,10 @@ fn a_message_made_by_hand_is_verified_by_the_codec_alone() {
     let (_, node) = said.trim().rsplit_once(' ').unwrap();
     let said = out(&run(example("verify").arg(&file).arg(node)));
     assert!(said.ends_with("authentic\n") && said.contains("signed by caller"), "{said}");
-    // Our own tool, with the client library in it, agrees.
+    // Our own tool, which uses the client library, agrees.
     let home = Home::empty();
     assert!(home.cmtp(["verify", file.to_str().unwrap(), "--pin", node]).status.success());
-    // Another node did not make it, and a changed byte does not pass.
+    // Verification fails for another node's DID, and for a changed byte.
     let stranger = Home::new().did;
     let output = run(example("verify").arg(&file).arg(&stranger));
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
@@ -83,7 +83,7 @@ fn the_clients_examples_run() {
     assert!(said.contains("verdict  authentic"), "{said}");
     let output = at(example("verify_file").arg(&file).arg(&home.did));
     assert!(!output.status.success());
-    // The node is known from now on, and another at its address is refused before it is told anything.
+    // The node is now pinned. Another node at its address is rejected before anything is sent.
     let known = fs::read_to_string(home.file("known_nodes")).unwrap();
     assert!(known.contains(&node.did), "{known}");
     let other = node.url("0xS:echo").replace("cmtp://", &format!("cmtp://{}@", home.did));
@@ -100,7 +100,7 @@ fn the_clients_examples_run() {
     assert!(err(&output).contains("200 ok"), "{}", err(&output));
 }
 
-/// Ends with what it stands for.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -110,7 +110,7 @@ impl Drop for Running {
     }
 }
 
-/// Starts a service, and waits for the line that says that it is there.
+/// Starts a service and waits for its ready line.
 fn serve(command: &mut Command) -> Running {
     let mut running = Running(command.stdout(Stdio::piped()).spawn().unwrap());
     let lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
@@ -120,7 +120,7 @@ fn serve(command: &mut Command) -> Running {
 }
 
 #[test]
-fn services_on_nats_answer_through_a_node() {
+fn nats_services_respond_through_a_node() {
     let (server, home, service) = (NatsServer::start(), Home::new(), Home::new());
     let node = Node::start(&format!(
         r#"
@@ -149,12 +149,12 @@ fn services_on_nats_answer_through_a_node() {
     assert!(err(&call("0xS:layered")).contains("503 unavailable"));
     let _plain = serve(example("plain_service").arg(&server.url));
     assert_eq!(out(&call("0xS:plain")), "Hello, Dexter!");
-    // It is no answer where the route pins who may give one.
+    // The response is rejected if the route pins another signer.
     assert!(err(&call("0xS:layered")).contains("502 bad-service-answer"));
 }
 
 #[test]
-fn a_node_in_a_program_serves_that_programs_service() {
+fn an_embedded_node_serves_an_in_process_service() {
     let (home, data) = (Home::new(), tempfile::tempdir().unwrap());
     let child =
         example("embedded").arg(data.path()).arg(&home.did).stdout(Stdio::piped()).spawn().unwrap();
@@ -168,7 +168,7 @@ fn a_node_in_a_program_serves_that_programs_service() {
     let output = home.cmtp(["call", &url, "--token", &token]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("send the text as the body"), "{}", err(&output));
-    // Ctrl-C ends it in order.
+    // Ctrl-C shuts it down gracefully.
     let id = running.0.id().to_string();
     assert!(Command::new("kill").args(["-s", "INT", &id]).status().unwrap().success());
     assert!(running.0.wait().unwrap().success());

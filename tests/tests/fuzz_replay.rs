@@ -1,6 +1,6 @@
 //! Replays the fuzz seeds, made from the vectors, and all regressions through the fuzz targets' bodies.
 //!
-//! The bodies say which properties are held; they panic where one is not, and the input's name is printed before.
+//! The bodies define the properties and panic on a violation. Each input's name is printed first.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,7 +46,7 @@ fn envelope() {
     replay("envelope", cmtp_fuzz::envelope, 120);
 }
 
-/// Runs `body` on every input of `target`; fewer than `least` seeds are an error of their own.
+/// Runs `body` on every input of `target`. Fails if there are fewer than `least` seeds.
 fn replay(target: &str, body: fn(&[u8]), least: usize) {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
     let seeds = tempfile::tempdir().expect("a temporary directory");
@@ -70,7 +70,7 @@ fn replay(target: &str, body: fn(&[u8]), least: usize) {
     assert!(failed.is_empty(), "{target} does not hold for {failed:?}");
 }
 
-/// The files of a directory, which need not be there.
+/// Returns the files in a directory, which may be missing.
 fn inputs(directory: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut files: Vec<_> =

@@ -1,4 +1,4 @@
-//! A node's log, verified while it grows by what Go's checksum database is verified with: `tests/go-audit`.
+//! Verifies a growing log with the code that verifies Go's checksum database (`tests/go-audit`).
 
 use std::collections::HashMap;
 use std::process::{Command, Output};
@@ -9,8 +9,9 @@ use cmtp_tests::wire::Wire;
 use cmtp_tests::{Home, Node, reserve_port};
 
 #[tokio::test]
-async fn go_verifies_a_log_under_load_and_refuses_a_changed_one() {
-    // [LOG-1] [LOG-3] [LOG-4] [LOG-6] Go knows the formats of C2SP, and nothing of this project's code.
+async fn go_verifies_a_log_under_load_and_rejects_a_changed_one() {
+    // [LOG-1] [LOG-3] [LOG-4] [LOG-6] The Go verifier knows the C2SP formats and shares no code
+    // with this project.
     let until: u64 = std::env::var("CMTP_LOG_ENTRIES").map_or(6_000, |it| it.parse().unwrap());
     let port = reserve_port();
     let node = Node::start(&format!(
@@ -22,7 +23,7 @@ interval-ms = 50"
     let key = Wire::connect(&node).await.log_key();
     let audit = Audit { url: format!("http://127.0.0.1:{port}/log/0"), key };
     let home = Home::new();
-    // Longer than it is judged: it ends where it is dropped.
+    // The duration outlasts the audit. The process is killed on drop.
     let load = home.bench(&node, ["--seconds", "600", "--in-flight", "256", "--verify", "64"]);
     let until = until.to_string();
     let output = audit.run(&["--until", &until, "--inclusions", "1000", "--sizes", "20"]);
@@ -40,11 +41,11 @@ interval-ms = 50"
     assert!(size >= until.parse().unwrap());
     assert_eq!((counts["inclusions"], counts["sizes"], counts["pairs"]), (1_000, 20, 190));
     assert!(counts["compared"] >= 1_000, "{said}");
-    // A tree of more than 256 tiles has a level above that of their roots.
+    // A tree of more than 256 tiles has another level above the tile roots.
     let levels = u64::from((size - 1).ilog(256)) + 1;
     assert_eq!(counts["levels"], levels, "{said}");
 
-    // The same judge, one byte of one file changed on its way.
+    // Control: the same verifier, with one byte of one file changed in transit.
     for (file, says) in [
         ("checkpoint", "go-audit: checkpoint: "),
         ("tile/0/", "inconsistent tile"),
@@ -59,7 +60,7 @@ interval-ms = 50"
     Audit { key, ..audit }.refuses(&[], "go-audit: checkpoint: ");
 }
 
-/// The program in Go, and what it is to judge.
+/// The Go verifier and its input.
 struct Audit {
     url: String,
     key: VerifierKey,

@@ -1,4 +1,5 @@
-//! Groups that share the events of a channel, as people use them, and where members and nodes die. `cmtp-spec/spec/29-events.md`.
+//! Groups that share the events of a channel: normal use, and crashes of members and nodes. See
+//! `cmtp-spec/spec/29-events.md`.
 
 mod backlog;
 mod members;
@@ -38,14 +39,14 @@ impl Scene {
         self.home.cmtp(command.chain(["--token", &self.token]))
     }
 
-    /// What a command prints that has to succeed.
+    /// Returns the output of a command that must succeed.
     fn says(&self, command: &str, arguments: &[&str]) -> String {
         let output = self.run(command, arguments);
         assert!(output.status.success(), "{command} {arguments:?}: {}", text(&output.stderr));
         text(&output.stdout).trim_end().to_owned()
     }
 
-    /// Events that are left, and dead letters, of each group.
+    /// Returns the number of remaining events and dead letters of each group.
     fn groups(&self) -> BTreeMap<String, (u64, u64)> {
         let list: Value = serde_json::from_str(&self.says("group list", &["--json"])).unwrap();
         let groups = list["groups"].as_array().unwrap().iter();
@@ -62,7 +63,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_command_works_off_what_a_group_gets() {
+fn a_command_processes_the_events_of_a_group() {
     let mut scene = Scene::new();
     for order in ["tea", "glass", "rice", "poison"] {
         scene.says("pub", &[order]);
@@ -73,14 +74,14 @@ fn a_command_works_off_what_a_group_gets() {
     };
     let bill = "read order; [ $order != poison ] && echo $CMTP_EVENT $order || { echo it is bad >&2; false; }";
     assert_eq!(member(bill, &["--count", "3"]), "1 tea\n2 glass\n3 rice");
-    // It comes again, and is given up.
+    // The event is redelivered, then becomes a dead letter.
     assert_eq!(member(bill, &["--count", "2"]), "");
     assert_eq!(scene.says("group dead", &["billing"]), "4 poison (it is bad)");
-    // Another group has all of them, without a command.
+    // Another group, without a command, gets all events.
     assert_eq!(scene.says("sub", &["--group", "stock", "--count", "3"]), "tea\nglass\nrice");
     let expected = [("billing".to_owned(), (0, 1)), ("stock".to_owned(), (1, 0))];
     assert_eq!(scene.groups(), BTreeMap::from(expected.clone()));
-    // From the disk, and from the journal alone.
+    // Recover from disk, then from the journal alone.
     scene.node.kill();
     scene.node.restart();
     assert_eq!(scene.groups(), BTreeMap::from(expected.clone()));
@@ -95,12 +96,12 @@ fn a_command_works_off_what_a_group_gets() {
     scene.says("group seek", &["billing", "3"]);
     assert_eq!(scene.says("sub", &["--group", "billing", "--count", "2"]), "rice\npoison");
     assert_eq!(scene.groups()["billing"], (0, 0));
-    // Who takes more than is wanted leaves the rest to others.
+    // A member that claims more events than `--count` releases the rest.
     scene.says("group seek", &["billing", "1"]);
     let some = ["--group", "billing", "--at-once", "4", "--count", "2"];
     assert_eq!(scene.says("sub", &some), "tea\nglass");
     assert_eq!(scene.says("sub", &some), "rice\npoison");
-    // Since when something came, too.
+    // Seeking by time works too.
     scene.says("group seek", &["billing", "1h"]);
     assert_eq!(scene.groups()["billing"], (4, 0));
     assert_eq!(scene.says("sub", &["--from", "1h", "--count", "1"]), "tea");
@@ -117,7 +118,7 @@ fn a_command_works_off_what_a_group_gets() {
 }
 
 #[test]
-fn who_joins_a_group_may_write_what_stands_behind_it() {
+fn joining_a_group_needs_write_access_to_it() {
     // [GRP-1]
     let scene = Scene::new();
     scene.says("pub", &["tea"]);
@@ -137,30 +138,30 @@ fn who_joins_a_group_may_write_what_stands_behind_it() {
     let token = scene.node.grant(&scene.home.did, &read);
     let output = scene.home.cmtp(["group", "seek", &url, "billing", "1", "--token", &token]);
     assert!(text(&output.stderr).contains("--write '0xEW:orders:billing'"), "{output:?}");
-    // Who may say what became of events does not see them by that.
+    // Permission to settle events does not include reading them.
     let output = join(&["--write", "0xE:orders:billing"], &[]);
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(1), String::new()));
     let output = join(&[&read[..], &["--write", "0xE:orders:billing"]].concat(), &[]);
     assert_eq!(text(&output.stdout), "tea\n", "{}", text(&output.stderr));
 }
 
-/// What a group was given, and said: shared by its members.
+/// Deliveries and settlements of a group, shared by its members.
 #[derive(Default)]
 struct Told {
-    /// Of these it was said that they are done, or can't be.
+    /// Events that were settled as done or as failed.
     over: HashSet<u64>,
-    /// The event of each key that was given last.
+    /// The last event delivered for each key.
     last: HashMap<String, u64>,
 }
 
 impl Told {
-    /// Takes an event, of which something is said at once.
+    /// Records the delivery of an event that is settled immediately.
     fn takes(&mut self, event: &Event) -> u64 {
         let (sequence, key) = (event.sequence(), event.json()["key"].as_str().unwrap().to_owned());
-        // It may come again where the node died before it had noted what was said.
+        // An event may be redelivered if the node died before it recorded the settlement.
         if !self.over.contains(&sequence) {
             let before = self.last.insert(key, sequence).unwrap_or_default();
-            // [GRP-4] All before it with its key are over.
+            // [GRP-4] All earlier events with the same key are settled.
             let is_next = before < sequence && (before == 0 || self.over.contains(&before));
             assert!(is_next || before == sequence, "{sequence} came behind {before}");
         }
@@ -172,7 +173,7 @@ fn orders(opcode: &str) -> Fqmn {
     Fqmn::parse(&format!("{opcode}:orders")).unwrap()
 }
 
-/// Works off events, and leaves after some of them: what it has then is not done.
+/// Processes some events, then leaves without settling the ones it still has.
 async fn member(channel: Channel, group: &str, told: &Mutex<Told>) {
     let says = Group::new(channel.clone(), &orders("0xE"), group).unwrap();
     let mut events = Events::shared(channel, orders("0xE"), group, 200);
@@ -194,7 +195,7 @@ async fn member(channel: Channel, group: &str, told: &Mutex<Told>) {
     }
 }
 
-/// Publishes so many events, from several tasks at once.
+/// Publishes `count` events from several concurrent tasks.
 async fn publish(caller: &Caller, count: u64) {
     let publishers = (0..PUBLISHERS).map(|publisher| {
         let channel = caller.channel();
@@ -213,7 +214,7 @@ const PUBLISHERS: u64 = 32;
 const KEYS: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_group_has_each_event_though_members_and_nodes_die() {
+async fn each_group_gets_each_event_despite_member_and_node_crashes() {
     // [GRP-2] [GRP-3] [GRP-4]
     let given = |name: &str| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let (rounds, count) = (given("CMTP_ROUNDS").unwrap_or(2), given("CMTP_EVENTS").unwrap_or(1000));

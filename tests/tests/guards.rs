@@ -1,4 +1,4 @@
-//! What guards a node, a witness and their evidence: each test does what somebody would do who wants to get past it.
+//! Protections of a node, a witness and their evidence. Each test attempts to bypass one.
 
 mod admission;
 mod client;

@@ -1,4 +1,4 @@
-//! `cmtp id` as a person and as a script use it.
+//! Interactive and scripted use of `cmtp id`.
 
 use std::fs;
 use std::io::Write;
@@ -9,7 +9,7 @@ use cmtp_codec::{RecoveryCommitment, Revocation};
 use cmtp_tests::{Home, Node};
 use serde_json::Value;
 
-/// What a command prints that has to succeed.
+/// Returns the output of a command that must have succeeded.
 fn said(output: &Output) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout.clone()).unwrap()
@@ -23,7 +23,7 @@ fn with_passphrase(home: &Home, passphrase: &str, arguments: &[&str]) -> Output 
     home.command().args(arguments).env("CMTP_PASSPHRASE", passphrase).output().unwrap()
 }
 
-/// Runs a command with this on standard input.
+/// Runs a command with `input` on standard input.
 fn typed(home: &Home, input: &str, arguments: &[&str]) -> Output {
     let mut command = home.command();
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -32,7 +32,7 @@ fn typed(home: &Home, input: &str, arguments: &[&str]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-/// Types the answers, and asks for the passphrase each time.
+/// Runs a command on a terminal and types `answers`. The passphrase is prompted for each time.
 fn on_a_terminal(home: &Home, answers: &[&str], arguments: &[&str]) -> Output {
     home.typing(answers).args(arguments).env("CMTP_UNLOCKED_FOR", "0").output().unwrap()
 }
@@ -47,7 +47,7 @@ fn a_lost_device_costs_nothing_but_names() {
     let work = run(&old, &["id", "persona", "add", "work"]);
     let play = run(&old, &["id", "persona", "add", "play"]);
     let all = [&format!("{}\n", old.did), &work, &play].map(String::as_str).concat();
-    // As they are printed, with numbers or without.
+    // Use the words as printed, with and without numbers.
     for arguments in [&["id", "backup"][..], &["id", "backup", "--plain"]] {
         let words = run(&old, arguments);
         let restore = ["id", "restore", "--personas", "3", "--force"];
@@ -87,7 +87,7 @@ fn a_persona_is_chosen_for_each_call() {
 }
 
 #[test]
-fn an_old_identity_goes_on_until_something_changes() {
+fn an_old_identity_works_until_something_changes() {
     let home = Home::empty();
     let (file, old) = (home.file("identity"), format!("cmtp-identity-v0 {}\n", "11".repeat(32)));
     cmtp_client::write_whole(&file, old.as_bytes(), cmtp_client::Existing::Keep).unwrap();
@@ -95,7 +95,7 @@ fn an_old_identity_goes_on_until_something_changes() {
     assert_eq!(run(&home, &["id", "show", "default"]), did);
     assert!(run(&home, &["id", "list"]).contains("imported, default"));
     assert_eq!(fs::read_to_string(&file).unwrap(), old);
-    // It has no root; a new one takes it in.
+    // The old identity has no root. A new identity imports it.
     let new = Home::new();
     let arguments = ["id", "import", file.to_str().unwrap(), "--as", "old"];
     assert_eq!(run(&new, &arguments), did);
@@ -105,7 +105,7 @@ fn an_old_identity_goes_on_until_something_changes() {
 }
 
 #[test]
-fn a_passphrase_comes_goes_and_changes() {
+fn a_passphrase_can_be_set_removed_and_changed() {
     let (home, other) = (Home::empty(), Home::empty());
     let file = home.file("identity");
     let did = said(&with_passphrase(&home, "one", &["id", "new"]));
@@ -145,7 +145,7 @@ fn a_passphrase_comes_goes_and_changes() {
 }
 
 #[test]
-fn a_statement_of_revocation_is_by_the_key_that_the_persona_committed_to() {
+fn a_revocation_statement_is_signed_by_the_committed_key() {
     let home = Home::new();
     let file = home.file("main.revocation");
     run(&home, &["id", "revoke", "main", "--file", file.to_str().unwrap()]);
@@ -161,10 +161,10 @@ fn a_statement_of_revocation_is_by_the_key_that_the_persona_committed_to() {
 }
 
 #[test]
-fn a_passphrase_is_asked_for_on_a_terminal_and_never_shown() {
+fn a_passphrase_is_prompted_for_and_never_echoed() {
     let home = Home::empty();
     let file = home.file("identity");
-    // A slip of the finger writes nothing.
+    // After a typo, nothing is written.
     let slip = on_a_terminal(&home, &["sesame", "sesane"], &["id", "new"]);
     assert_eq!(slip.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&slip.stdout).contains("do not match"));

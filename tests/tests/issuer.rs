@@ -1,4 +1,4 @@
-//! Outside issuers, as who runs a node meets them: the command that looks into one, and a reload.
+//! Identity providers from the operator's side: `cmtpd issuer check`, and reloads.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -27,7 +27,7 @@ fn token(claim: &str, value: Value) -> String {
     token_of(1, PERSONA, claim, value)
 }
 
-/// An HTTPS server for `localhost` that gives the keys to whoever trusts it; and its certificate, as PEM.
+/// Starts an HTTPS server for `localhost` that serves the keys. Also returns its PEM certificate.
 fn secure_server() -> (String, String) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
@@ -45,7 +45,7 @@ fn secure_server() -> (String, String) {
             let mut stream = BufReader::new(StreamOwned::new(session, stream.unwrap()));
             let mut head = String::new();
             while !head.ends_with("\r\n\r\n") {
-                // One that does not trust the certificate goes.
+                // A client that does not trust the certificate disconnects.
                 match stream.read_line(&mut head) {
                     Ok(0) | Err(_) => break,
                     Ok(_) => {}
@@ -62,7 +62,7 @@ fn secure_server() -> (String, String) {
 }
 
 #[test]
-fn keys_come_over_tls_from_a_server_whose_certificate_holds() {
+fn keys_are_fetched_over_tls_only_with_a_valid_certificate() {
     // [ISS-9]
     let folder = tempfile::tempdir().unwrap();
     let (url, certificate) = secure_server();
@@ -99,13 +99,13 @@ fn check(folder: &Path, token: &str, arguments: &[&str]) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // One that does not read it is gone already.
+    // The command may have exited without reading its input.
     let _unread = child.stdin.take().unwrap().write_all(token.as_bytes());
     child.wait_with_output().unwrap()
 }
 
 #[test]
-fn an_operator_sees_keys_and_what_becomes_of_a_token() {
+fn issuer_check_shows_keys_and_evaluates_a_token() {
     let folder = tempfile::tempdir().unwrap();
     let jwks = folder.path().join("jwks.json");
     fs::write(&jwks, keys()).unwrap();
@@ -169,7 +169,7 @@ fn an_operator_sees_keys_and_what_becomes_of_a_token() {
     );
     assert_eq!(refused["refusal"]["detail"], "aud is 1, not \"cmtp-node-1\"");
 
-    // What would be in force has the issuer.
+    // The effective configuration includes the issuer.
     let output = Command::new(binary("cmtpd"))
         .arg("check-config")
         .arg(folder.path().join("cmtpd.toml"))
@@ -180,7 +180,7 @@ fn an_operator_sees_keys_and_what_becomes_of_a_token() {
 }
 
 #[test]
-fn a_reload_takes_an_issuer_over_and_its_keys_are_got_in_the_background() {
+fn a_reload_adds_an_issuer_and_fetches_its_keys_in_the_background() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/jwks", listener.local_addr().unwrap());
     let mut node = Node::start_logging("");
@@ -196,7 +196,7 @@ fn a_reload_takes_an_issuer_over_and_its_keys_are_got_in_the_background() {
     let keys = keys();
     let length = keys.len();
     write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{keys}").unwrap();
-    // The connection is given back when its answer was read; what comes on it next is its end.
+    // The node releases the connection once it has read the response, and then closes it.
     drop(listener);
     let stderr = node.data().join("stderr");
     while !fs::read_to_string(&stderr).unwrap().contains("fetched issuer keys") {}
@@ -204,7 +204,7 @@ fn a_reload_takes_an_issuer_over_and_its_keys_are_got_in_the_background() {
     assert_eq!(node.wait().code(), Some(0));
 }
 
-/// Logs in with a token of the issuer's, and gives what is said of it.
+/// Logs in with a token from the issuer, and returns success and the output.
 fn log_in(node: &Node, home: &Home, token: &str) -> (bool, String) {
     let file = home.file("token");
     fs::write(&file, token).unwrap();
@@ -215,7 +215,7 @@ fn log_in(node: &Node, home: &Home, token: &str) -> (bool, String) {
 }
 
 #[test]
-fn the_first_who_logs_in_under_an_issuers_new_key_is_let_in() {
+fn the_first_login_with_a_new_issuer_key_succeeds() {
     // [ISS-16]
     let server = KeyServer::new(keys_of(1));
     let node = Node::start(&issuer(&server.url));
@@ -226,13 +226,13 @@ fn the_first_who_logs_in_under_an_issuers_new_key_is_let_in() {
         assert!(is_in, "{said}");
     };
     log_in(1);
-    // Under the name that the old one had.
+    // The new key reuses the old key's id.
     server.set(Some(keys_of(2)));
     log_in(2);
 }
 
 #[test]
-fn who_is_in_too_many_groups_to_name_them_does_not_escape_a_policy() {
+fn a_group_overage_does_not_bypass_a_policy() {
     // [ISS-17]
     let folder = tempfile::tempdir().unwrap();
     let jwks = folder.path().join("jwks.json");
@@ -249,7 +249,7 @@ fn who_is_in_too_many_groups_to_name_them_does_not_escape_a_policy() {
         let output = home.cmtp(["call", &node.url("0xS:echo"), "--data", "served"]);
         (is_in, output.status.success(), said)
     };
-    // As many as Entra ID names.
+    // The most groups that Entra ID lists in a token.
     let staff: Vec<String> =
         (0..199).map(|i| format!("{i:08}-0000-4000-8000-000000000000")).collect();
     let (is_in, is_served, said) = called("groups", json!(staff));

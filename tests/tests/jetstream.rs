@@ -94,7 +94,7 @@ fn write(target: &str, body: impl Into<bytes::Bytes>) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_exported_once_and_in_order_beside_other_publishers() {
+async fn events_are_exported_once_and_in_order_alongside_other_publishers() {
     let (node, shop, channel) = scene().await;
     let (context, mut messages) = (shop.context().await, shop.messages("shop.orders").await);
     let noise = tokio::spawn(async move {
@@ -128,14 +128,14 @@ async fn events_are_exported_once_and_in_order_beside_other_publishers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_are_exported_and_what_is_in_the_way_is_named() {
+async fn changes_are_exported_and_conflicts_are_reported() {
     let (node, shop, channel) = scene().await;
     let mut messages = shop.messages("shop.changes").await;
     let _running =
         Running::start(&mut shop.command("export", &node.url("0xS:0x001"), "shop.changes"));
     let stream = shop.context().await.get_stream("SHOP").await.unwrap();
     for version in 1..=2 {
-        // As a stream does whose messages are taken, or too old.
+        // Simulate a stream whose messages were consumed or have expired.
         stream.purge().await.unwrap();
         assert!(channel.call(write("0xSW:0x001:color", "red")).await.unwrap().is_success());
         let change: serde_json::Value =
@@ -159,7 +159,7 @@ async fn changes_are_exported_and_what_is_in_the_way_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_imported_once_and_in_order_whoever_dies() {
+async fn messages_are_imported_once_and_in_order_across_crashes() {
     // [IDM-2] [IDM-8]
     let (mut node, mut shop, channel) = scene().await;
     let context = shop.context().await;

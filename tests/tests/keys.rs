@@ -1,4 +1,4 @@
-//! A node's keys are replaced while it runs, and its root key is elsewhere. `cmtp-spec/spec/25-node-keys.md`.
+//! Key rotation on a running node, and an offline root key. See `cmtp-spec/spec/25-node-keys.md`.
 
 use std::fs;
 use std::path::Path;
@@ -21,14 +21,14 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// Runs `cmtpd keys` with these arguments, which has to succeed.
+/// Runs `cmtpd keys` with these arguments, and asserts success.
 fn keys(node: &Node, arguments: &[&str]) -> String {
     let output = node.cmtpd(&[&["keys"], arguments].concat());
     assert!(output.status.success(), "{}", said(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What `cmtpd keys list` says.
+/// Returns the output of `cmtpd keys list`.
 fn listed(node: &Node) -> Value {
     serde_json::from_str(&keys(node, &["list", "--json"])).unwrap()
 }
@@ -37,14 +37,14 @@ fn request(target: &str) -> Request {
     Request::new(Fqmn::parse(target).unwrap()).body("hello").valid_for(Duration::from_secs(60))
 }
 
-/// Waits until the connection was shown the list with this number.
+/// Waits until the connection has received the key list with this number.
 async fn shown(connection: &Connection, number: u64) {
     while connection.keys().number < number {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Waits until the node signs with the keys of the list that it noted last.
+/// Waits until the node signs with the keys of its latest recorded list.
 async fn in_use(connection: &Connection) -> PublicKey {
     let newest = |key| {
         let keys = connection.keys();
@@ -68,7 +68,7 @@ fn is_authentic(file: bytes::Bytes, node: &PublicKey) -> bool {
     Unverified::from_stored(file).unwrap().verify(Some(node)).unwrap().verdict == Verdict::Authentic
 }
 
-/// Both auditors find nothing, in the data folder and in an archive of it without the keys of its records.
+/// Checks that both auditors pass the data directory, and an archive of it without record keys.
 fn is_sound(node: &Node) {
     let folder = tempfile::tempdir().unwrap();
     let data = node.data().to_str().unwrap();
@@ -77,7 +77,8 @@ fn is_sound(node: &Node) {
     let export = Home::new().cmtp(["audit", "export", data, archive]);
     assert!(export.status.success(), "{}", said(&export));
     for folder in [data, archive] {
-        // The node goes on meanwhile: who keeps what it saw of the one would miss it in the other.
+        // Use a new home each time. The node keeps running, so a checkpoint remembered from one
+        // source would be missing in the other.
         let output = Home::new().cmtp(["audit", "verify", folder, "--pin", &node.did]);
         assert!(output.status.success(), "{}", said(&output));
     }
@@ -127,13 +128,13 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
         sealers.push(in_use(&connection).await);
         load.reached(load.received().len() + 20).await;
         assert!(ticks.next().await.unwrap().is_some());
-        // Whoever comes now is shown the new list, and a certificate that it has.
+        // A new connection gets the new list, and a certificate from that list.
         assert_eq!(caller.connect().await.keys().number, number);
         if number == 3 {
             is_sound(&node);
         }
     }
-    // A signal does it at once.
+    // A signal triggers the reload immediately.
     keys(&node, &["rotate", "--use", "layer"]);
     node.signal("HUP");
     shown(&connection, 6).await;
@@ -158,7 +159,7 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
         assert!(is_authentic(file, &did));
     }
 
-    // The log went on under one key: who kept a checkpoint accepts the newest.
+    // The log key is unchanged, so a client with an older checkpoint accepts the newest.
     let again = caller.connect().await;
     again.call(request("0xS:echo")).await.unwrap();
     let Some(LogSeen::Grew(after)) = again.log_seen().await else { panic!("the log was broken") };
@@ -178,7 +179,7 @@ async fn keys_are_replaced_under_load_and_no_request_fails() {
 }
 
 #[tokio::test]
-async fn a_token_of_a_replaced_key_lives_out_its_time_unless_the_key_was_stolen() {
+async fn a_token_of_a_replaced_key_is_valid_until_expiry_unless_the_key_was_stolen() {
     // [NKY-3] [NKY-8]
     let node = Node::start("");
     let caller = Caller::new(&node);
@@ -199,14 +200,14 @@ async fn a_token_of_a_replaced_key_lives_out_its_time_unless_the_key_was_stolen(
     shown(&connection, 3).await;
     assert_eq!(status(&connection).await, Status::TOKEN_INVALID);
     assert_eq!(status(&caller.connect().await).await, Status::TOKEN_INVALID);
-    // The stream ends, and says so under a seal.
+    // The stream ends with a sealed status.
     let ending = ticks.finish().await.unwrap();
     assert_eq!(ending.verdict(), Verdict::Authentic);
     assert_eq!(status(&Caller::new(&node).connect().await).await, Status::OK);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stolen_layer_key_seals_no_more_and_its_past_is_sound() {
+async fn a_stolen_layer_key_is_retired_and_its_earlier_seals_stay_valid() {
     // [NKY-3] [NKY-6]
     let node = Node::start("");
     let did: PublicKey = node.did.parse().unwrap();
@@ -224,7 +225,8 @@ async fn a_stolen_layer_key_seals_no_more_and_its_past_is_sound() {
     };
     let connection = Caller::new(&node).connect().await;
     assert_eq!(connection.call(request("0xS:echo")).await.unwrap().status(), Status::OK);
-    // With the newest list, too, and the proof that the node adds: but for what nobody can tell from a thief's.
+    // Exports also verify with the newest list and the node's proof, except for entries that can't
+    // be distinguished from a thief's.
     let marked = listed(&node)["marks"][0]["size"].as_u64().unwrap();
     let entries = entries(&node);
     let exchanges = entries.iter().filter(|entry| entry["type"] == "exchange");
@@ -283,7 +285,7 @@ async fn a_crash_between_lists_loses_nothing() {
         .collect();
     for round in 0..4 {
         load.reached(load.received().len() + 10).await;
-        // The node is killed once the list is on its disk, once it has read the list, or once it shows it to callers.
+        // Kill the node once the list is on disk, once it is loaded, or once it is sent to callers.
         let file = [node.data().join("online.keys")];
         let on_reading = (round % 3 == 1).then(|| KillPoint::arm(node.id(), "close", 1, &file));
         keys(&node, &["rotate"]);
@@ -307,7 +309,7 @@ async fn a_crash_between_lists_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_data_directory_of_before_goes_on() {
+async fn an_older_data_directory_still_works() {
     // [NKY-2]
     let folder = tempfile::tempdir().unwrap();
     let plan = Plan { entries: 40, file_entries: 1_000, commit_entries: 8, is_archive: false };
@@ -316,7 +318,7 @@ async fn a_data_directory_of_before_goes_on() {
         maker.message();
     }
     let archive = maker.finish();
-    // Its log is of another key than a node's would be.
+    // The generated log is signed by a different key than a node would use.
     fs::remove_dir_all(folder.path().join("log")).unwrap();
     let seed = format!("cmtp-node-key-v0 {}\n", "01".repeat(32));
     fs::write(folder.path().join("node.key"), seed).unwrap();

@@ -1,4 +1,4 @@
-//! Stopping in order, and a configuration that is read again.
+//! Graceful shutdown and configuration reloads.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -15,7 +15,7 @@ fn key() -> SigningKey {
 }
 
 #[test]
-fn a_service_manager_is_told_when_the_node_is_up_reads_its_configuration_and_stops() {
+fn the_service_manager_is_notified_of_start_reload_and_stop() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
@@ -35,12 +35,12 @@ fn a_service_manager_is_told_when_the_node_is_up_reads_its_configuration_and_sto
 }
 
 #[test]
-fn the_unit_for_systemd_starts_a_node() {
+fn the_systemd_unit_starts_a_node() {
     let unit = std::fs::read_to_string(root().join("cmtp-server/systemd/cmtpd.service")).unwrap();
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     let (program, arguments) = command.split_once(' ').unwrap();
     assert!(program.ends_with("/cmtpd") && unit.contains("Type=notify"));
-    // With --help behind them, flags that there are not are refused, and nothing is started.
+    // With --help appended, unknown flags are still rejected, but nothing starts.
     let flags = arguments.split(' ').chain(["--help"]);
     assert!(Command::new(binary("cmtpd")).args(flags).output().unwrap().status.success());
 }
@@ -73,7 +73,7 @@ fn options_after_the_image_override_its_addresses() {
 }
 
 #[tokio::test]
-async fn what_was_begun_is_answered_and_the_rest_is_told_so() {
+async fn shutdown_completes_requests_in_flight_and_rejects_new_ones() {
     // [QUI-22] [QUI-24]
     let nats = NatsServer::start();
     let mut node = Node::start(&format!(
@@ -92,7 +92,7 @@ async fn what_was_begun_is_answered_and_the_rest_is_told_so() {
     origin.encode(&mut bytes);
     send.write_all(&bytes).await.unwrap();
     send.finish().unwrap();
-    // The request is with the service when the node is told to stop.
+    // The service has the request when the node is told to stop.
     let request = requests.next().await.unwrap();
     node.signal("TERM");
     assert_eq!(wire.goaway().await, 4, "the one stream that was opened is below");
@@ -101,9 +101,9 @@ async fn what_was_begun_is_answered_and_the_rest_is_told_so() {
         panic!("a request after GOAWAY is not processed")
     };
     assert_eq!(code, CloseCode::NOT_PROCESSED);
-    // A connection that comes now is refused.
+    // A new connection is rejected.
     assert!(cmtp_tests::wire::dial(&node, cmtp_spec::binding::ALPN).await.is_err());
-    // Service managers send SIGHUP behind SIGTERM: it asks for no haste.
+    // Service managers send SIGHUP after SIGTERM. It must not cut the drain short.
     node.signal("HUP");
     let late = signed(wire.origin(&key(), "0xS:echo"), &key());
     let Ending::Reset(_) = wire.exchange(&[wire.auth(&token, &key())], &late).await else {
@@ -131,8 +131,8 @@ async fn connections_are_spread_over_threads_and_all_are_drained() {
         assert_eq!(answer.status(), Status::OK);
         wires.push(wire);
     }
-    // Two beside the first. A handshake wakes a thread a few times; that one of three gets none of 40 by chance is one in
-    // ten million.
+    // Two threads besides the first. A handshake wakes a thread a few times. The chance that one of
+    // three threads gets none of 40 connections is one in ten million.
     let wakes = node.wakes("cmtpd-quic");
     assert!(wakes.len() == 2 && wakes.iter().all(|&wakes| wakes > 8), "{wakes:?}");
     node.signal("TERM");
@@ -180,19 +180,19 @@ async fn a_reload_keeps_connections_and_a_bad_file_changes_nothing() {
     assert_eq!(call("0xR:name").await, Status::NOT_FOUND);
     let file = node.data().join("cmtpd.toml");
     let write = |text: &str| {
-        // In one step: the node may still be at the signal of before, and would read half a file.
+        // Replace the file atomically: the node may still be handling the previous signal.
         std::fs::write(file.with_extension("new"), text).unwrap();
         std::fs::rename(file.with_extension("new"), &file).unwrap();
         node.signal("HUP");
     };
     write("[names]\nname = \"0xS:echo\"\n");
-    // The signal is seen at some time after it was sent; until then the old configuration answers.
+    // Signals are asynchronous. The old configuration applies until the node handles this one.
     while call("0xR:name").await != Status::OK {}
     write("[names]\nname = 7\n");
     write("[names]\nother = \"0xS:echo\"\n");
     while call("0xR:other").await != Status::OK {}
     assert_eq!(call("0xR:name").await, Status::NOT_FOUND);
-    // What changes nothing leaves nothing in the journal.
+    // A reload without changes adds no journal entry.
     let configs = || {
         let entries = cmtp_tests::load::entries(&node);
         entries.iter().filter(|entry| entry["type"] == "config").count()
@@ -206,7 +206,7 @@ async fn a_reload_keeps_connections_and_a_bad_file_changes_nothing() {
 }
 
 #[tokio::test]
-async fn strangers_are_counted_and_cost_no_entry_of_their_own() {
+async fn strangers_are_counted_but_get_no_journal_entry() {
     // [JRN-9] [STA-3]
     let mut node = Node::start("");
     let wire = Wire::connect(&node).await;
@@ -230,7 +230,7 @@ async fn strangers_are_counted_and_cost_no_entry_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_stream_is_sealed_piece_by_piece_and_ends_with_its_token() {
+async fn a_stream_is_sealed_incrementally_and_ends_with_its_token() {
     // [QUI-25] [QUI-26]
     let node = Node::start("");
     let wire = Wire::connect(&node).await;
@@ -248,7 +248,7 @@ async fn a_stream_is_sealed_piece_by_piece_and_ends_with_its_token() {
 }
 
 #[tokio::test]
-async fn the_log_holds_no_secret() {
+async fn the_log_contains_no_secret() {
     let node = Node::start_logging("");
     let wire = Wire::connect(&node).await;
     let token = Forge::new(&node, key().public()).token();
@@ -269,7 +269,7 @@ async fn the_log_holds_no_secret() {
 }
 
 #[test]
-fn who_asked_for_what_is_logged_where_that_is_wanted() {
+fn requests_are_logged_only_with_the_access_log_flag() {
     for (flag, lines) in [("", 0), ("--access-log", 1)] {
         let folder = tempfile::tempdir().unwrap();
         let log = "exec 2>\"$0\"; flag=$1; shift; exec \"$@\" $flag";

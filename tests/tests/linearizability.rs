@@ -1,4 +1,4 @@
-//! What callers see of State is linearizable, over kills, too. `cmtp-spec/spec/27-state.md`.
+//! State is linearizable, even across kills. See `cmtp-spec/spec/27-state.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use todc_utils::{Action, History, Specification, WGLChecker};
 use tokio::sync::watch;
 
-/// The model: a node that does one thing after the other.
+/// The model: a node that executes calls sequentially.
 struct State;
 
-/// What a key holds.
+/// The contents of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Held {
     version: u64,
@@ -28,7 +28,7 @@ struct Held {
 #[derive(Clone, Debug)]
 struct Operation {
     call: Call,
-    /// None where the node died and the caller gave up: it may have been done or not.
+    /// `None` if the node died and the caller gave up. The call may or may not have been applied.
     reply: Option<Reply>,
     called: usize,
     answered: usize,
@@ -44,7 +44,7 @@ enum Call {
 #[derive(Clone, Copy, Debug)]
 struct Change {
     key: usize,
-    /// Nothing removes. No two calls write the same.
+    /// `None` deletes the key. Each call writes a unique value.
     value: Option<u64>,
     /// `if-state-version`.
     expected: Option<u64>,
@@ -74,7 +74,7 @@ impl Specification for State {
 }
 
 impl Call {
-    /// What it is answered, and what it makes of the keys.
+    /// Returns the expected reply and the resulting keys.
     fn apply(&self, before: &[Held; KEYS]) -> (Reply, [Held; KEYS]) {
         let mut keys = *before;
         let reply = match self {
@@ -106,7 +106,7 @@ impl Change {
 fn is_linearizable(operations: &[Operation]) -> bool {
     let mut actions = Vec::new();
     for (id, operation) in operations.iter().enumerate() {
-        // A read without an answer says nothing.
+        // A read without a response carries no information.
         if operation.reply.is_some() || matches!(operation.call, Call::Write(_)) {
             actions.push((operation.called, (id, Action::Call(operation.clone()))));
             actions.push((operation.answered, (id, Action::Response(operation.clone()))));
@@ -117,7 +117,7 @@ fn is_linearizable(operations: &[Operation]) -> bool {
     WGLChecker::<State>::is_linearizable(History::from_actions(actions))
 }
 
-/// A history for a person who has to find what is wrong in it.
+/// Formats a history for debugging.
 fn lines(operations: &[Operation]) -> String {
     let mut operations: Vec<_> = operations.iter().collect();
     operations.sort_by_key(|it| it.called);
@@ -126,14 +126,14 @@ fn lines(operations: &[Operation]) -> String {
     operations.into_iter().map(line).collect()
 }
 
-/// The history as three faulty nodes would have made it, each with another answer to one call. None where there is no call
-/// that would show it.
+/// Returns the histories of three faulty nodes, each with a different response to one call. Returns
+/// `None` if no call would expose the faults.
 fn with_faults(
     operations: &[Operation],
     killed: usize,
 ) -> Option<[(&'static str, Vec<Operation>); 3]> {
     (0..KEYS).find_map(|key| {
-        // A value from before the kill, a write from after it, and a read that came later than both.
+        // Find a value from before the kill, a write from after it, and a read later than both.
         let before = operations.iter().filter(|it| it.answered < killed);
         let old = before.filter_map(|it| it.wrote(key)).rfind(|it| it.value.is_some())?;
         let write =
@@ -148,7 +148,7 @@ fn with_faults(
         };
         Some([
             ("a stale read", but(read, Reply::Found(old))),
-            // The next write is given the version that was forgotten.
+            // The next write reuses the lost version.
             ("a lost acknowledgement", but(write, Reply::Written(vec![old.version]))),
             // The old value is back, as a new version.
             ("a write applied twice", but(read, Reply::Found(Held { version, ..old }))),
@@ -157,7 +157,7 @@ fn with_faults(
 }
 
 impl Operation {
-    /// What it made of `key` alone, as its caller was told.
+    /// Returns the result of this write for `key` alone, as reported to its caller.
     fn wrote(&self, key: usize) -> Option<Held> {
         match (&self.call, &self.reply) {
             (Call::Write(changes), Some(Reply::Written(versions))) => {
@@ -172,7 +172,7 @@ impl Operation {
         }
     }
 
-    /// What it found at `key`.
+    /// Returns the value that this operation read at `key`.
     fn found(&self, key: usize) -> Option<Held> {
         match (&self.call, &self.reply) {
             (Call::Read(of), Some(Reply::Found(held))) if *of == key => Some(*held),
@@ -182,7 +182,7 @@ impl Operation {
 }
 
 impl Call {
-    /// How a node is asked for it, where the keys stand below `above`.
+    /// Builds the request for this call, with the keys under `above`.
     fn request(&self, above: &str) -> Request {
         let to = |target: String| Request::new(Fqmn::parse(&target).unwrap()).valid_for(PATIENCE);
         let changes = match self {
@@ -210,7 +210,7 @@ impl Call {
         to(format!("0xSW:{above}")).field(batch).body(Value::from_iter(items).to_string())
     }
 
-    /// What the node's answer says.
+    /// Parses the node's response.
     fn reply(&self, answer: &Answer) -> Reply {
         if !answer.is_success() {
             return Reply::Refused(answer.status());
@@ -230,8 +230,8 @@ impl Call {
     }
 }
 
-/// What callers did with the keys of one round. No other round has these keys, so its history is judged by itself, from the
-/// first write on.
+/// The operations on the keys of one round. Each round has its own keys, so its history is checked
+/// independently, starting at the first write.
 struct Round {
     number: usize,
     operations: watch::Sender<Vec<Operation>>,
@@ -243,7 +243,7 @@ impl Round {
         Self { number, operations: watch::Sender::default(), clock: AtomicUsize::default() }
     }
 
-    /// A time later than all that it gave before.
+    /// Returns a strictly increasing logical time.
     fn now(&self) -> usize {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
@@ -281,7 +281,8 @@ impl Round {
         }
     }
 
-    /// Makes a call, and notes what came of it. Who insists sends the same bytes until they are answered.
+    /// Makes a call and records the result. A caller that insists resends the same bytes until it
+    /// gets a response.
     async fn call(
         &self,
         caller: &Caller,
@@ -304,13 +305,13 @@ impl Round {
                     }
                 }
             };
-            // A node takes connections before it takes requests.
+            // A node accepts connections before it accepts requests.
             if answer.status() != Status::UNAVAILABLE {
                 break Some(answer);
             }
         };
         let reply = answer.map(|answer| call.reply(&answer));
-        // What has no answer stays open for ever. Never done is then the same as done last of all.
+        // A call without a response never completes. "Never applied" then equals "applied last".
         let answered = if reply.is_some() { self.now() } else { usize::MAX };
         let operation = Operation { call, reply: reply.clone(), called, answered };
         self.operations.send_modify(|it| it.push(operation));
@@ -319,7 +320,7 @@ impl Round {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_callers_see_over_kills_is_linearizable() {
+async fn state_is_linearizable_across_kills() {
     // [STT-1] [STT-2] [STT-6]
     let kills: usize = std::env::var("CMTP_ROUNDS").map_or(3, |it| it.parse().unwrap());
     let mut node = Node::start("[journal]\nsegment-bytes = 1048576\n");
@@ -336,7 +337,7 @@ async fn what_callers_see_over_kills_is_linearizable() {
         join_all(workers).await.into_iter().for_each(Result::unwrap);
         rounds.push((round, killed));
     }
-    // What a round left stands after the kills of those behind it, too.
+    // Each round's final values also survive the kills of later rounds.
     let mut connection = caller.connect().await;
     for (round, _) in &rounds {
         for key in 0..KEYS {
@@ -361,13 +362,13 @@ async fn what_callers_see_over_kills_is_linearizable() {
     );
 }
 
-/// Keys of a round: few, so that callers meet. Batches tie them together, so they have one history.
+/// Keys per round: few, so that callers conflict. Batches link them into one history.
 const KEYS: usize = 3;
-/// Callers at a time. What a check costs may grow exponentially with them.
+/// Number of concurrent callers. The cost of the check can grow exponentially with it.
 const WORKERS: usize = 6;
-/// Operations of a round, at least.
+/// Minimum number of operations per round.
 const OPERATIONS: usize = 120;
-/// Who waits for an answer looks four times in this whether the node is there.
+/// A waiting caller pings the node four times in this period.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Longer than a busy machine takes to bring a node back.
+/// Longer than a node restart takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);

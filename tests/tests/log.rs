@@ -50,7 +50,7 @@ impl Caller {
         String::from_utf8(answer.last().data().unwrap().to_vec()).unwrap()
     }
 
-    /// An echo, its leaf and its R0.
+    /// Sends an echo, and returns its leaf, its R0 receipt and its seal hash.
     async fn echo(&self) -> (Digest, Receipt, Digest) {
         let answer = self.ask("0xS:echo", None).await;
         let message = &answer.replay.message;
@@ -66,16 +66,17 @@ impl Caller {
 }
 
 #[tokio::test]
-async fn an_answer_is_proved_whatever_the_scope() {
+async fn a_response_can_be_proved_with_any_scope() {
     let node = Node::start("");
     let caller = Caller::connect(&node).await;
     let log = caller.log_key();
     for _ in 0..3 {
         let (leaf, receipt, seal) = caller.echo().await;
-        // [LOG-20] A promise, which is kept below.
+        // [LOG-20] The receipt commits to inclusion, which is checked below.
         assert!(receipt.statement.merge_delay > 0, "{receipt:?}");
         let seal = HEXLOWER.encode(&seal.0);
-        // [LOG-8] Asked for at once: it waits for the checkpoint. [LOG-10] The scope does not cover it.
+        // [LOG-8] An immediate request waits for the checkpoint. [LOG-10] The scope does not cover
+        // it.
         let proof = caller.text("0xI:log:proof", Some(format!("[\"{seal}\"]"))).await;
         let proof = LogProof::parse(&proof).unwrap();
         assert_eq!(Some(proof.index), receipt.index());
@@ -93,14 +94,14 @@ async fn an_answer_is_proved_whatever_the_scope() {
         let refused = caller.ask("0xI:log:proof", Some(bad.to_owned())).await;
         assert_eq!(refused.status(), Status::BAD_REQUEST, "{bad}");
     }
-    // Nothing but these and sessions is for everybody.
+    // Only these targets and sessions are open to every caller.
     for other in ["0xI:log:other", "0xI:other:x"] {
         assert_eq!(caller.ask(other, None).await.status(), Status::FORBIDDEN, "{other}");
     }
 }
 
 #[tokio::test]
-async fn a_promise_is_short_however_many_are_under_way() {
+async fn an_r0_receipt_stays_small_with_many_requests_in_flight() {
     let node = Node::start("");
     let caller = load::Caller::new(&node);
     let connection = caller.connect().await;
@@ -125,7 +126,7 @@ async fn a_promise_is_short_however_many_are_under_way() {
 }
 
 #[tokio::test]
-async fn a_log_only_grows_over_kills() {
+async fn the_log_is_append_only_across_kills() {
     // [LOG-5] [LOG-7]
     let mut node = Node::start("[log]\ninterval-ms = 50");
     let mut known = None;
@@ -148,7 +149,7 @@ async fn a_log_only_grows_over_kills() {
 }
 
 #[tokio::test]
-async fn tiles_and_bundles_are_those_of_the_checkpoint() {
+async fn tiles_and_bundles_match_the_checkpoint() {
     // [LOG-6]
     let port = reserve_port();
     let node =
@@ -188,7 +189,7 @@ async fn tiles_and_bundles_are_those_of_the_checkpoint() {
     }
 }
 
-/// Head and body of an answer over HTTP.
+/// Returns the head and body of an HTTP response.
 fn get(port: u16, path: &str) -> (String, Vec<u8>) {
     http::get(port, path).unwrap()
 }
@@ -201,7 +202,7 @@ fn copied(from: &Path) -> tempfile::TempDir {
 }
 
 #[tokio::test]
-async fn two_stories_are_found_at_the_next_connection() {
+async fn a_split_view_is_detected_at_the_next_connection() {
     // [QUI-27] [QUI-28]
     let config = "[log]\ninterval-ms = 20";
     let mut node = Node::start(config);
@@ -214,7 +215,7 @@ async fn two_stories_are_found_at_the_next_connection() {
     assert_eq!(node.did, other.did);
     let mut found = 0;
     for round in 0..100 {
-        // Who knows nothing yet believes whoever comes first.
+        // A client without a checkpoint trusts the first one it sees.
         let caller = LibraryCaller(load::Caller::new(&node));
         let (first, second) = if round % 2 == 0 { (&node, &other) } else { (&other, &node) };
         caller.call(first, 1 + round % 3).await;
@@ -239,17 +240,17 @@ async fn two_stories_are_found_at_the_next_connection() {
     println!("{found} of 100 split views were found");
 }
 
-/// A caller by the client library, which remembers logs for as long as it lives.
+/// A caller that uses the client library, and remembers checkpoints for its lifetime.
 struct LibraryCaller(load::Caller);
 
 impl LibraryCaller {
-    /// Calls so often, and waits until the log has it.
+    /// Makes `times` calls, and waits until the log includes them.
     async fn call(&self, node: &Node, times: usize) {
         let connection = self.0.connect_to(node).await;
         let mut seal = Digest::ZERO;
         for _ in 0..times {
             let answer = connection.call(Request::new(Fqmn::parse("0xS:echo").unwrap())).await;
-            // Where the log is broken the connection is.
+            // An inconsistent log fails the connection.
             let Ok(answer) = answer else { return };
             seal = answer.replay().message.seal.hash;
         }
@@ -259,17 +260,17 @@ impl LibraryCaller {
         }
     }
 
-    /// What the node shows of its log on a new connection.
+    /// Returns the log state that the node presents on a new connection.
     async fn look(&self, node: &Node) -> LogSeen {
         let connection = self.0.connect_to(node).await;
-        // Only who shows a token is shown the log.
+        // The node presents its log only after the caller sends a token.
         let _broken = connection.call(Request::new(Fqmn::parse("0xS:echo").unwrap())).await;
         connection.log_seen().await.expect("the node shows its log")
     }
 }
 
 #[test]
-fn a_saved_answer_proves_its_entry_offline() {
+fn a_saved_response_proves_its_entry_offline() {
     let mut node = Node::start("[log]\ninterval-ms = 50");
     let home = Home::new();
     let token = node.grant(home.did.as_str(), &["--scope", "0xS:**"]);
@@ -294,7 +295,8 @@ fn a_saved_answer_proves_its_entry_offline() {
     };
     let (code, view) = verify(&[]);
     assert_eq!((code, view["standing"]["is"].as_str()), (Some(0), Some("logged")), "{view:#}");
-    // A policy file alone names the log's key as well as a key list does, and asks for witnesses that are not there.
+    // A policy file can supply the log's key instead of a key list. This one requires witnesses
+    // that have not signed.
     let witness =
         NoteSigner::new("w", NoteKind::Cosignature, SigningKey::from_seed(&[3; 32]).unwrap());
     let policy = home.file("policy");
@@ -302,7 +304,7 @@ fn a_saved_answer_proves_its_entry_offline() {
     std::fs::write(&policy, lines).unwrap();
     let (code, view) = verify(&["--policy", policy.to_str().unwrap()]);
     assert_eq!((code, view["standing"]["is"].as_str()), (Some(5), Some("logged")), "{view:#}");
-    // Any byte of the proof, changed.
+    // Changing any byte of the proof must fail verification.
     let bytes = std::fs::read(&file).unwrap();
     let text = b"c2sp.org/tlog-proof@v1";
     let start = bytes.windows(text.len()).position(|it| it == text).unwrap();
@@ -321,7 +323,7 @@ fn a_saved_answer_proves_its_entry_offline() {
 }
 
 #[test]
-fn a_node_that_was_set_back_is_refused_by_who_knows_better() {
+fn a_rolled_back_node_is_rejected_by_a_client_with_a_newer_checkpoint() {
     // [QUI-28]
     let config = "[log]\ninterval-ms = 50";
     let mut node = Node::start(config);
@@ -338,7 +340,7 @@ fn a_node_that_was_set_back_is_refused_by_who_knows_better() {
     let backup = copied(node.data());
     node.restart();
     assert!(call(&node, "proof").status.success());
-    // What was shown at the beginning of that call is known; one more, to know what it added.
+    // The client knows the checkpoint from the start of that call. Call again to learn the next.
     let last = call(&node, "promise");
     assert!(last.status.success(), "{}", String::from_utf8_lossy(&last.stderr));
     node.signal("TERM");
@@ -353,8 +355,9 @@ fn a_node_that_was_set_back_is_refused_by_who_knows_better() {
 }
 
 #[tokio::test]
-async fn connections_side_by_side_are_shown_one_log() {
-    // [QUI-28] Each proof is from what was known when it was asked for, whatever other connections learned meanwhile.
+async fn concurrent_connections_see_one_log() {
+    // [QUI-28] Each proof starts at the checkpoint known when it was requested, even if other
+    // connections have since seen a newer one.
     let node = Node::start("[log]\ninterval-ms = 1");
     let caller = LibraryCaller(load::Caller::new(&node));
     for _ in 0..10 {

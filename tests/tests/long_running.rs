@@ -1,4 +1,4 @@
-//! Every long-running command against everything that happens to it in service.
+//! Every long-running command against every disruption that it meets in production.
 //!
 //! A command either continues without loss, or exits with a message that names the cause. `CMTP_QUIET_SECONDS` sets the
 //! real time of silence. The default is longer than every timeout of client and node.
@@ -12,11 +12,11 @@ use self::scene::{Credential, Program, Scene};
 
 #[derive(Clone, Copy, Debug)]
 enum Outcome {
-    /// It handles the next item, and has handled each item once.
+    /// The command handles the next item, and has handled each item once.
     Continues,
-    /// It exits, and standard error has this text.
+    /// The command exits, and standard error contains this text.
     Exits(&'static str),
-    /// It runs on and returns an error for each request. The error and its log have this text.
+    /// The command keeps running and fails each request. The error and its log contain this text.
     Rejects(&'static str),
 }
 
@@ -112,7 +112,7 @@ async fn a_restore() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_token() {
+async fn token_expiry() {
     let mut scene = start(Credential::Token).await;
     scene.clock.set("+30m");
     check(&mut scene, Event::TokenEnd, 2).await;

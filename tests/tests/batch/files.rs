@@ -36,7 +36,7 @@ impl Scene {
     }
 }
 
-/// With a byte-order mark and CRLF, as UTF-16, and with CR.
+/// Returns `text` with a byte-order mark and CRLF, as UTF-16, and with CR.
 fn saved_forms(text: &str) -> [Vec<u8>; 3] {
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let wide = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();

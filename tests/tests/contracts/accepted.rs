@@ -1,4 +1,4 @@
-//! A property: whatever requests an honest node accepts, its audit is sound.
+//! Property test: an honest node passes the audit, whichever requests it accepts.
 //!
 //! `CMTP_SEED` selects the requests.
 
@@ -36,13 +36,13 @@ const KINDS: [&str; 8] = ["put", "batch", "name", "event", "group", "call", "que
 const KEYS: [&str; 6] = ["a", "b", "c:d", "é", "%20", "shut"];
 
 #[tokio::test]
-async fn whatever_the_node_accepts_its_audit_is_sound() {
+async fn any_accepted_requests_pass_the_audit() {
     // [AUD-14] [AUD-17] [POL-13]
     let seed: u64 = std::env::var("CMTP_SEED").map_or(1, |it| it.parse().unwrap());
     println!("seed {seed}");
     let routes = ["0xS", "0xSW"]
         .map(|it| format!("[[route]]\ntarget = \"{it}:probe:*\"\nto = \"local:assembly\"\n"));
-    // The interpreter spares the test the compiler, which waits for an idle core.
+    // Use the interpreter, because the compiler waits for an idle core.
     let wrapper = [&CONTRACT_PRIORITY[..], &["env", "CMTPD_INTERPRET=true"]].concat();
     let node = Node::start_wrapped(&routes.concat(), &wrapper);
     let grant = format!("{ALL} --scope 0xE:** --write 0xE:**");

@@ -1,4 +1,4 @@
-//! What contracts expect of a chain: capabilities, queries and migrate versions.
+//! Chain features that contracts expect: capabilities, queries and migrate versions.
 
 use cmtp_codec::Digest;
 use cmtp_spec::remedies;

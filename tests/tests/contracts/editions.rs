@@ -1,4 +1,5 @@
-//! Data folders from nodes that ran earlier editions of the rules. `make.sh` in each archive lists its contents.
+//! Data directories from nodes that ran earlier editions of the rules. `make.sh` in each archive
+//! lists its contents.
 
 use std::fs;
 use std::process::Command;
@@ -35,7 +36,7 @@ fn old_calls_replay_and_old_contracts_work_until_their_upgrade() {
     let info = cmtp("contract info ~probe");
     has(&info, "reads     not declared");
     has(&info, "warning: this contract does not declare its reads");
-    // It still takes several members, and each of them is authorized as a method.
+    // The old contract still accepts several members, and each is authorized as a method.
     let several = r#"{"do":[["get","absent"]],"other":0}"#;
     has(&cmtp(&format!("contract call ~probe {several}")), "0: none");
     let narrow =

@@ -1,4 +1,4 @@
-//! Entries `changes`: who sees them, what an auditor finds by them, and when they go.
+//! `changes` entries: visibility, use in audits, and expiry.
 
 use std::fs;
 
@@ -29,7 +29,7 @@ fn holds(bytes: &[u8], text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_caller_sees_nothing_of_storage_and_an_auditor_sees_what_was_made_up() {
+async fn storage_is_hidden_from_callers_and_an_audit_finds_forged_changes() {
     // [CON-13] [CON-17]
     let mut node = start("");
     let (ada, dora) = (Person::new(&node, ALL).await, Person::new(&node, ALL).await);
@@ -49,7 +49,7 @@ async fn a_caller_sees_nothing_of_storage_and_an_auditor_sees_what_was_made_up()
         );
     }
     assert!(!holds(&fs::read(node.data().join("index")).unwrap(), "sealed-bid"));
-    // Journals in which Ada's call, or Dora's, wrote something else.
+    // Forge journals in which Ada's or Dora's call wrote something else.
     for (from, expected) in [
         ("nothing", "0: executed again"),
         (
@@ -84,14 +84,14 @@ async fn a_caller_sees_nothing_of_storage_and_an_auditor_sees_what_was_made_up()
 }
 
 #[tokio::test]
-async fn what_contracts_kept_expires_and_what_they_keep_stays() {
+async fn old_contract_storage_expires_and_live_storage_stays() {
     // [CON-15] [CON-16]
     let mut shell = Shell::new("[retention]\nage = \"2h\"\nclock-wait = \"0s\"");
     shell.ok("for it in probe consents; do cmtp contract deploy $NODE/$it $BUILT/$it.wasm; done");
     let does = |shell: &Shell, steps: &str, file: &str| {
         shell.ok(&format!(r#"cmtp contract call $NODE/probe '{{"do":[{steps}]}}' --save {file}"#))
     };
-    // The first stays for `a`, and so the second has to, or `b` would come back.
+    // The first entry is retained for `a`. The second must be too, or `b` would reappear.
     for steps in [
         r#"["put","a","1"],["put","b","1"]"#,
         r#"["del","b"]"#,
@@ -130,11 +130,11 @@ async fn what_contracts_kept_expires_and_what_they_keep_stays() {
         );
     }
     shell.ok("cmtp audit verify $CMTPD_DATA --decide; cmtpd journal check");
-    // [AUD-17] The ten writes before the erasure can't run, and the last call can.
+    // [AUD-17] The ten writes before the erasure can't be re-executed. The last call can.
     let audit = Verdict::of(shell.node.data(), &shell.node.did, "--execute");
     audit.assert_sound();
     assert!(audit.count("executed") > 0 && audit.count("not-executed") >= 10, "{audit:?}");
-    // [AUD-17] A call on rows from an expired entry is the node's word.
+    // [AUD-17] A call that reads rows from an expired entry can't be checked.
     assert!(audit.unchecked().iter().any(|it| it.ends_with("after-gap")), "{audit:?}");
     assert_eq!(audit.unchecked().len() as u64, audit.count("not-executed"));
     shell.node.read_by_peer();

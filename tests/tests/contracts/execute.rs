@@ -155,7 +155,7 @@ fn a_plain_audit_pairs_changes_and_calls() {
         operator.audit("").assert_finds(&format!("{index} {kind}"), "");
     }
 
-    // A write to State is no cover for changes to contracts.
+    // A write to State does not account for changes to contracts.
     let mut operator = Operator::new();
     let (index, changes) = (operator.maker.next_index(), operator.million());
     let origin = operator.maker.origin("0xSW:0x001:a");

@@ -10,7 +10,7 @@ use super::scene::{ALL, Person, executed_again, has, on_both_engines};
 struct Case {
     text: String,
     result: &'static str,
-    /// Whether it computes a new value, and does not just copy the bits of an operand.
+    /// Whether the expression computes a new value instead of copying an operand's bits.
     is_arithmetic: bool,
 }
 
@@ -124,7 +124,7 @@ fn storing(functions: &str, cases: &[Case]) -> Vec<u8> {
 /// The first is a signaling NaN.
 const FLOATS: [&str; 10] =
     ["-nan:0x1234", "-0", "1", "inf", "0", "nan", "-inf", "-2.5", "0x1p-149", "0x1p63"];
-/// How many of them also appear as constant operands.
+/// Number of `FLOATS` that also appear as constant operands.
 const FOLDED: usize = 4;
 const INTEGERS: [&str; 4] = ["0", "-1", "0x1000001", "0x7fffffff"];
 /// The offset of the results in memory.

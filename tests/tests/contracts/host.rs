@@ -1,4 +1,4 @@
-//! What a contract gets of its host.
+//! The host interface for contracts.
 
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use cmtp_codec::Digest;
@@ -20,11 +20,11 @@ fn steps(steps: Value) -> String {
 }
 
 #[tokio::test]
-async fn a_greeter_answers_by_name_by_address_and_behind_state() {
+async fn a_greeter_responds_by_name_by_address_and_via_state_routes() {
     // [CON-2] [CON-4]
     let routes = ["0xS", "0xSW"]
         .map(|it| format!("[[route]]\ntarget = \"{it}:0x001:*\"\nto = \"local:assembly\"\n"));
-    // As a build without a compiler serves.
+    // Run the node like a build without a compiler.
     let data = tempfile::tempdir().unwrap();
     let wrapper = [&CONTRACT_PRIORITY[..], &["env", "CMTPD_INTERPRET=true"]].concat();
     let mut node = Node::start_in(data.path(), &routes.concat(), &wrapper);
@@ -53,7 +53,7 @@ async fn a_greeter_answers_by_name_by_address_and_behind_state() {
 }
 
 #[tokio::test]
-async fn scans_go_both_ways_over_file_memory_and_the_calls_own_changes() {
+async fn scans_cover_file_memory_and_pending_changes_in_both_directions() {
     let mut node = start("");
     let (mut ada, _) = probes(&node).await;
     ada.does("0xAW:b", json!([["put", "other", 0]])).await;
@@ -80,7 +80,7 @@ async fn scans_go_both_ways_over_file_memory_and_the_calls_own_changes() {
 }
 
 #[tokio::test]
-async fn a_message_that_fails_takes_back_its_own_changes_and_a_limit_takes_back_all() {
+async fn a_failed_message_rolls_back_its_changes_and_a_limit_rolls_back_all() {
     // [CON-7] [CON-9]
     let node = start("");
     let (ada, address) = probes(&node).await;
@@ -133,7 +133,7 @@ async fn a_message_that_fails_takes_back_its_own_changes_and_a_limit_takes_back_
 }
 
 #[tokio::test]
-async fn a_contract_gets_no_further_than_its_caller() {
+async fn a_contract_has_no_more_access_than_its_caller() {
     // [CON-3] [CON-10]
     let node = start("");
     let (ada, address) = probes(&node).await;
@@ -156,7 +156,7 @@ async fn a_contract_gets_no_further_than_its_caller() {
     ] {
         assert_eq!(ada.does("0xAW:b", json!([step])).await, for_ada);
         has(&eve.does("0xAW:eve:do", json!([step])).await, "403 ");
-        // A declaration gives the caller nothing. Raw storage depends on the owners alone.
+        // A declaration grants the caller nothing. Raw storage access depends only on the owners.
         if step[0] != "chain" {
             has(&eve.does("0xAW:b:do", json!([step])).await, "403 the caller has to be allowed");
         }
@@ -173,7 +173,7 @@ async fn a_contract_gets_no_further_than_its_caller() {
 }
 
 #[tokio::test]
-async fn the_sdk_tells_the_types_of_json_apart() {
+async fn the_sdk_distinguishes_json_types() {
     let node = start("");
     let (ada, _) = probes(&node).await;
     for (getter, json, expected) in [
@@ -213,7 +213,7 @@ async fn signatures_of_another_library_are_checked() {
         ("k1", &signature::ECDSA_P256K1_SHA256_FIXED_SIGNING),
         ("r1", &signature::ECDSA_P256_SHA256_FIXED_SIGNING),
     ];
-    // Half of them have the higher of the two values of `s`.
+    // Half of the signatures have a high `s` value.
     for (curve, algorithm) in curves.repeat(6) {
         let pair = EcdsaKeyPair::generate(algorithm).unwrap();
         let signature =

@@ -1,4 +1,4 @@
-//! Modules that are made to harm the node, beside somebody who writes to State.
+//! Malicious modules, run while another caller writes to State.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -30,16 +30,18 @@ fn each_is_stopped_with_its_status_while_state_is_written() {
 
 #[test]
 #[ignore = "it measures: tests/run engines"]
-fn what_they_cost_those_who_write_to_state() {
-    // A compile bomb takes ten times as long as all others together, so these are measured without it, too.
+fn impact_on_state_write_latency() {
+    // A compile bomb takes ten times as long as all other modules together, so also measure without
+    // compile bombs.
     for (modules, rounds) in [([hostile(), compile_bombs()].concat(), 3), (hostile(), 7)] {
         for writers in [1, 8, 64] {
             let round = |_| {
                 let (node, load) = (Node::start(""), (writers, Duration::from_millis(1)));
                 let callers = Callers::new(&node);
-                // What a young node does once would make the time alone look worse than it is.
+                // Warm up: one-time work on a new node would inflate the baseline.
                 callers.beside((1, Duration::ZERO), async |_| sleep(Duration::from_secs(2)).await);
-                // In turns of the same length: a node's moves and flushes, and a disk's stalls, fall into both alike.
+                // Alternate turns of equal length, so that log moves, flushes and disk stalls
+                // affect both samples equally.
                 let (mut alone, mut hostile) = (Vec::new(), Vec::new());
                 for (first, some) in (0..).step_by(TURN).zip(modules.chunks(TURN)) {
                     let mut took = Duration::ZERO;
@@ -67,10 +69,10 @@ fn what_they_cost_those_who_write_to_state() {
     }
 }
 
-/// Ada writes to State and Eve sends modules, each on a thread of her own.
+/// Ada writes to State and Eve sends modules, each on a separate thread.
 ///
-/// They keep their connections. One that is left behind counts until it times out, and the others of its address have
-/// fewer streams for that long (LIM-13).
+/// Both reuse their connections. An abandoned connection counts until it times out, which leaves
+/// fewer streams for the other connections from its address (LIM-13).
 struct Callers {
     ada: (Person, Runtime),
     eve: (Person, Runtime),
@@ -85,7 +87,8 @@ impl Callers {
         Self { ada: caller(), eve: caller() }
     }
 
-    /// How long each write to State takes while Eve does something; so many writers pause so long between theirs.
+    /// Returns the latency of each State write while Eve runs `work`. Each of the `writers` waits
+    /// for `pause` between writes.
     fn beside(
         &self,
         (writers, pause): (usize, Duration),
@@ -102,7 +105,7 @@ impl Callers {
                     took.push(begun.elapsed());
                     sleep(pause).await;
                 }
-                // The first ones come all at once.
+                // Skip the first write, because all writers start at once.
                 took.split_off(took.len().min(1))
             };
             own.block_on(join_all((0..writers).map(write))).concat()
@@ -110,7 +113,7 @@ impl Callers {
     }
 }
 
-/// Deploys and calls modules, whose contracts are numbered from `first` on.
+/// Deploys and calls modules, numbering their contracts from `first`.
 async fn send(eve: &Person, first: usize, modules: &[Hostile]) {
     for (number, (what, module, status)) in (first..).zip(modules) {
         let (name, settings) =
@@ -128,5 +131,5 @@ async fn send(eve: &Person, first: usize, modules: &[Hostile]) {
     }
 }
 
-/// Modules that are sent between two times alone.
+/// Number of modules sent between two baseline measurements.
 const TURN: usize = 20;

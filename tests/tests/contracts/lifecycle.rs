@@ -1,4 +1,4 @@
-//! Who may deploy, upgrade and pause, and when.
+//! Permissions and timing for deploying, upgrading and pausing contracts.
 
 use std::fs;
 
@@ -53,7 +53,7 @@ async fn only_its_owner_changes_a_contract_and_only_by_its_rule() {
 }
 
 #[test]
-fn a_session_deploys_only_where_the_node_offers_that_by_name() {
+fn a_session_deploys_only_if_the_node_offers_that_explicitly() {
     // [CON-1]
     for (offered, expected) in
         [("", "1: 403"), ("[session]\nwrite = [\"0xA:code:**\"]", "0: mine 1.0.0")]
@@ -72,7 +72,7 @@ fn a_session_deploys_only_where_the_node_offers_that_by_name() {
 }
 
 #[test]
-fn an_upgrade_that_takes_days_is_announced_first() {
+fn a_delayed_upgrade_is_announced_first() {
     // [CON-11]
     let mut shell = Shell::new("");
     shell.ok("cmtp contract deploy $NODE/slow $BUILT/greeter.wasm --upgrade 'owner after 2 days'");

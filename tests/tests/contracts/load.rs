@@ -1,4 +1,4 @@
-//! Many callers at once, and a node that is killed under them.
+//! Concurrent callers, and a node that is killed under load.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ async fn no_coin_is_lost_or_made_by_kills_or_by_an_erasure() {
             done.set(done.get() + 1);
         }
     };
-    // In one query.
+    // Read all balances in one query.
     let balances = async |bank: &Person| {
         let each = people.iter().map(|it| {
             json!(["query", "coin", json!({ "balance": { "address": it.did } }).to_string()])
@@ -107,7 +107,7 @@ async fn contracts_that_call_each_other_lose_no_update() {
 }
 
 #[tokio::test]
-async fn a_write_rests_on_state_as_it_is_at_its_place_in_the_journal() {
+async fn a_write_sees_state_as_of_its_journal_position() {
     // [CON-12]
     let node = start("");
     let ada = Person::new(&node, ALL).await;

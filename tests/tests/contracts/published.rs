@@ -1,4 +1,4 @@
-//! Contracts that others published, as their registry has them.
+//! Third-party contracts, as published in their registry.
 
 use cmtp_tests::until;
 use data_encoding::BASE64;
@@ -29,7 +29,7 @@ async fn a_token_a_stake_a_group_and_a_multisig_work_together() {
     assert_eq!([balance(&ada.did).await, balance(&bob.did).await], ["960", "40"]);
     has(&bob.says("0xA:coin:token_info", "").await, r#""total_supply":"1000""#);
 
-    // The token tells the stake of coins, and the stake has it send them back.
+    // The token notifies the stake contract of coins, and the stake contract has it return them.
     let message = json!({ "denom": { "cw20": coin }, "tokens_per_weight": "10", "min_bond": "10", "unbonding_period": { "time": 0 } });
     let stake = ada.install("stake", "cw4_stake", json!({ "message": message })).await;
     let bond = json!({ "contract": stake, "amount": "30", "msg": binary(&json!({ "bond": {} })) });
@@ -39,7 +39,7 @@ async fn a_token_a_stake_a_group_and_a_multisig_work_together() {
     bob.json("0xAW:stake", json!({ "claim": {} })).await;
     assert_eq!([balance(&bob.did).await, balance(&stake).await], ["30", "10"]);
 
-    // [CON-8] The multisig asks the group who was a member at the height of a proposal.
+    // [CON-8] The multisig queries the group for its members at the height of a proposal.
     let members = [&ada, &bob].map(|it| json!({ "addr": it.did, "weight": 1 }));
     let group = ada
         .install(

@@ -1,4 +1,4 @@
-//! People who call contracts: by the library, and from a shell.
+//! Contract callers that use the library or a shell.
 
 use std::fs;
 use std::process::Command;
@@ -58,7 +58,7 @@ impl Person {
             .unwrap()
     }
 
-    /// The answer, or status and reason.
+    /// Returns the response body, or the status and reason of an error.
     pub async fn says(&self, target: &str, message: impl ToString) -> String {
         said(&self.send(target, message.to_string()).await)
     }
@@ -69,7 +69,7 @@ impl Person {
         serde_json::from_str(&said(&answer)).unwrap_or_default()
     }
 
-    /// What the probe says to steps.
+    /// Returns the probe's response to `steps`.
     pub async fn does(&self, target: &str, steps: Value) -> String {
         self.says(target, json!({ "do": steps })).await
     }
@@ -87,7 +87,8 @@ impl Person {
         made["address"].as_str().unwrap().to_owned()
     }
 
-    /// On a busy machine a compiler, which gives way, takes longer than a request may.
+    /// Deploys a module. The compiler runs at low priority, so on a busy machine it can outlast the
+    /// request timeout.
     pub async fn deploy(&self, module: &[u8]) -> Answer {
         for _ in 0..9 {
             let answer = self.send("0xAW:code:deploy", module).await;
@@ -115,7 +116,7 @@ pub fn has(said: &str, part: &str) {
     assert!(said.contains(part), "no {part:?} in {said:?}");
 }
 
-/// What the auditor says who runs an answer again.
+/// Re-executes the call of a response and returns the auditor's output.
 pub fn executed_again(node: &Node, answer: &Answer) -> String {
     let home = Home::empty();
     fs::write(home.file("saved"), answer.to_saved().to_stored()).unwrap();
@@ -124,19 +125,19 @@ pub fn executed_again(node: &Node, answer: &Answer) -> String {
     printed(command.arg("--archive").arg(node.data()))
 }
 
-/// The exit code, and all that was printed.
+/// Returns the exit code and all output.
 pub fn printed(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     format!("{}: {}", output.status.code().unwrap(), String::from_utf8_lossy(&text).trim())
 }
 
-/// A person at a terminal, and a node, under a clock that the test sets.
+/// A user at a terminal and a node, with a clock that the test controls.
 pub struct Shell {
     pub node: Node,
     pub home: Home,
     clock: Clock,
-    /// Seconds from the true time to the start.
+    /// Offset of the start time from real time, in seconds.
     offset: i64,
     token: String,
     _data: tempfile::TempDir,
@@ -147,7 +148,7 @@ impl Shell {
         Self::open(tempfile::tempdir().unwrap(), Home::new(), config, 0)
     }
 
-    /// Starts a node on `data`, with its clock `offset` seconds from the true time.
+    /// Starts a node on `data`, with its clock `offset` seconds from real time.
     pub fn open(data: tempfile::TempDir, home: Home, config: &str, offset: i64) -> Self {
         let clock = Clock::new();
         clock.set(&format!("{offset:+}"));
@@ -159,13 +160,13 @@ impl Shell {
         shell
     }
 
-    /// It is so many hours after the start.
+    /// Sets the clock to `hours` after the start.
     pub fn at(&mut self, hours: u32) {
         self.clock.set(&format!("{:+}", self.offset + 3600 * i64::from(hours)));
         self.token = self.ok(&format!("cmtpd grant --to $ME {ALL} 2>/dev/null"));
     }
 
-    /// `$NODE` is the node's URL, `$ME` the person, `$BUILT` the folder of modules.
+    /// Runs a shell line. `$NODE` is the node's URL, `$ME` the user, `$BUILT` the module directory.
     pub fn run(&self, line: &str) -> String {
         let path = format!(
             "{}:{}",
@@ -203,7 +204,7 @@ pub fn stop(node: &mut Node) {
     assert!(node.wait().success());
 }
 
-/// Starts it again with an index that is made anew.
+/// Restarts the node with a rebuilt index.
 pub fn rebuild(node: &mut Node) {
     node.kill();
     fs::remove_file(node.data().join("index")).unwrap();

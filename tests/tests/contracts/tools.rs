@@ -1,4 +1,4 @@
-//! `cmtp contract`, from a new folder to an audit.
+//! `cmtp contract`, from a new directory to an audit.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use cmtp_tests::{Home, root};
 
 use super::scene::{Shell, has, printed, stop};
 
-/// A folder in which an author runs `cmtp contract`.
+/// A directory in which an author runs `cmtp contract`.
 pub struct Workshop(Home);
 
 impl Workshop {
@@ -22,7 +22,7 @@ impl Workshop {
 
     pub fn run(&self, line: &str) -> String {
         let mut command = self.0.command();
-        // Where cosmwasm-std is built already.
+        // Reuse the directory in which cosmwasm-std is already built.
         let built = format!("{}/published", std::env::var("CARGO_TARGET_DIR").unwrap());
         command.env("CARGO_TARGET_DIR", built);
         printed(command.arg("contract").args(line.split(' ')).current_dir(self.file("")))
@@ -115,7 +115,7 @@ fn a_test_that_fails_and_a_rejected_instruction_are_named_by_their_lines() {
 }
 
 #[test]
-fn the_demo_has_the_greeter_as_it_is_built_today() {
+fn the_demo_has_the_current_greeter_build() {
     let path = "cmtp-server/demo/greeter.wasm";
     assert!(
         fs::read(root().join(path)).unwrap() == built("greeter"),

@@ -85,7 +85,7 @@ async fn damage_while_the_node_runs_stops_it_until_a_restart() {
     let connection = Caller::new(&node).connect().await;
     flip(&node);
     let read = Request::new(Fqmn::parse("0xS:0x001:invoice-17").unwrap());
-    // The node may close the connection before its response is out.
+    // The node may close the connection before it sends the response.
     if let Ok(response) = connection.call(read).await {
         assert_eq!(response.status(), Status::INTERNAL_ERROR);
     }

@@ -1,4 +1,4 @@
-//! What somebody sends who wants past the door, each by its name, as raw bytes; and its twin without the attack, which passes.
+//! Named attacks on the door, as raw bytes. Each has a harmless twin that must succeed.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use cmtp_tests::Node;
 
 use super::scene::{Answer, Door, uuid};
 
-/// A request as it is written here: lines end with `\n`, and what stands after an empty line is its body.
+/// An attack and its twin. In requests, lines end with `\n` and the body follows an empty line.
 struct Attack {
     name: &'static str,
     bytes: Vec<u8>,
@@ -14,13 +14,13 @@ struct Attack {
     twin: Vec<u8>,
 }
 
-/// Lines as HTTP has them, with `connection: close` so that the door ends.
+/// Converts to HTTP line endings, and adds `connection: close` so that the door disconnects.
 fn http(text: &str) -> Vec<u8> {
     let (head, body) = text.split_once("\n\n").unwrap_or((text, ""));
     format!("{}\r\nconnection: close\r\n\r\n{body}", head.replace('\n', "\r\n")).into_bytes()
 }
 
-/// The same on a connection that could go on.
+/// Like `http`, but leaves the connection open.
 fn kept_open(text: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(&http(text)).replace("\r\nconnection: close", "");
     text.into_bytes()
@@ -39,12 +39,12 @@ fn path(path: &str) -> String {
     format!("GET {path} HTTP/1.1\nhost: d")
 }
 
-/// An echo of `hi`, whose length these fields say.
+/// An echo of `hi`, with its length given by `fields`.
 fn echo(fields: &str) -> String {
     format!("POST /0xS:echo HTTP/1.1\nhost: d\n{fields}\n\nhi")
 }
 
-/// A write of `hi` to what is not to be changed by an attack.
+/// A write of `hi` to the key that no attack may change.
 fn write(fields: &str) -> String {
     format!("PUT /0xSW:0x001:twin HTTP/1.1\nhost: d\ncontent-length: 2\n{fields}\n\nhi")
 }
@@ -142,7 +142,7 @@ fn frames() -> Vec<Attack> {
         )
     };
     vec![
-        // By RFC 9112 section 6.3 the chunks count, and the connection ends behind them.
+        // RFC 9112 section 6.3: chunked encoding takes precedence, and the connection then closes.
         smuggled("a request behind two lengths", "content-length: 6\n", ""),
         smuggled("a request behind two lengths, turned round", "", "\ncontent-length: 6"),
         attack(
@@ -219,7 +219,7 @@ fn meanings(door: &Door) -> Vec<Attack> {
         "PUT /0xSW:0x001:twin HTTP/1.1\nhost: d\ncontent-length: 4\nidempotency-key: {used}\n\nevil"
     );
     vec![
-        // The first, before another write makes the tag an old one.
+        // This comes first, before another write makes the tag stale.
         attack(
             "a tag that State does not know",
             &write("if-match: \"1\""),
@@ -279,7 +279,7 @@ fn no_attack_passes_and_each_twin_does() {
     for Attack { name, bytes, status, twin } in &attacks {
         let said = door.send(bytes);
         let shown = String::from_utf8_lossy(&said).into_owned();
-        // One answer, and no second one to what was hidden in the first request.
+        // Expect exactly one response, and none to a smuggled request.
         if Answer::read(&said).status != *status || shown.matches("HTTP/1.1 ").count() != 1 {
             wrong.push(format!("{name}, not {status}: {shown}"));
         }

@@ -1,4 +1,4 @@
-//! What programs get.
+//! The door's responses to HTTP clients.
 
 use cmtp_tests::Node;
 
@@ -29,7 +29,7 @@ fn a_program_reads_writes_and_streams() {
 }
 
 #[test]
-fn versions_of_state_are_tags() {
+fn state_versions_are_etags() {
     let node = Node::start("");
     let door = Door::open(&node, &["--write", "0xS:0x001:**"]);
     let put = |tag: &str, value: &str| {
@@ -46,9 +46,9 @@ fn versions_of_state_are_tags() {
     assert_eq!(put("\nif-match: \"state-1\"", "red").status, 200);
     let late = put("\nif-match: \"state-1\"", "green");
     assert_eq!((late.status, late.problem("title")), (412, "version-conflict".into()));
-    // A tag that is none of State's is never taken for none.
+    // A tag that is not a State version is rejected, not ignored.
     assert_eq!(put("\nif-match: \"1\"", "green").status, 400);
-    // An empty value is one, and DELETE alone removes.
+    // An empty value is still a value. Only DELETE removes a key.
     assert_eq!(put("", "").status, 200);
     assert_eq!((read("").status, read("").text()), (200, String::new()));
     assert_eq!(door.ask(&format!("DELETE /0xSW:0x001:color {HOST}"), b"").status, 200);
@@ -56,7 +56,7 @@ fn versions_of_state_are_tags() {
 }
 
 #[test]
-fn a_write_with_a_key_is_done_once() {
+fn a_write_with_an_idempotency_key_runs_once() {
     let node = Node::start("");
     let door = Door::open(&node, &["--write", "0xS:0x001:**"]);
     let put = |door: &Door, key: &str, accept: &str, value: &str| -> Answer {
@@ -69,18 +69,18 @@ fn a_write_with_a_key_is_done_once() {
     let key = uuid();
     let first = put(&door, &key, "*/*", "one");
     assert_eq!((first.status, first.header("cmtp-message-id")), (201, Some(key.as_str())));
-    // In quotes, as the draft has it, and with another field that a proxy may change.
+    // Quote the key as the draft specifies, and vary a field that a proxy may change.
     let again = put(&door, &format!("\"{key}\""), "text/plain", "one");
     assert_eq!((again.status, again.header("etag")), (201, Some("\"state-1\"")), "{again:?}");
     assert_eq!(put(&door, &key, "*/*", "two").problem("title"), "id-reused");
-    // Somebody else's key is another key.
+    // Idempotency keys are per caller.
     let other = Door::open(&node, &["--write", "0xS:0x001:**"]);
     let theirs = put(&other, &key, "*/*", "one");
     assert_eq!((theirs.status, theirs.header("etag")), (200, Some("\"state-2\"")));
 }
 
 #[test]
-fn a_refusal_says_what_to_do() {
+fn an_error_says_what_to_do() {
     let mut node = Node::start("");
     let door = Door::open(&node, &["--scope", "0xS:**"]);
     for (request, status, title, remedy, says) in [

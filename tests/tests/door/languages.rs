@@ -8,7 +8,7 @@ use cmtp_tests::{Node, root};
 use super::scene::Door;
 
 #[test]
-fn each_language_gets_its_answer() {
+fn each_language_gets_its_response() {
     let node = Node::start("");
     let door = Door::open(&node, &[]);
     let page = fs::read_to_string(root().join("docs/guides/door.md")).unwrap();

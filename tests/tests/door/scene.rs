@@ -9,26 +9,26 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use cmtp_tests::{Home, Node};
 
-/// A door, and whose it is.
+/// A door and its owner.
 pub struct Door {
     pub home: Home,
-    /// What the node lets them do.
+    /// The owner's token for the node.
     pub token: String,
     pub socket: PathBuf,
     process: Child,
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
-    /// In small letters.
+    /// In lower case.
     pub head: String,
     pub body: Vec<u8>,
 }
 
 impl Door {
-    /// Opens one for somebody new, who may call all services, and write to the node's State.
+    /// Starts a door for a new user, who may call all services and write to State.
     pub fn open(node: &Node, options: &[&str]) -> Self {
         let home = Home::new();
         let grant = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
@@ -47,20 +47,20 @@ impl Door {
     /// Sends these bytes, and reads until the door closes the connection.
     pub fn send(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = UnixStream::connect(&self.socket).unwrap();
-        // The door may answer before it read all, and close.
+        // The door may respond and close before it has read everything.
         let _closed = stream.write_all(bytes);
         let mut said = Vec::new();
         let _reset = stream.read_to_end(&mut said);
         said
     }
 
-    /// The answer to one request, given as its head without `connection` and the empty line, and its body.
+    /// Sends one request and returns the response. `head` omits `connection` and the empty line.
     pub fn ask(&self, head: &str, body: &[u8]) -> Answer {
         let head = format!("{}\r\nconnection: close\r\n\r\n", head.replace('\n', "\r\n"));
         Answer::read(&self.send(&[head.as_bytes(), body].concat()))
     }
 
-    /// What `curl` prints.
+    /// Runs `curl` and returns its output.
     pub fn curl(&self, arguments: &[&str]) -> Vec<u8> {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--max-time", "60", "--unix-socket"]);
@@ -69,7 +69,7 @@ impl Door {
         output.stdout
     }
 
-    /// Ends it as a service manager does; whether it ended well.
+    /// Stops the door as a service manager would. Returns whether it exited successfully.
     pub fn close(mut self) -> bool {
         let id = self.process.id().to_string();
         Command::new("kill").args(["-TERM", &id]).status().unwrap();
@@ -79,14 +79,14 @@ impl Door {
 
 impl Drop for Door {
     fn drop(&mut self) {
-        // It may have ended before.
+        // The process may have exited already.
         let _ended = self.process.kill();
         let _ended = self.process.wait();
     }
 }
 
 impl Answer {
-    /// The first answer of what a connection gave.
+    /// Parses the first response in the bytes read from a connection.
     pub fn read(said: &[u8]) -> Self {
         let end = said.windows(4).position(|bytes| bytes == b"\r\n\r\n");
         let Some(end) = end else {
@@ -106,7 +106,7 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// A member of the problem that it tells.
+    /// Returns a member of the problem details in the body.
     pub fn problem(&self, member: &str) -> serde_json::Value {
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         let mut problem: serde_json::Value = serde_json::from_slice(&self.body).unwrap();
@@ -114,7 +114,7 @@ impl Answer {
     }
 }
 
-/// A fresh UUIDv7, as a program makes it.
+/// Returns a new UUIDv7, as a client program would generate it.
 pub fn uuid() -> String {
     static COUNT: AtomicU64 = AtomicU64::new(1);
     let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();

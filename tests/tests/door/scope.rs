@@ -1,4 +1,4 @@
-//! `--scope` applies to what a request reaches, however it is spelled.
+//! `--scope` applies to the resolved target of a request, however it is spelled.
 
 use cmtp_tests::Node;
 
@@ -36,10 +36,10 @@ fn a_name_reaches_nothing_beyond_the_scope() {
         ("any.mcom:secret", ""),
         ("chain.mcom:secret", ""),
         ("any.mcom:secret", "\naccept: application/cmtp"),
-        // Neither a 304 nor a 404 may tell anything about a key.
+        // Neither a 304 nor a 404 may reveal anything about a key.
         ("any.mcom:secret", "\nif-none-match: \"state-1\""),
         ("any.mcom:missing", ""),
-        // A stream without end.
+        // An endless stream.
         ("ticks.mcom", ""),
     ] {
         let answer = get(&door, target, headers);
@@ -58,7 +58,7 @@ fn a_change_feed_needs_the_keys_that_it_names() {
         let detail = get(&door, feed, "").problem("detail").to_string();
         assert!(detail.contains(&format!("--scope {missing}")), "{detail}");
     }
-    // The door passes this one on. The node refuses it, because the owner's token has no events.
+    // The door forwards this one. The node rejects it, because the owner's token excludes events.
     let passed = get(&door, "0xE:0xS:0x002:a", "");
     assert!(passed.status == 403 && passed.header("cmtp-message-id").is_some(), "{passed:?}");
 }

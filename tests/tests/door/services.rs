@@ -1,4 +1,4 @@
-//! Services that speak HTTP, as they are: by `cmtp call` and through a door they answer what they answer when asked directly.
+//! Unmodified HTTP services return the same responses directly, via `cmtp call`, and via a door.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::scene::{Answer, Door};
 
-/// What somebody asks of a service.
+/// A request to a service.
 struct Asked {
     method: &'static str,
     /// Path and query at the service; each segment is an element of the target.
@@ -42,11 +42,11 @@ const OF_FILES: [Asked; 12] = [
     ask_if("/a%20b.txt", "if-modified-since", "Fri, 01 Jan 2100 00:00:00 GMT"),
     ask("GET", "/empty"),
     ask("GET", "/sub/index.html"),
-    // It leads to /sub/.
+    // Redirects to /sub/.
     ask("GET", "/sub"),
     ask("GET", "/none"),
     ask("HEAD", "/none"),
-    // It takes none of these.
+    // The service accepts none of these.
     send("POST", "/a%20b.txt", "{}"),
     send("PUT", "/new", "{}"),
     ask("DELETE", "/a%20b.txt"),
@@ -76,7 +76,7 @@ const OF_BOOKS: [Asked; 21] = [
     ask("GET", "/films"),
 ];
 
-/// What a service answers, as far as it is the same whoever asks. Headers are in small letters.
+/// The parts of a response that are the same for every caller. Header names are in lower case.
 #[derive(Debug, PartialEq, Eq)]
 struct Said {
     status: u64,
@@ -85,14 +85,14 @@ struct Said {
 }
 
 impl Asked {
-    /// The target of a route that leads to the service's root.
+    /// Returns the request's target under a route to the service's root.
     fn target(&self, route: &str) -> String {
         let opcode = if ["GET", "HEAD"].contains(&self.method) { "0xS" } else { "0xSW" };
         let (path, query) = self.path.split_at(self.path.find('?').unwrap_or(self.path.len()));
         format!("{opcode}:{route}{}{query}", path.replace('/', ":"))
     }
 
-    /// The head of a request by HTTP, without its last line.
+    /// Returns the HTTP request head, without its last line.
     fn head(&self, path: &str) -> String {
         let header = self.header.map(|(name, value)| format!("\n{name}: {value}"));
         let length =
@@ -137,7 +137,7 @@ impl Asked {
 }
 
 impl Said {
-    /// The same by a door, whose paths are targets; none ends with a slash.
+    /// Returns the equivalent for a door, whose paths are targets and never end with a slash.
     fn at(mut self, route: &str) -> Self {
         let location = self.headers.remove("location").filter(|it| !it.ends_with('/'));
         let place = location.map(|it| format!("/0xs:{route}{}", it.replace('/', ":")));
@@ -156,13 +156,13 @@ impl From<&Answer> for Said {
     }
 }
 
-/// The headers that describe an answer, or lead on.
+/// Returns the headers that describe a response or point to another resource.
 fn described(value: impl Fn(&str) -> Option<String>) -> BTreeMap<&'static str, String> {
     let names = ["content-type", "content-language", "etag", "last-modified", "location"];
     names.into_iter().filter_map(|name| Some((name, value(name)?))).collect()
 }
 
-/// The application of Express, which `tests/run` installs.
+/// Starts the Express application, which `tests/run` installs.
 fn books(settings: &[(&str, &str)]) -> Service {
     let mut node = Command::new("node");
     node.arg(root().join("tests/tests/door/books.js")).envs(settings.iter().copied());
@@ -170,7 +170,7 @@ fn books(settings: &[(&str, &str)]) -> Service {
 }
 
 #[test]
-fn callers_get_what_each_service_answers() {
+fn callers_get_the_response_of_each_service() {
     // [HTP-3] [HTP-5] [HTP-8] [HTP-10]
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("sub")).unwrap();
@@ -185,7 +185,7 @@ fn callers_get_what_each_service_answers() {
         Service::start(python.arg(folder.path()))
     };
     let sends_key = format!("send = {{ x-api-key = {{ file = {key:?} }} }}");
-    // One for each way: what is written changes it.
+    // One instance per access path, because writes change the service.
     let services: [(&str, [Service; 3], &str, &[Asked]); 3] = [
         ("files", [(); 3].map(|()| files()), "", &OF_FILES),
         ("books", [(); 3].map(|()| books(&[])), "", &OF_BOOKS),
@@ -214,7 +214,7 @@ fn callers_get_what_each_service_answers() {
             for (way, said, expected) in ways.into_iter().filter(|(_, said, it)| said != it) {
                 wrong.push(format!("{name}: {method} {path}: {expected:#?}\nby {way}: {said:#?}"));
             }
-            // A length is that of the whole, or it is not said.
+            // The length is either that of the whole body, or absent.
             let length = through.header("content-length");
             if length.is_some() && length != direct.header("content-length") {
                 wrong.push(format!(
@@ -226,7 +226,7 @@ fn callers_get_what_each_service_answers() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
     let latest = door.curl(&["--location", "http://d/0xS:books-door:books:latest"]);
     assert!(latest.starts_with(br#"{"id":"3","title":"Ubik"#), "{latest:?}");
-    // Without the route's own key the service refuses, in its own words.
+    // Without the route's API key, the service returns its own error.
     let refused = ask("GET", "/books/1").directly(&services[2].1[0], "another");
     assert_eq!(refused.status, 401, "{refused:?}");
 }
@@ -245,7 +245,8 @@ fn a_thousand_slow_writes_are_each_done_once() {
         assert_eq!(answer.status, 201, "{book}: {answer:?}");
     };
     for round in 0..ROUNDS {
-        // The service closes what has idled for a second: the next writes come about then, all at once.
+        // The service closes connections after one idle second. Send the next burst at about that
+        // time.
         thread::sleep(Duration::from_millis(960 + 20 * round));
         thread::scope(|scope| {
             for number in 0..AT_ONCE {
@@ -259,11 +260,11 @@ fn a_thousand_slow_writes_are_each_done_once() {
     let written = titles.len() as u64;
     titles.sort_unstable();
     titles.dedup();
-    // And the one that was there.
+    // Plus the book that existed at the start.
     assert_eq!((written, titles.len() as u64), (ROUNDS * AT_ONCE + 1, written));
 }
 
 const KEY: &str = "7c1f";
 const ROUNDS: u64 = 5;
-/// As many as a node has under way at a service, and some less.
+/// Slightly below the node's limit on requests in flight to one service.
 const AT_ONCE: u64 = 200;

@@ -1,4 +1,4 @@
-//! What came through a door is checked without the node, the door, or a network.
+//! Verification of door responses without the node, the door or a network.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -7,7 +7,7 @@ use cmtp_tests::{Node, binary};
 
 use super::scene::{Door, uuid};
 
-/// `cmtp verify` in a network namespace of its own, in which there is nothing: not even a loopback that is up.
+/// Runs `cmtp verify` in an empty network namespace, where even loopback is down.
 fn verify(door: &Door, arguments: &[&str]) -> Output {
     let mut command = Command::new("unshare");
     command.args(["--user", "--net"]).arg(binary("cmtp")).arg("verify").args(arguments);
@@ -15,7 +15,7 @@ fn verify(door: &Door, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn only_the_answer_to_this_question_passes() {
+fn only_the_response_to_this_request_verifies() {
     let node = Node::start("");
     let (door, other) = (Door::open(&node, &[]), Door::open(&node, &[]));
     let save = |door: &Door, name: &str, id: &str, url: &str, body: &str| {

@@ -1,4 +1,4 @@
-//! `cmtpd erase --of`: which messages it selects, what it shows, and what it costs.
+//! `cmtpd erase --of`: selection, output and cost.
 
 use std::fs;
 
@@ -26,7 +26,7 @@ impl Scene {
         command
     }
 
-    /// Runs `cmtp` and returns its output, or the status of a refusal. `~` is the node's URL.
+    /// Runs `cmtp` and returns its output, or the status of an error. `~` is the node's URL.
     fn run_as(&self, home: &Home, line: &str) -> String {
         let output = self.command(home, line).output().unwrap();
         match output.status.code() {
@@ -99,7 +99,7 @@ fn targets_with_the_same_words_are_kept() {
 }
 
 #[test]
-fn refused_batches_are_erased_with_their_keys() {
+fn rejected_batches_are_erased_with_their_keys() {
     // [ERA-10]
     let scene = Scene::new();
     for (body, status) in [
@@ -107,7 +107,7 @@ fn refused_batches_are_erased_with_their_keys() {
             r#"[{"key":"ada","value":"secret-1"},{"key":"b","value":"","if_state_version":7}]"#,
             "412",
         ),
-        // An escaped key, an invalid item, and a body that is cut.
+        // An escaped key, an invalid item, and a truncated body.
         (r#"[{"key":"\u0061da","value":"secret-2"},{"key":"b"}]"#, "400"),
         (r#"[7,{"key":"ada:age","value":"secret-3"},{"key":"b","val"#, "400"),
         (r#"[{"key":"adam","value":"other","if_state_version":7}]"#, "412"),
@@ -175,7 +175,7 @@ fn a_name_and_its_target_are_erased_separately() {
     assert!(targets(&plan["messages"]).starts_with(&["0xS:0x001:ada", "0xR:shop.mcom"]), "{plan}");
     assert!(targets(&plan["mentions"]).contains(&register), "{plan}");
 
-    // [ERA-7] One message that has to stay does not keep the others.
+    // [ERA-7] One message that has to stay does not block erasure of the others.
     let output = scene.node.cmtpd(&["erase", "--forget", "--of", "0xR:shop.mcom", "--yes"]);
     assert!(err(&output).contains("the name shop.mcom rests on"), "{}", err(&output));
     assert_eq!(targets(&scene.plan("0xR:shop.mcom")["messages"]), [register]);
@@ -229,7 +229,7 @@ fn feeds_and_groups_belong_to_what_they_follow() {
 }
 
 #[test]
-fn a_value_that_mentions_a_person_is_not_theirs() {
+fn a_value_that_mentions_a_user_is_not_theirs() {
     // [ERA-10]
     let (scene, ada) = (Scene::new(), Home::new());
     scene.run_as(&ada, "put ~0x001:own value");
@@ -250,7 +250,7 @@ fn a_value_that_mentions_a_person_is_not_theirs() {
 }
 
 #[test]
-fn the_plan_for_a_person_marks_the_values_of_others() {
+fn the_plan_for_a_user_marks_the_values_of_others() {
     // [ERA-10]
     let (scene, ada) = (Scene::new(), Home::new());
     scene.run_as(&ada, "put ~0x001:own value");

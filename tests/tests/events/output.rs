@@ -1,4 +1,4 @@
-//! What `cmtp sub`, `watch` and `list` write to pipes and terminals.
+//! Output of `cmtp sub`, `watch` and `list` to pipes and terminals.
 
 use std::fs;
 
@@ -61,7 +61,7 @@ fn a_pipe_gets_text_unchanged_and_a_terminal_no_controls() {
 }
 
 #[test]
-fn a_quiet_follower_ends_when_its_output_is_closed() {
+fn an_idle_follower_exits_when_its_output_is_closed() {
     let scene = Scene::new();
     scene.piped("pub|~news|first");
     for (line, first) in [("sub|~news|--from|1", "first"), ("watch|~0x001", "caught-up")] {

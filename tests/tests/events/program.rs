@@ -32,7 +32,7 @@ impl Program {
         self.stdout = None;
     }
 
-    /// Its exit code and the rest of its standard error.
+    /// Waits for the exit, and returns the exit code and the rest of standard error.
     pub(crate) fn wait(&mut self) -> (Option<i32>, String) {
         let mut said = String::new();
         self.stderr.read_to_string(&mut said).unwrap();

@@ -1,4 +1,4 @@
-//! Members whose reader, claim or process ends.
+//! Members whose reader exits, whose claim is lost, or whose process is stopped.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -171,7 +171,8 @@ async fn an_event_that_kills_its_member_becomes_a_dead_letter_and_its_neighbour_
     // [GRP-8]
     let scene = Scene::new();
     ["poison", "tea"].iter().for_each(|order| drop(scene.says("pub", &[order])));
-    // Two signals end a member without a response, as a crash does, but the node need not wait for its idle timeout.
+    // Two signals stop a member without a response, like a crash, but the node need not wait for
+    // its idle timeout.
     let job = format!(
         "if [ $(cat) = poison ]; then {LONG}; else until [ -e go ]; do sleep 0.05; done; fi"
     );
@@ -192,7 +193,7 @@ async fn an_event_that_kills_its_member_becomes_a_dead_letter_and_its_neighbour_
 }
 
 #[test]
-fn an_event_that_was_delivered_but_never_begun_keeps_its_tries() {
+fn an_event_that_was_delivered_but_never_started_keeps_its_tries() {
     // [GRP-8]
     let scene = Scene::new();
     let orders = ["tea", "rice", "glass"];

@@ -25,7 +25,7 @@ fn a_misspelled_group_is_reported() {
 }
 
 #[tokio::test]
-async fn a_removed_group_stays_removed_and_starts_anew() {
+async fn a_removed_group_stays_removed_and_can_be_recreated() {
     // [GRP-11]
     let mut scene = Scene::new();
     ["tea", "rice", "glass"].iter().for_each(|order| drop(scene.says("pub", &[order])));

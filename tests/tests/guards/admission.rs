@@ -1,4 +1,4 @@
-//! Scope and policies hold for every name, for as long as a request lasts.
+//! Scope and policies apply to every name, for the whole duration of a request.
 
 use std::fs;
 use std::time::Duration;
@@ -15,7 +15,7 @@ fn key() -> SigningKey {
     SigningKey::from_seed(&[5; 32]).unwrap()
 }
 
-/// A token for these reads, valid for so many seconds.
+/// Returns a token that permits `reads` and is valid for `seconds`.
 fn token(node: &Node, id: &str, reads: &[&str], seconds: u64) -> String {
     let mut forge = Forge::new(node, key().public());
     let now = now() / 1_000_000;
@@ -33,7 +33,7 @@ async fn call(wire: &Wire, token: &str, target: &str) -> (Status, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_needs_no_scope_leads_to_the_node_itself_and_nowhere_else() {
+async fn targets_that_need_no_scope_are_served_only_by_the_node() {
     // [LOG-10] [SES-5] [POL-2]
     let server = NatsServer::start();
     let node = Node::start(&format!(
@@ -55,7 +55,7 @@ async fn what_needs_no_scope_leads_to_the_node_itself_and_nowhere_else() {
     {
         assert_eq!(call(&wire, &narrow, target).await.0, Status::FORBIDDEN, "{target}");
     }
-    // Its own word, though the route covers these, too.
+    // The node responds itself, although the route covers these targets too.
     let (status, text) = call(&wire, &narrow, binding::LOG_CHECKPOINT).await;
     assert_eq!(status, Status::OK);
     assert!(text.starts_with("old 0\n"), "{text}");
@@ -70,7 +70,7 @@ async fn a_stream_ends_with_the_last_token_that_admits_it() {
     // [QUI-26]
     let node = Node::start("");
     let wire = Wire::connect(&node).await;
-    // Another token of the caller goes on, which is for something else.
+    // The caller's other token stays valid, but covers a different target.
     let other = token(&node, "op.other", &["0xS:echo"], 120);
     assert_eq!(call(&wire, &other, "0xS:echo").await.0, Status::OK);
     let short = token(&node, "op.short", &["0xS:time:*"], 2);

@@ -1,4 +1,4 @@
-//! What a client and a bus give away, and whose word a client takes.
+//! Information leaks through the client and NATS, and which sources the client trusts.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use data_encoding::HEXLOWER;
 use futures::StreamExt;
 use serde_json::Value;
 
-/// A password that stands in no other text.
+/// A password that occurs in no other text.
 const SECRET: &str = "zaunkoenig";
 
 fn said(output: &Output) -> String {
@@ -32,7 +32,7 @@ fn cmtpd(arguments: &[&str]) -> Output {
     Command::new(binary("cmtpd")).args(arguments).output().unwrap()
 }
 
-/// A nats-server that lets `ann` in, and its `host:port`.
+/// Returns a nats-server that accepts the user `ann`, and its `host:port`.
 fn guarded_bus() -> (NatsServer, String) {
     let server = NatsServer::start_with(&["--user", "ann", "--pass", SECRET]);
     let place = server.url.strip_prefix("nats://").unwrap().to_owned();
@@ -40,7 +40,7 @@ fn guarded_bus() -> (NatsServer, String) {
 }
 
 #[test]
-fn a_bus_password_stands_in_no_journal_no_log_and_on_no_screen() {
+fn a_nats_password_is_not_journalled_logged_or_printed() {
     let (_server, place) = guarded_bus();
     for scheme in ["", "nats://"] {
         let bus = format!("nats={scheme}ann:{SECRET}@{place}");
@@ -59,7 +59,7 @@ fn a_bus_password_stands_in_no_journal_no_log_and_on_no_screen() {
 }
 
 #[test]
-fn an_error_tells_no_password_of_a_url() {
+fn an_error_does_not_reveal_a_url_password() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cmtpd.toml");
     let witness = "[[log.witness]]\nkey = \"w\"\nurl";
@@ -82,7 +82,7 @@ fn an_error_tells_no_password_of_a_url() {
         assert_eq!(output.status.code(), Some(1), "{config}");
         assert!(!said(&output).contains(SECRET), "{}", said(&output));
     }
-    // A bus that is not there is waited for.
+    // The node waits for an unreachable NATS server.
     let node = Node::start_logging(&format!("bus = \"nats=ann:{SECRET}@127.0.0.1:1\"\n"));
     node.signal("TERM");
     let log = node.into_log();
@@ -90,11 +90,11 @@ fn an_error_tells_no_password_of_a_url() {
 }
 
 #[test]
-fn a_bus_is_named_without_the_command_line() {
+fn nats_can_be_configured_without_the_command_line() {
     let (_server, place) = guarded_bus();
     let bus = format!("nats=ann:{SECRET}@{place}");
     let data = tempfile::tempdir().unwrap();
-    // A node with such a route does not start without a bus.
+    // A node with such a route does not start without NATS.
     let route = "[[route]]\ntarget = \"0xS:x\"\nto = \"nats:x\"\n";
     let _node = Node::start_in(data.path(), route, &["env", &format!("CMTPD_BUS={bus}")]);
     let home = Home::empty();
@@ -105,7 +105,7 @@ fn a_bus_is_named_without_the_command_line() {
     }
 }
 
-/// A plain service that refuses all that comes, and how often it was asked.
+/// Starts a plain service that rejects every request, and returns its request counter.
 async fn refusing(client: &Client, subject: &'static str, code: &'static str) -> Arc<AtomicUsize> {
     let mut requests = client.subscribe(subject).await.unwrap();
     round_trip(client).await;
@@ -125,7 +125,7 @@ async fn refusing(client: &Client, subject: &'static str, code: &'static str) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_speaks_of_tokens_is_not_taken_for_the_node() {
+async fn a_token_error_from_a_service_is_not_attributed_to_the_node() {
     // [QUI-11]
     let server = NatsServer::start();
     let client = async_nats::connect(&server.url).await.unwrap();
@@ -159,8 +159,8 @@ async fn a_service_that_speaks_of_tokens_is_not_taken_for_the_node() {
     assert_eq!(good(&run(&["sessions", "--json"])), kept);
 }
 
-/// By how many seconds the time in a message id is ahead of the node's, as everybody can read it in the log: of the last
-/// request.
+/// Returns how many seconds the last request's message id is ahead of the node's clock. This is
+/// public in the log.
 fn seconds_ahead(node: &Node) -> i64 {
     let entries = entries(node);
     let is_request = |entry: &&Value| entry["opcode"] == "0xS";
@@ -170,7 +170,7 @@ fn seconds_ahead(node: &Node) -> i64 {
     id / 1000 - entry["time"].as_i64().unwrap() / 1_000_000
 }
 
-/// A home whose personas are always the same: `main` and `persona-1`.
+/// Returns a home with fixed personas: `main` and `persona-1`.
 fn known_home() -> Home {
     let home = Home::empty();
     let words = home.file("words");
@@ -181,7 +181,7 @@ fn known_home() -> Home {
     home
 }
 
-/// The one file of a folder.
+/// Returns the only file in a directory.
 fn only_file(folder: &Path) -> std::path::PathBuf {
     let mut files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     let file = files.next().unwrap();
@@ -190,7 +190,7 @@ fn only_file(folder: &Path) -> std::path::PathBuf {
 }
 
 #[test]
-fn the_log_does_not_tell_whose_clock_made_an_id() {
+fn message_ids_in_the_log_do_not_reveal_the_callers_clock() {
     // [IDY-11]
     const OFF: i64 = 900;
     let (node, home) = (Node::start(""), known_home());
@@ -199,14 +199,14 @@ fn the_log_does_not_tell_whose_clock_made_an_id() {
         good(&home.cmtp(["call", &echo]));
         seconds_ahead(&node)
     };
-    // What a call takes, and the file's whole seconds, stand beside the shift.
+    // Beyond the shift, allow for call latency and the file's rounding to whole seconds.
     let is_about = |ahead: i64, clock: i64| ahead.abs_diff(clock) <= limits::ID_SHIFT_MAX + 30;
     good(&home.cmtp(["login", &url, "--yes"]));
     let shifts: Vec<_> = (0..8).map(|_| ahead()).collect();
     assert!(shifts.iter().all(|&shift| is_about(shift, 0)), "{shifts:?}");
     assert!(shifts.iter().any(|shift| shift.abs_diff(shifts[0]) > 10), "{shifts:?}");
-    // As it stands there where the clock was a quarter of an hour ahead when the token came; it is right now, and the ids
-    // are off by as much the other way.
+    // Simulate a clock that was 15 minutes fast when the token arrived and is now correct. The ids
+    // are then off by the same amount in the other direction.
     let file = only_file(&home.file("sessions"));
     let mut session: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
     session["renew-at"] = (session["renew-at"].as_i64().unwrap() + OFF * 1_000_000).into();
@@ -216,7 +216,7 @@ fn the_log_does_not_tell_whose_clock_made_an_id() {
 }
 
 #[test]
-fn who_has_the_disk_and_no_passphrase_learns_no_persona() {
+fn the_disk_reveals_no_persona_without_the_passphrase() {
     // [IDY-8]
     let (node, home) = (Node::start(""), Home::empty());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
@@ -227,26 +227,26 @@ fn who_has_the_disk_and_no_passphrase_learns_no_persona() {
     };
     let is_told = || {
         let text = fs::read_to_string(only_file(&home.file("sessions"))).unwrap();
-        // A token has its persona's DID in base64url.
+        // A token contains its persona's DID in base64url.
         text.contains("eyJ") || text.contains(&node.did)
     };
     run(&["id", "new"]);
     run(&["login", &url, "--yes"]);
     run(&["call", &echo]);
     assert!(!is_told());
-    // It is still a session.
+    // The session is still usable.
     assert!(run(&["sessions", "--json"]).contains(&node.did));
     run(&["id", "passphrase", "--no-passphrase"]);
     good(&home.cmtp(["call", &echo]));
     assert!(is_told());
-    // What was there before the passphrase does not stay.
+    // Data from before the passphrase was set does not remain.
     run(&["id", "passphrase"]);
     assert!(!is_told());
     run(&["call", &echo]);
 }
 
 #[test]
-fn a_session_in_another_persona_s_place_is_shown_to_no_node() {
+fn a_session_stored_under_another_persona_is_never_sent() {
     // [IDY-7] [IDY-8]
     let (mut node, home) = (Node::start(""), known_home());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
@@ -265,7 +265,7 @@ fn a_session_in_another_persona_s_place_is_shown_to_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_answers_for_jetstream_writes_no_line_of_the_log() {
+async fn a_jetstream_error_cannot_inject_log_lines() {
     let server = NatsServer::start();
     let client = async_nats::connect(&server.url).await.unwrap();
     let mut asked = client.subscribe("$JS.API.>").await.unwrap();

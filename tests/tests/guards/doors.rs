@@ -1,4 +1,4 @@
-//! The HTTP ports: what strangers can do there to a witness's memory, and to the node behind it.
+//! Unauthenticated attacks on the HTTP ports of a witness and a node.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -12,19 +12,19 @@ use cmtp_tests::witness::{Site, Witness, http, until};
 use cmtp_tests::{Home, Node, copy};
 use data_encoding::{BASE64, HEXLOWER};
 
-/// A signature line in the name of a note's log that nobody made: another key id, and zeros.
+/// Returns a forged signature line with the log's name, another key id, and a zero signature.
 fn forged_line(note: &SignedCheckpoint) -> String {
     let origin = &note.untrusted().origin;
     format!("\u{2014} {origin} {}\n", BASE64.encode(&[&[1, 2, 3, 4][..], &[0; 64]].concat()))
 }
 
-/// What a stranger sends to a witness: the public checkpoint with a forged line before its own.
+/// Returns a witness request: the public checkpoint with a forged line before the real one.
 fn with_forged_line(note: &SignedCheckpoint) -> String {
     let (text, lines) = note.note().split_once("\n\n").unwrap();
     format!("old {}\n\n{text}\n\n{}{lines}", note.untrusted().size, forged_line(note))
 }
 
-/// The file in which a witness keeps what it saw of a log.
+/// Returns the file in which a witness stores its state for a log.
 fn memory(witness: &Witness, origin: &str) -> PathBuf {
     let name = HEXLOWER.encode(&Digest::of(origin.as_bytes()).0);
     witness.folder.path().join("data").join(name).join("checkpoint")
@@ -41,7 +41,7 @@ fn stop(node: &mut Node) {
     assert!(node.wait().success());
 }
 
-/// Waits until the witness has the checkpoint that the node publishes, over more than `size` entries.
+/// Waits until the witness has the node's published checkpoint, with more than `size` entries.
 fn cosigned(site: &Site, witness: &Witness, size: u64) -> SignedCheckpoint {
     until("it is cosigned", || {
         let published = site.published(0).filter(|it| it.untrusted().size > size)?;
@@ -51,7 +51,7 @@ fn cosigned(site: &Site, witness: &Witness, size: u64) -> SignedCheckpoint {
 }
 
 #[test]
-fn nobody_can_make_a_witness_forget_what_the_log_signed() {
+fn a_forged_signature_line_does_not_replace_the_logs_at_a_witness() {
     let (site, home) = (Site::new(), Home::new());
     let mut witness = Witness::start(&site.logs());
     let key = site.log_key(0);
@@ -69,14 +69,14 @@ fn nobody_can_make_a_witness_forget_what_the_log_signed() {
     assert!(newest.untrusted().size >= published.untrusted().size);
     let (status, answer) = witness.post(with_forged_line(&newest).as_bytes()).unwrap();
     assert_eq!(status, 200, "{answer}");
-    // It goes on showing what the log signed, also after a restart.
+    // The witness still serves the log's signature, even after a restart.
     for _ in 0..2 {
         let seen = witness.seen(key.name()).unwrap();
         assert_eq!(seen.verify(&key).map(|it| it.size), Ok(newest.untrusted().size), "{seen}");
         witness.kill();
         witness.restart();
     }
-    // And the node can't go back to a backup that lacks what was cosigned.
+    // The node can't roll back to a backup that lacks cosigned entries.
     fs::remove_dir_all(site.data()).unwrap();
     copy(backup.path(), &site.data());
     let refused = String::from_utf8(site.refused().stderr).unwrap();
@@ -86,8 +86,8 @@ fn nobody_can_make_a_witness_forget_what_the_log_signed() {
 }
 
 #[test]
-fn a_witness_knows_by_its_own_signature_what_it_saw() {
-    // An earlier release could keep a forged line in place of the log's.
+fn a_witness_recognizes_its_stored_checkpoint_by_its_own_signature() {
+    // An earlier release could store a forged line instead of the log's.
     let (site, home) = (Site::new(), Home::new());
     let mut witness = Witness::start(&site.logs());
     let key = site.log_key(0);
@@ -105,7 +105,7 @@ fn a_witness_knows_by_its_own_signature_what_it_saw() {
     let seen = witness.seen(key.name()).unwrap();
     assert_eq!(seen.untrusted(), kept.untrusted());
     assert!(!seen.note().contains(&forged_line(&kept)), "{seen}");
-    // The log's next checkpoint mends it.
+    // The log's next checkpoint repairs the file.
     node.restart();
     let size = kept.untrusted().size;
     let mended = until("the log signs again", || {
@@ -114,21 +114,21 @@ fn a_witness_knows_by_its_own_signature_what_it_saw() {
     mended.verify(&key).unwrap();
 }
 
-/// Half of a request's head, and no more.
+/// Opens a connection and sends an incomplete request head.
 fn half_a_request(port: u16) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(b"GET /healthz HTTP/1.1\r\nhos").unwrap();
     stream
 }
 
-/// An answer to a GET under a host's name.
+/// Returns the response to a GET with the given `Host` header.
 fn ask_as(host: &str, port: u16, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     let (head, body) = http(&format!("127.0.0.1:{port}"), request.as_bytes()).expect("an answer");
     format!("{head}\n{}", String::from_utf8(body).unwrap())
 }
 
-/// Echoes until the journal has begun new files several times, or one is refused.
+/// Sends echoes until the journal has started several new files, or one is rejected.
 fn fill(home: &Home, node: &Node) -> Output {
     let (token, body) = (node.grant(&home.did, &["--scope", "0xS:echo"]), "x".repeat(60_000));
     let call = || home.cmtp(["call", &node.url("0xS:echo"), "--data", &body, "--token", &token]);
@@ -137,11 +137,11 @@ fn fill(home: &Home, node: &Node) -> Output {
 }
 
 #[test]
-fn idle_http_connections_leave_the_node_its_files() {
+fn idle_http_connections_do_not_exhaust_file_descriptors() {
     let (site, home) = (Site::new(), Home::new());
     let node = site.start(&[], &["sh", "-c", "ulimit -n 96; exec \"$@\"", "sh"]);
     let mut idle: Vec<_> = (0..120).map(|_| half_a_request(site.http)).collect();
-    // Who comes last is let in, for which the first one had to go.
+    // The newest connection is accepted, and the oldest is evicted for it.
     let health = ask_as("localhost", site.http, "/healthz");
     assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     let _reset = idle[0].read_to_end(&mut Vec::new());
@@ -162,7 +162,7 @@ fn a_node_without_file_descriptors_does_not_blame_the_disk() {
         let (id, files) = (node.id().to_string(), format!("--nofile={files}:"));
         assert!(Command::new("prlimit").args(["--pid", &id, &files]).status().unwrap().success());
     };
-    // Nobody else can connect any more by then.
+    // Connect now, because new connections will fail later.
     let mut health = TcpStream::connect(("127.0.0.1", site.http)).unwrap();
     let mut ask = || {
         health.write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
@@ -196,12 +196,12 @@ fn a_web_page_can_not_read_metrics_under_its_own_name() {
             assert!(answer.starts_with("HTTP/1.1 200"), "{host}{path}: {answer}");
         }
     }
-    // The log is for everybody, whatever a proxy calls the node.
+    // The log is public under any host name that a proxy uses.
     until("the log is served", || {
         Some(ask_as("evil.example", site.http, "/log/0/checkpoint"))
             .filter(|it| it.contains(" 200 "))
     });
 }
 
-/// Of 60,000 bytes each, which the journal has twice: for several files of a megabyte.
+/// Each call has 60,000 bytes and is journalled twice, which fills several 1 MiB files.
 const CALLS: u64 = 20;

@@ -1,4 +1,4 @@
-//! CMTP's own fields count only in the layer whose step they belong to.
+//! CMTP's own fields take effect only in the layer of their processing step.
 
 use std::fs;
 
@@ -49,7 +49,7 @@ impl Scene {
         round_trip(&client).await;
         tokio::spawn(async move {
             while let Some(request) = requests.next().await {
-                // What it says of a write's effect, and of names, is not a service's to say.
+                // A service may not set the fields that report a write's effect or a name.
                 let mut headers = HeaderMap::new();
                 headers.insert("no-effect", "");
                 headers.insert("resolved", "0xS:plain:secret");
@@ -64,7 +64,7 @@ impl Scene {
         Self { node, wire, key, token, server, _service: service, _data: data }
     }
 
-    /// Calls a target with one more field; the answer's status and its layers.
+    /// Calls a target with an extra field, and returns the response's status and layers.
     async fn call(&self, target: &str, field: Option<Field>, body: &str) -> (Status, Vec<Layer>) {
         let mut origin = self.wire.origin(&self.key, target);
         if field.as_ref().is_none_or(|it| it.name.index() != Some(FieldIndex::ARGS)) {
@@ -83,7 +83,7 @@ impl Scene {
         (answer.status(), links.filter_map(|link| link.layer().cloned()).collect())
     }
 
-    /// Nothing that was journalled is held against the node.
+    /// Checks that an audit of the journal finds no fault.
     fn is_sound(&mut self) {
         self.node.kill();
         let data = self.node.data().to_str().unwrap();
@@ -93,7 +93,7 @@ impl Scene {
     }
 }
 
-/// Says for which target it was called, or refuses with the status that the body names.
+/// Responds with the target that was called, or fails with the status given in the body.
 async fn answer(call: Call) -> Result<Reply, Refusal> {
     let body = String::from_utf8_lossy(call.body().map_or(&[][..], |body| body)).into_owned();
     match body.parse() {
@@ -129,7 +129,7 @@ const TARGETS: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_field_of_the_registry_is_refused_or_harmless_whoever_sends_it() {
+async fn every_registered_field_is_rejected_or_harmless_from_any_sender() {
     // [FLD-7] [FLD-8]
     let mut scene = Scene::new("permit (principal, action, resource);").await;
     let needed =
@@ -145,7 +145,7 @@ async fn every_field_of_the_registry_is_refused_or_harmless_whoever_sends_it() {
                 assert!(last.text(FieldIndex::DETAIL).unwrap().contains(known.name));
                 refused += 1;
             } else {
-                // State refuses arguments, and conditions that do not hold or that it does not know, and a content coding.
+                // State rejects arguments, failed or unknown conditions, and a content coding.
                 let is_wanted = status < Status::BAD_REQUEST
                     || last.step == Step::SERVE
                     || status == Status::UNSUPPORTED_MEDIA_TYPE;
@@ -181,7 +181,7 @@ async fn a_caller_does_not_name_the_target_that_a_layered_service_acts_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_service_says_what_is_not_its_own_and_every_status_leaves_a_sound_journal() {
+async fn a_service_cannot_set_reserved_fields_and_every_status_passes_the_audit() {
     // [FLD-8] [NAT-3] [NAT-12]
     let mut scene = Scene::new("permit (principal, action, resource);").await;
     for target in ["0xS:layered:public", "0xSW:layered:public"] {

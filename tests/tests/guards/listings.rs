@@ -155,7 +155,7 @@ async fn under_random_policies_no_response_names_a_hidden_key() {
 }
 
 #[tokio::test]
-async fn an_expired_value_is_gone_under_its_version_too() {
+async fn an_expired_value_cannot_be_read_by_version() {
     // [STT-4]
     let scene = Scene::new("").await;
     scene.write("0xSW:0x001:code", &[("ttl", "1")], "1234").await;

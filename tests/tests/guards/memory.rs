@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 use super::room::Scene;
 
-/// Room for one body of [`LARGE`] bytes, and QUIC windows that hold little of it.
+/// A budget for one body of [`LARGE`] bytes, and QUIC windows much smaller than that.
 const TIGHT: &str =
     "[limits]\nanswer-memory-max = 500000\nconnection-window = 16384\nstranger-window = 16384\n";
 const LARGE: usize = 300_000;
@@ -42,7 +42,8 @@ impl Scene {
         write
     }
 
-    /// Sends each request on a connection that does not read, and counts the responses whose body begins.
+    /// Sends each request on a connection that does not read, and counts the responses whose body
+    /// starts.
     async fn begun_responses(&self, request: impl Fn(&Wire, usize) -> Layer) -> usize {
         let (mut wires, mut responses) = (Vec::new(), Vec::new());
         for number in 1..=4 {
@@ -176,6 +177,6 @@ async fn followers_that_stall_in_a_backlog_hold_up_no_other() {
     let other = scene.from(fresh_address()).await;
     let origin = scene.origin(&other, "0xE:other", Some(("from", "1")));
     body(&mut scene.begin(&other, &origin).await.1).await;
-    // It was not the response timeout that let it through.
+    // The follower did not get through because of a response timeout.
     assert!(!stalled.iter_mut().any(|(_, _, recv)| recv.received_reset().now_or_never().is_some()));
 }

@@ -1,4 +1,4 @@
-//! What the node noted of itself can't be taken out of its journal unseen.
+//! The node's own notes can't be removed from its journal undetected.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ async fn both_auditors_find_a_note_whose_key_is_destroyed() {
     let mut node = Node::start("");
     let connection = Caller::new(&node).connect().await;
     connection.call(Request::new(Fqmn::parse("0xS:echo").unwrap())).await.unwrap();
-    // An erasure has the log moved, so that the keys have a file of their own.
+    // An erasure moves the log, so that the keys have their own file.
     let echoed = entries(&node).iter().find(|entry| entry["type"] == "exchange").cloned().unwrap();
     let erased = node.cmtpd(&["erase", "--redact", echoed["seal"].as_str().unwrap(), "--yes"]);
     assert!(erased.status.success(), "{}", String::from_utf8_lossy(&erased.stderr));

@@ -41,7 +41,7 @@ async fn a_feed_follows_the_policies_in_force() {
 #[tokio::test]
 async fn a_feed_has_the_scope_of_the_token_that_keeps_it_alive() {
     // [EVT-3] [QUI-26]
-    // A slow machine needs longer to show the second token before the first expires.
+    // A slow machine needs longer to send the second token before the first expires.
     for seconds in (1..8).map(|power| 1 << power) {
         let scene = Scene::new("").await;
         scene.write("0xSW:0x001:secret", &[], "x").await;
@@ -96,7 +96,7 @@ async fn a_member_that_stopped_reading_gives_up_its_events_when_it_is_denied() {
     scene.set_policies(&forbid(&member, "0xE:orders:billing")).await;
     let mut events = follow(&scene.owner, "0xE:orders", &[("group", "billing")]).await;
     assert_eq!(next(&mut events).await.unwrap()["sequence"], 1);
-    // It was not the response timeout that freed the event.
+    // The event was not freed by a response timeout.
     assert_denied(Lines::new(stalled)).await;
 }
 
@@ -117,7 +117,7 @@ async fn a_publisher_can_not_settle_the_events_of_a_group() {
 }
 
 #[tokio::test]
-async fn a_forbid_on_a_name_holds_in_any_letter_case() {
+async fn a_forbid_on_a_name_applies_in_any_letter_case() {
     // [NAM-8]
     let scene = Scene::new("").await;
     let (caller, connection) = scene.connect(ALL).await;

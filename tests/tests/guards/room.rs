@@ -1,4 +1,4 @@
-//! What one caller can take from all others: places, memory, time.
+//! Limits on the request slots, memory and time that one caller can take from others.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use quinn::{RecvStream, SendStream, TransportConfig};
 
 use super::scene::{ALL, words};
 
-/// A node, and callers with a token each of which has an address of its own.
+/// A node, and callers that each have a token and their own address.
 pub(super) struct Scene {
     pub(super) node: Node,
     pub(super) key: SigningKey,
@@ -33,7 +33,7 @@ impl Scene {
         Wire::connect_from(address, &self.node).await
     }
 
-    /// The greedy one's connection: of what the node sends he takes next to nothing.
+    /// Opens the greedy caller's connection, which receives almost nothing from the node.
     pub(super) async fn greedy(&self) -> Wire {
         let mut transport = TransportConfig::default();
         transport.stream_receive_window(4096_u32.into());
@@ -47,7 +47,7 @@ impl Scene {
         bytes.to_vec()
     }
 
-    /// Sends a request, and does not wait for what becomes of it but for its being there.
+    /// Sends a request without waiting for the response.
     pub(super) async fn begin(&self, wire: &Wire, origin: &Layer) -> (SendStream, RecvStream) {
         let (mut send, recv) = wire.open().await;
         send.write_all(&self.bytes(wire, origin)).await.unwrap();
@@ -78,7 +78,7 @@ fn detail(answer: &Answer) -> &str {
 }
 
 #[tokio::test]
-async fn a_proof_of_what_is_not_there_is_refused_at_once() {
+async fn a_proof_request_for_an_unknown_entry_is_rejected_at_once() {
     let scene = Scene::new("[limits]\nin-flight-max = 8");
     let greedy = scene.greedy().await;
     let args = format!("[\"{}\", 99999999999]", "00".repeat(32));
@@ -89,7 +89,8 @@ async fn a_proof_of_what_is_not_there_is_refused_at_once() {
     let (answers, served) = futures::join!(asked, scene.echo(&other, 1));
     assert_eq!(served.status(), Status::OK, "{}", detail(&served));
     for answer in answers {
-        // [LOG-8] What is not there is not waited for; beyond his share of the places he is told to come again.
+        // [LOG-8] The node does not wait for unknown entries. A caller over their share of slots is
+        // told to retry.
         let is_refused = match answer.status() {
             Status::NOT_FOUND => detail(&answer).ends_with("none with that index"),
             status => status == Status::UNAVAILABLE,
@@ -99,12 +100,12 @@ async fn a_proof_of_what_is_not_there_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn an_address_leaves_places_for_others() {
+async fn an_address_leaves_request_slots_for_others() {
     // [LIM-9]
     let scene = Scene::new("[limits]\nin-flight-max = 8");
     let mut held = Vec::new();
     for _ in 0..4 {
-        // Larger than what QUIC keeps for a connection, so that it is under way until it is taken.
+        // The response exceeds QUIC's connection buffer, so it stays in flight until it is read.
         let greedy = scene.greedy().await;
         let (send, mut recv) = scene.begin(&greedy, &scene.echoed(&greedy, 2_000_000)).await;
         recv.read_chunk(1, true).await.unwrap();
@@ -119,7 +120,7 @@ async fn an_address_leaves_places_for_others() {
 }
 
 #[tokio::test]
-async fn answers_that_nobody_takes_leave_memory_for_others() {
+async fn unread_responses_leave_memory_for_others() {
     // [LIM-10]
     let limits = "answer-memory-max = 400000\nconnection-window = 16384\nstranger-window = 16384";
     let scene = Scene::new(&format!("[limits]\n{limits}\nanswer-timeout-ms = 20000"));
@@ -127,24 +128,24 @@ async fn answers_that_nobody_takes_leave_memory_for_others() {
     for _ in 0..8 {
         let greedy = scene.greedy().await;
         let (send, recv) = scene.begin(&greedy, &scene.echoed(&greedy, 50_000)).await;
-        // The node has all of the request.
+        // The node has received the whole request.
         assert_eq!(send.stopped().await, Ok(None));
         held.push((greedy, send, recv));
     }
     let other = scene.from(fresh_address()).await;
     assert_eq!(scene.echo(&other, 50_000).await.status(), Status::OK);
-    // And that was not because the node lost its patience.
+    // The memory was not freed by a timeout.
     let (_, _, first) = &mut held[0];
     assert!(first.received_reset().now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_end_leave_memory_for_others() {
+async fn unfinished_bodies_leave_memory_for_others() {
     // [LIM-10]
     let limits = "body-memory-max = 1000000\nbody-rate-min = 0\nbody-timeout-ms = 20000";
     let scene = Scene::new(&format!("[limits]\n{limits}"));
     let mut held = Vec::new();
-    // Twice what there is.
+    // Twice the budget.
     for _ in 0..20 {
         let greedy = scene.greedy().await;
         let bytes = scene.bytes(&greedy, &scene.echoed(&greedy, 100_000));
@@ -154,17 +155,17 @@ async fn bodies_that_do_not_end_leave_memory_for_others() {
     }
     let other = scene.from(fresh_address()).await;
     assert_eq!(scene.echo(&other, 100_000).await.status(), Status::OK);
-    // And that was not because the node lost its patience.
+    // The memory was not freed by a timeout.
     assert!(!held.iter_mut().any(|(_, _, recv)| recv.received_reset().now_or_never().is_some()));
 }
 
 #[tokio::test]
-async fn what_only_waits_takes_no_place() {
+async fn waiting_requests_use_no_in_flight_slot() {
     // [LIM-12]
     let limits = "[limits]\nin-flight-max = 1\nwaiting-max = 2";
     let scene = Scene::new(&format!("[log]\ninterval-ms = 20000\nmerge-delay = 60\n{limits}"));
     let wire = scene.from(fresh_address()).await;
-    // The log's next checkpoint is far; an echo is journalled that it will be over.
+    // The next checkpoint is far off. Journal an echo for it to cover.
     let seal = scene.echo(&wire, 1).await.replay.message.seal.hash;
     let args = format!("[\"{}\"]", data_encoding::HEXLOWER.encode(&seal.0));
     let proof = scene.with_args(&wire, "0xI:log:proof", &args);
@@ -174,7 +175,7 @@ async fn what_only_waits_takes_no_place() {
     let refused = scene.ask(&wire, &ticks).await;
     assert_eq!(refused.status(), Status::UNAVAILABLE);
     assert!(detail(&refused).starts_with("your address has its share of the requests that wait"));
-    // Another's stream has the other place, and goes on while others are served.
+    // Another caller's stream takes the other waiting slot, and continues while others are served.
     let other = scene.from(fresh_address()).await;
     let (_send, mut stream) = scene.begin(&other, &ticks).await;
     stream.read_chunk(1, true).await.unwrap();

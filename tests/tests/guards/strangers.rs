@@ -1,4 +1,4 @@
-//! Strangers, whose keys cost nothing: what they use up must be missing to nobody who comes after them.
+//! Strangers can create keys for free, so they must not exhaust resources that later callers need.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,12 +18,12 @@ fn key(seed: u8) -> SigningKey {
     SigningKey::from_seed(&[seed; 32]).unwrap()
 }
 
-/// A caller at a loopback address, of which each network has its own first bytes.
+/// Connects from a loopback address. Each `network` has its own prefix.
 async fn from(node: &Node, network: u8) -> Wire {
     Wire::connect_from(IpAddr::from([127, network, 0, 1]), node).await
 }
 
-/// Writes something to State, under a token of the operator's.
+/// Writes to State with a token granted by the operator.
 async fn write(node: &Node, wire: &Wire, key: &SigningKey, body: &str) -> Answer {
     write_to(node, wire, key, ("0xSW:0x001:color", body)).await
 }
@@ -39,7 +39,8 @@ async fn write_to(
     wire.exchange(&[wire.auth(&token, key)], &signed(origin, key)).await.answer()
 }
 
-/// Begins a write that a service takes and does not answer; whether the node let it through. It is under way whoever waits for it.
+/// Starts a write to a service that never responds, and returns whether the node forwarded it. The
+/// write stays in flight even if its caller stops waiting.
 async fn begin(node: &Node, wire: &Wire, key: &SigningKey, silent: &TcpListener) -> bool {
     tokio::select! {
         refused = write_to(node, wire, key, ("0xSW:silent:order", "red")) => {
@@ -47,14 +48,14 @@ async fn begin(node: &Node, wire: &Wire, key: &SigningKey, silent: &TcpListener)
             false
         }
         taken = silent.accept() => {
-            // The service has it for as long as the node waits.
+            // Leave the connection open for as long as the node waits.
             std::mem::forget(taken.unwrap());
             true
         }
     }
 }
 
-/// Runs `cmtp` or fails with what it said.
+/// Runs `cmtp`, and panics with its output if it fails.
 fn good(home: &Home, arguments: &[&str]) -> String {
     let output = home.cmtp(arguments);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
@@ -80,7 +81,7 @@ fn erase(node: &Node, written: &Answer) {
 }
 
 #[tokio::test]
-async fn writes_of_a_few_strangers_keep_nobody_from_writing_or_revoking() {
+async fn writes_of_a_few_strangers_do_not_block_writes_or_revocation() {
     // [IDM-4] [IDM-7]
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
@@ -89,19 +90,19 @@ async fn writes_of_a_few_strangers_keep_nobody_from_writing_or_revoking() {
     let (home, url) = (owner(&node), format!("cmtp://{}", node.address));
     let wire = from(&node, 10).await;
     let written = write(&node, &wire, &key(1), "blue").await;
-    // Four personas have as much under way as they can.
+    // Four personas put as many writes in flight as they can.
     for seed in 2..6 {
         while begin(&node, &wire, &key(seed), &silent).await {}
     }
     assert_eq!(write(&node, &wire, &key(6), "red").await.status(), Status::UNAVAILABLE);
     let newcomer = write(&node, &from(&node, 11).await, &key(7), "green").await;
     assert_eq!(newcomer.status(), Status::OK);
-    // From everywhere at once there is an end to it.
+    // Writes from many networks reach the global limit.
     let mut network = 12;
     while begin(&node, &from(&node, network).await, &key(network), &silent).await {
         network += 1;
     }
-    // What may be done twice is done all the same.
+    // Idempotent operations still succeed.
     erase(&node, &written);
     let did = good(&home, &["id", "show"]);
     let hung_up = node.cmtpd(&["hangup", &did]);
@@ -114,7 +115,7 @@ async fn writes_of_a_few_strangers_keep_nobody_from_writing_or_revoking() {
 }
 
 #[tokio::test]
-async fn a_full_disk_keeps_nobody_from_revoking_or_erasing() {
+async fn a_full_disk_does_not_block_revocation_or_erasure() {
     // [JRN-4] [JRN-20]
     let volume = Volume::new(24);
     let mut node = Node::start_in(volume.path(), "[journal]\nsegment-bytes = 1048576\n", &[]);
@@ -132,7 +133,7 @@ async fn a_full_disk_keeps_nobody_from_revoking_or_erasing() {
     good(&home, &["logout", &url]);
     good(&home, &["id", "revoke", "main", "--at", &url]);
     erase(&node, &written);
-    // It was for these alone.
+    // The reserved space was only for those operations.
     assert_eq!(write(&node, &wire, &key(3), "x").await.status(), Status::STORAGE_FULL);
 
     node.kill();
@@ -159,7 +160,7 @@ async fn a_full_disk_keeps_nobody_from_revoking_or_erasing() {
     }
 }
 
-/// A session with a commitment to this recovery key, as the consent to it was answered.
+/// Opens a session that commits to this recovery key, and returns the response to the consent.
 async fn commit(persona: &Persona<'_>, recovery: &SigningKey) -> Answer {
     let recovery = Some(Random(RecoveryCommitment::to(&recovery.public()).0));
     let wanted = Wanted { recovery, ..Wanted::default() };
@@ -167,7 +168,7 @@ async fn commit(persona: &Persona<'_>, recovery: &SigningKey) -> Answer {
     persona.send(&persona.consent(&confirm)).await.answer()
 }
 
-/// Shows a statement by this recovery key.
+/// Sends a revocation statement signed by this recovery key.
 async fn revoke(persona: &Persona<'_>, recovery: &SigningKey) -> Status {
     let statement = Revocation::sign(persona.key.public(), now(), recovery).unwrap();
     let said = Said::new(binding::SESSION_REVOKE, statement.to_json());
@@ -175,17 +176,17 @@ async fn revoke(persona: &Persona<'_>, recovery: &SigningKey) -> Status {
 }
 
 #[tokio::test]
-async fn sessions_of_strangers_keep_nobody_out() {
+async fn sessions_of_strangers_do_not_lock_out_others() {
     // [SES-14]
     let node = Node::start("[limits]\ngrants-max = 32\npersonas-max = 4\n");
-    // Personas that come and go leave nothing behind.
+    // Personas that log in and out leave no state.
     let wire = from(&node, 10).await;
     for seed in 1..11 {
         let persona = Persona { wire: &wire, key: &key(seed) };
         let token = persona.session().await.token;
         assert_eq!(persona.hang_up(&token, None).await.answer().status(), Status::OK);
     }
-    // Those that stay leave room to others, however many they are.
+    // Personas that stay leave capacity for others, however many there are.
     let mut seed = 11;
     loop {
         let persona = Persona { wire: &wire, key: &key(seed) };
@@ -202,7 +203,7 @@ async fn sessions_of_strangers_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn a_first_commitment_stays_wherever_it_stands() {
+async fn a_first_commitment_survives_erasure_and_restart() {
     // [SES-16] [SES-18]
     let mut node = Node::start("[journal]\nsegment-bytes = 65536\n");
     let (owner, lost, recovery, thief) = (key(1), key(2), key(3), key(4));
@@ -211,13 +212,13 @@ async fn a_first_commitment_stays_wherever_it_stands() {
     assert_eq!(commit(&persona, &recovery).await.status(), Status::OK);
     assert_eq!(commit(&persona, &thief).await.status(), Status::OK);
     assert_eq!(revoke(&persona, &thief).await, Status::TOKEN_INVALID);
-    // The consent is erased, and what it committed to is not.
+    // The consent is erased, but its commitment is not.
     let erased = Persona { wire: &wire, key: &lost };
     erase(&node, &commit(&erased, &recovery).await);
     assert_eq!(commit(&erased, &thief).await.status(), Status::OK);
     assert_eq!(revoke(&erased, &thief).await, Status::TOKEN_INVALID);
     assert_eq!(revoke(&erased, &recovery).await, Status::OK);
-    // The log is moved, and the node begins anew.
+    // Move the log and restart the node.
     for _ in 0..8 {
         write(&node, &wire, &owner, &"x".repeat(20_000)).await;
     }
@@ -232,7 +233,7 @@ async fn a_first_commitment_stays_wherever_it_stands() {
 }
 
 #[tokio::test]
-async fn what_a_stranger_adds_to_the_journal_has_an_end() {
+async fn journal_growth_from_a_stranger_is_bounded() {
     // [JRN-21]
     let node = Node::start("[limits]\naddress-journal-max = 200000\n");
     let (wire, stranger) = (from(&node, 10).await, key(1));
@@ -256,14 +257,14 @@ async fn what_a_stranger_adds_to_the_journal_has_an_end() {
     let layer = refused.last();
     assert!(layer.text(FieldIndex::DETAIL).unwrap().contains("address-journal-max under [limits]"));
     assert!(layer.number(FieldIndex::RETRY_AFTER).is_some());
-    // The refusals are not journalled, whatever is asked for.
+    // The rejections are not journalled, regardless of what the request specifies.
     let journalled = || entries(&node).iter().filter(|entry| entry["opcode"] == "0xS").count();
     let before = journalled();
     for _ in 0..5 {
         assert_eq!(echo().await.status(), Status::TOO_MANY_REQUESTS);
     }
     assert_eq!(journalled(), before);
-    // Others go on, and so does whoever renews, hangs up or revokes.
+    // Other callers are unaffected, and so are renewal, logout and revocation.
     let elsewhere = write(&node, &from(&node, 11).await, &key(2), "blue").await;
     assert_eq!(elsewhere.status(), Status::CREATED);
     let renewed = persona.send(&persona.renew(issued.grant)).await.answer();
@@ -273,7 +274,7 @@ async fn what_a_stranger_adds_to_the_journal_has_an_end() {
     assert_eq!(revoke(&persona, &key(3)).await, Status::OK);
 }
 
-/// Takes all room that is left.
+/// Fills all remaining disk space.
 fn fill(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 20, 1 << 12] {

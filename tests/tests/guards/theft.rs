@@ -1,4 +1,4 @@
-//! Who once had a copy of the node's files has nothing by it after the operator replaced the keys.
+//! A stolen copy of the node's files is useless after the operator replaces the keys.
 
 use std::fs;
 use std::path::Path;
@@ -25,14 +25,14 @@ fn rotate(node: &Node) {
     assert!(output.status.success(), "{}", said(&output));
 }
 
-/// What a node makes of the secret in its file, for one purpose.
+/// Derives a key for `purpose` from the node's secret, as the node does.
 fn derived(secret: &[u8; 32], purpose: &str) -> [u8; 32] {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let made = hmac::sign(&key, format!("cmtpd/0 {purpose}").as_bytes());
     made.as_ref().try_into().unwrap()
 }
 
-/// A confirm as whoever has the secret might make one for his own connection.
+/// Forges a confirm for the attacker's own connection, using the stolen secret.
 fn forged(persona: &Persona<'_>, secret: &[u8; 32], granted: &Granted) -> Heard {
     let key = UnboundKey::new(&AES_256_GCM, &derived(secret, "session cookies")).unwrap();
     let (hash, made) = (Digest([9; 32]), now().to_be_bytes());
@@ -53,7 +53,7 @@ fn forged(persona: &Persona<'_>, secret: &[u8; 32], granted: &Granted) -> Heard 
 }
 
 #[tokio::test]
-async fn whoever_has_the_files_grants_himself_nothing() {
+async fn stolen_files_do_not_allow_forging_a_grant() {
     // [SES-10] [NKY-13]
     let node = Node::start("");
     let secret = online_seed(&node, "secret");
@@ -73,19 +73,19 @@ async fn whoever_has_the_files_grants_himself_nothing() {
     };
     let consent = persona.consent(&forged(&persona, &secret, &granted));
     assert_eq!(persona.send(&consent).await.answer().status(), Status::TOKEN_INVALID);
-    // An honest one beside it is taken.
+    // Control: a real confirm is accepted.
     let confirm = persona.confirmed().await;
     assert_eq!(persona.send(&persona.consent(&confirm)).await.answer().status(), Status::OK);
 }
 
 #[tokio::test]
-async fn the_node_s_own_persona_ends_with_the_secret_that_it_was_made_of() {
+async fn the_nodes_own_persona_is_replaced_with_its_secret() {
     // [NKY-13]
     let node = Node::start("");
     let secret = online_seed(&node, "secret");
     let own = SigningKey::from_seed(&derived(&secret, "own persona")).unwrap();
     let hello = async || {
-        // A connection that began before would judge by older keys.
+        // An older connection would verify against the older keys.
         let wire = Wire::connect(&node).await;
         let persona = Persona { wire: &wire, key: &own };
         persona.send(&persona.hello()).await.answer().status()
@@ -95,13 +95,13 @@ async fn the_node_s_own_persona_ends_with_the_secret_that_it_was_made_of() {
     assert_ne!(online_seed(&node, "secret"), secret);
     let refused = async { while hello().await != Status::TOKEN_INVALID {} };
     tokio::time::timeout(Duration::from_secs(30), refused).await.expect("it is refused");
-    // What was erased is known by the old secret, whatever was replaced.
+    // Keys derived from the old secret still identify erased data after the rotation.
     let text = fs::read_to_string(node.data().join("online.keys")).unwrap();
     assert!(text.contains("erased State") && text.contains("erased writes"), "{text}");
 }
 
 #[tokio::test]
-async fn what_a_node_does_not_offer_any_more_is_no_grant() {
+async fn a_scope_that_is_no_longer_offered_is_not_granted() {
     // [SES-8]
     let node = Node::start("");
     let (wire, key) = (Wire::connect(&node).await, SigningKey::from_seed(&[5; 32]).unwrap());
@@ -116,7 +116,7 @@ async fn what_a_node_does_not_offer_any_more_is_no_grant() {
     assert_eq!(persona.send(&consent).await.answer().status(), Status::TOKEN_INVALID);
 }
 
-/// A saved exchange that says something else, sealed by a key that was stolen, as if it had been at `time`.
+/// Returns a saved exchange with altered content, sealed by a stolen key and dated `time`.
 fn rewritten(file: &Path, key: &SigningKey, time: u64) -> Vec<u8> {
     let message = Unverified::from_stored(fs::read(file).unwrap()).unwrap().into_untrusted();
     let Message { mut links, mut seal, .. } = message;
@@ -141,15 +141,15 @@ fn rewritten(file: &Path, key: &SigningKey, time: u64) -> Vec<u8> {
 }
 
 #[test]
-fn a_stolen_layer_key_makes_no_evidence_once_it_was_replaced() {
+fn a_stolen_layer_key_cannot_forge_evidence_after_rotation() {
     // [NKY-12] [RCP-16] [RCP-17] [AUD-13]
     let node = Node::start("");
     let home = Home::new();
-    // By the token key of now: those of before count no longer once it was replaced.
+    // Use the current token key. Older tokens are invalid once it is replaced.
     let token = || node.grant(&home.did, &["--scope", "0xS:**"]);
     let call = |file: &str| {
         let (url, file) = (node.url("0xS:echo"), home.file(file));
-        // A node that runs has new keys a moment after they were made.
+        // A running node loads new keys shortly after they are created.
         let is_answered = |_| {
             let token = token();
             let arguments =
@@ -180,7 +180,7 @@ fn a_stolen_layer_key_makes_no_evidence_once_it_was_replaced() {
         fs::remove_dir_all(archive).unwrap();
         (output.status.code().unwrap(), said(&output))
     };
-    // Once a checkpoint is over what it speaks of: an archive ends there.
+    // Retry until a checkpoint covers the entry, because an archive ends at a checkpoint.
     let until = |expected| {
         let mut codes = std::iter::repeat_with(audit).take(50);
         assert!(codes.any(|(code, _)| code == expected), "{expected}: {}", audit().1);
@@ -188,7 +188,7 @@ fn a_stolen_layer_key_makes_no_evidence_once_it_was_replaced() {
     until(4);
 
     rotate(&node);
-    // Whoever calls learns that the key was replaced.
+    // A caller learns from its next call that the key was replaced.
     let sealer = |file: &Path| -> PublicKey {
         let saved = Unverified::from_stored(fs::read(file).unwrap()).unwrap();
         saved.untrusted().seal.key
@@ -200,12 +200,12 @@ fn a_stolen_layer_key_makes_no_evidence_once_it_was_replaced() {
         assert_eq!(code, 5, "{said}");
         assert!(said.contains("cmtp prove"), "{said}");
     }
-    // Now it charges the node with nothing.
+    // The forgery no longer counts as evidence against the node.
     until(0);
     fs::write(&forged, rewritten(&saved, &stolen, now() + 5_000_000)).unwrap();
     assert_eq!(verify(&forged).0, 4, "nothing is sealed by it for a time after that");
 
-    // What was answered the node proves, and nothing else.
+    // The node proves only the responses that it really sent.
     let prove = |file: &Path| {
         let (file, url) = (file.to_str().unwrap(), node.url(""));
         let url = url.trim_end_matches('/');
@@ -229,14 +229,14 @@ fn keys_that_reach_the_node_late_leave_its_log_in_order() {
         let token = node.grant(&home.did, &["--scope", "0xS:**"]);
         let arguments = ["call", &url, "--token", &token, "--pin", &node.did, "--data", "hello"];
         let output = home.cmtp(arguments.into_iter().chain(["--save", file.to_str().unwrap()]));
-        // A token of a moment ago may be by a key that was just replaced.
+        // A token from a moment ago may be signed by a key that was just replaced.
         output
             .status
             .success()
             .then(|| Unverified::from_stored(fs::read(file).unwrap()).unwrap().untrusted().seal.key)
     };
     let replaced = call().unwrap();
-    // The operator has the new keys elsewhere, and they are with the node after the end of the old.
+    // The operator creates the new keys elsewhere. They reach the node after the old ones expire.
     let elsewhere = home.file("elsewhere");
     copy(node.data(), &elsewhere);
     let rotate = ["keys", "rotate", "--now", "--data", elsewhere.to_str().unwrap()];

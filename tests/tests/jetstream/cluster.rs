@@ -1,4 +1,4 @@
-//! Both directions on three servers with three replicas, beside another publisher.
+//! Export and import on three servers with three replicas, alongside another publisher.
 
 use async_nats::jetstream::Context;
 use async_nats::jetstream::message::PublishMessage;

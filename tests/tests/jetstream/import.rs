@@ -1,4 +1,4 @@
-//! An import that has to choose a stream, keep to a server's limits, or notice a loss.
+//! Stream selection, server limits and loss detection in an import.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -274,7 +274,7 @@ impl Scene {
         until(&format!("{program:?} exits"), async || child.try_wait().unwrap().is_some()).await;
     }
 
-    /// Connections at the node, besides the one that asks.
+    /// Returns the number of connections at the node, excluding the one for this query.
     pub fn open_connections(&self) -> u64 {
         let status: Value =
             serde_json::from_str(&stdout_of(self.cmtpd("status").arg("--json"))).unwrap();
