@@ -1,4 +1,4 @@
-//! What the binaries say of themselves: help, manual pages and completions, for each command.
+//! Help texts, manual pages and shell completions of every command.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,13 +18,13 @@ fn options(help: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_help_of_each_command_teaches() {
+fn each_command_has_complete_help() {
     for program in ["cmtp", "cmtpd"] {
         let all = all_help(program);
         assert!(all.len() >= 8, "only {} commands of {program} were found", all.len());
         for Help { path, text } in all {
             let example = format!("\n  {program} ");
-            // What is passed on to another command is an example, too.
+            // A command substitution also counts as an example.
             let has_example = text.contains(&example) || text.contains(&format!("$({program} "));
             let elsewhere = text.contains(&format!("\"$({program} {}", path.join(" ")));
             assert!(has_example || elsewhere, "{program} {path:?} has no example\n{text}");
@@ -49,7 +49,7 @@ fn each_command_has_a_manual_page_that_names_its_options() {
             let name = [&[program.to_owned()][..], &path].concat().join("-");
             let file = pages.join(format!("{name}.1"));
             assert!(left.remove(&file), "{name} has no page");
-            // Roff writes a hyphen that is to be kept as `\-`.
+            // Roff escapes a literal hyphen as `\-`.
             let page = fs::read_to_string(&file).unwrap().replace("\\-", "-");
             let title = format!(".TH {name} 1 \"{program} {}\"", env!("CARGO_PKG_VERSION"));
             assert!(page.contains(&title), "{title}\n{page}");
@@ -63,7 +63,7 @@ fn each_command_has_a_manual_page_that_names_its_options() {
 }
 
 #[test]
-fn completions_know_each_command_and_option() {
+fn completions_cover_each_command_and_option() {
     for program in ["cmtp", "cmtpd"] {
         let all = all_help(program);
         for shell in SHELLS {

@@ -41,7 +41,7 @@ fn append(path: &Path, text: &str) {
     file.write_all(text.as_bytes()).unwrap();
 }
 
-/// The next event on the channel of outcomes that has `member`.
+/// Returns the next outcome event that has `member`.
 async fn next_with(events: &mut Events, member: &str) -> Value {
     loop {
         let event = events.next().await.unwrap().unwrap();
@@ -67,7 +67,7 @@ impl Scene {
         command
     }
 
-    /// Drains the file, and gives what is said at the end.
+    /// Drains the file and returns the final report.
     fn drain(&self) -> String {
         let output = self.command(&[self.queue.to_str().unwrap()]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -96,7 +96,7 @@ impl Scene {
         self.home.file(&format!("requests.txt{suffix}"))
     }
 
-    /// Follows the outcomes from the first.
+    /// Follows the outcome channel from its first event.
     fn watch(&self) -> Events {
         let channel = Caller::allowed(&self.node, &["--scope", "0xE:mined"]).channel();
         Events::new(channel, Fqmn::parse("0xE:mined").unwrap(), Beginning::Event(1))
@@ -124,7 +124,7 @@ impl Scene {
     /// All outcomes so far.
     fn outcomes(&self) -> Vec<Value> {
         let token = self.node.grant(&self.home.did, &["--write", "0xE:mined"]);
-        // Behind its number there is nothing.
+        // This event marks the end of the channel.
         let last = self.home.cmtp(["pub", &self.node.url("mined"), "{}", "--token", &token]);
         let last = String::from_utf8(last.stdout).unwrap();
         let events = self.cmtp("sub", "mined", &["--from", "1", "--count", last.trim()]);
@@ -132,7 +132,7 @@ impl Scene {
         events.filter(|event: &Value| event["line"].is_u64()).collect()
     }
 
-    /// The names of the requests that have an outcome, in their order.
+    /// Returns the names of the requests that have an outcome, in order.
     fn mined(&self) -> String {
         let outcomes = self.outcomes();
         let names: Vec<_> = outcomes.iter().map(|it| it["id"].as_str().unwrap()).collect();
@@ -141,7 +141,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_queue_that_is_killed_again_and_again_is_drained_once() {
+async fn queue_is_drained_once_despite_repeated_kills() {
     let least: usize = std::env::var("CMTP_REQUESTS").map_or(3_000, |it| it.parse().unwrap());
     let scene = Scene::new("");
     let channel = Caller::allowed(&scene.node, &["--scope", "0xE:mined"]).channel();
@@ -179,7 +179,7 @@ async fn a_queue_that_is_killed_again_and_again_is_drained_once() {
         *seen.entry(outcome["id"].as_str().unwrap().parse().unwrap()).or_default() += 1;
     }
     assert!(seen.len() == lines && seen.values().all(|&count| count == 1), "{seen:?}");
-    // No write was done twice: each would have made a version.
+    // A repeated write would have created another version.
     for number in (0..lines).step_by(211) {
         let history = scene.cmtp("history", &format!("0x001:key{number}"), &["--json"]);
         let history: Value = serde_json::from_str(&history).unwrap();
@@ -188,14 +188,14 @@ async fn a_queue_that_is_killed_again_and_again_is_drained_once() {
 }
 
 #[tokio::test]
-async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
+async fn followed_file_may_grow_rotate_and_be_truncated() {
     let scene = Scene::new("\u{feff}id;fqmn\r\n1;0xS:echo\r\n\r\n");
     let path = scene.queue.to_str().unwrap();
     let add = |name: &str, text: &str| append(&scene.home.file(name), text);
     let mined = async |names: &str| until(names, async || scene.mined() == names).await;
     let mut miner = scene.start(&[path, "--follow", "--at-once", "1"]);
     mined("1").await;
-    // A line is one when its end is there.
+    // A line counts only once its newline is written.
     add("requests.txt", "2;0xS:ec");
     tokio::time::sleep(Duration::from_millis(500)).await;
     add("requests.txt", "ho\n3;0xS:echo\n");
@@ -208,7 +208,7 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
     mined("1 2 3 4 5").await;
     miner.kill().unwrap();
     miner.wait().unwrap();
-    // What was written before a rotation that nobody saw is mined, too, and a copy is not.
+    // Lines written before an unobserved rotation are mined too. A copy is not.
     add("requests.txt", "6;0xS:echo\n");
     fs::copy(&scene.queue, scene.home.file("requests.txt.bak")).unwrap();
     fs::rename(&scene.queue, scene.home.file("requests.txt.1")).unwrap();
@@ -219,7 +219,7 @@ async fn a_file_is_followed_as_it_grows_is_rotated_and_emptied() {
 }
 
 #[tokio::test]
-async fn after_too_long_a_pause_nobody_says_that_a_write_was_done() {
+async fn write_is_not_reported_done_after_too_long_a_pause() {
     let scene = Scene::new("1;0xSW:0x001:a;x\n");
     scene.drain();
     let mut miner = scene.start(&[scene.queue.to_str().unwrap(), "--follow"]);
@@ -234,7 +234,7 @@ async fn after_too_long_a_pause_nobody_says_that_a_write_was_done() {
     miner.kill().unwrap();
     miner.wait().unwrap();
     scene.node.signal("CONT");
-    // As if it had stood still for two hours.
+    // Simulate a pause of two hours.
     let mut old = kept();
     old[0]["time"] = (old[0]["time"].as_u64().unwrap() - 7_200_000).into();
     fs::write(&place, old.to_string()).unwrap();
@@ -261,7 +261,7 @@ async fn a_channel_is_drained_for_longer_than_a_token_lives() {
     let mut miner = start(&["mine", "0xE:asked", "--write", "0xS:0x001:**"]);
     for (before, time) in ["+0", "+20m", "+40m"].into_iter().enumerate() {
         clock.set(time);
-        // The node looks again who may still follow.
+        // Make the node recheck which followers are still authorized.
         let mut rotating = start(&["keys", "rotate", "--use", "layer"]);
         assert!(rotating.wait().unwrap().success());
         let mut publisher = start(&["mine", "-", "--write", "0xE:asked"]);
@@ -274,7 +274,7 @@ async fn a_channel_is_drained_for_longer_than_a_token_lives() {
             entries(&scene.node).into_iter().filter(is_written).count() == before + 1
         })
         .await;
-        // Else the next leap of the clock ends a key that the node still seals with.
+        // Otherwise the next clock jump expires a key that the node still seals with.
         let lists = || entries(&scene.node).iter().filter(|it| it["type"] == "keys").count();
         until("the node has the new keys", async || lists() == before + 2).await;
     }
@@ -286,7 +286,7 @@ async fn a_channel_is_drained_for_longer_than_a_token_lives() {
 async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     let scene = Scene::new("");
     let mut miner = scene.start(&["-"]);
-    // What comes slowly does not wait for more.
+    // Slow input is processed without waiting for more lines.
     let mut pipe = miner.stdin.take().unwrap();
     pipe.write_all(b"1;0xS:echo\n").unwrap();
     until("the first", async || scene.mined() == "1").await;
@@ -317,7 +317,7 @@ async fn requests_come_from_a_pipe_and_from_a_channel_too() {
     }
     let names: Vec<_> = scene.outcomes().iter().map(|it| it["id"].clone()).collect();
     assert_eq!(names.iter().filter(|name| *name == "a").count(), 1, "{names:?}");
-    // It would never end.
+    // Mining the outcome channel would loop endlessly.
     let output = scene.command(&["0xE:mined"]).output().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && said.contains("--outcomes"), "{said}");
@@ -350,7 +350,7 @@ fn lines_have_none_of_the_miners_rights() {
     scene.drain();
     let statuses: Vec<_> = scene.outcomes().iter().map(|it| it["status"].clone()).collect();
     assert_eq!(statuses, [403, 403]);
-    // Nor does a pattern that covers the channel let a line publish an outcome.
+    // A line cannot publish an outcome, even with a pattern that covers the channel.
     let queue = scene.home.file("wide.txt");
     fs::write(&queue, "3;0xEW:mined;{\"line\":9,\"id\":\"forged\"}\n4;0xEW:other;x\n").unwrap();
     let wide = [queue.to_str().unwrap(), "--write", "0xE:**", "--at-once", "1"];
@@ -360,7 +360,7 @@ fn lines_have_none_of_the_miners_rights() {
 }
 
 #[test]
-fn a_line_without_an_end_gets_an_outcome() {
+fn endless_request_gets_an_outcome() {
     let scene = Scene::new("1;0xS:time:ticks\n2;0xS:time\n");
     let drained = scene.command(&[scene.queue.to_str().unwrap(), "--at-once", "1"]).status();
     assert!(drained.unwrap().success());

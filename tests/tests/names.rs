@@ -61,7 +61,7 @@ fn a_name_is_called_looked_up_and_followed_in_any_spelling() {
 }
 
 #[tokio::test]
-async fn a_forbid_on_the_registered_form_holds_for_every_spelling() {
+async fn forbid_on_the_registered_form_applies_to_every_spelling() {
     // [NAM-8]
     let scene = Scene::new("");
     has(&scene.register("bücher.mcom"), "0: ");
@@ -114,7 +114,7 @@ fn a_name_that_looks_like_one_in_use_is_rejected() {
     has(&scene.register("café.mcom"), "it looks like café.mcom, a name of this node's operator");
     has(&scene.register("shop.mcom"), "it looks like Shop.mcom");
     assert_eq!(scene.run("call", "café.mcom", "--data hi"), "0: hi");
-    // The owner still changes a name, and a release frees its look-alikes.
+    // The owner can still change a name, and releasing it frees its look-alikes.
     has(&scene.register("paypal.mcom"), "0: ");
     has(&scene.run("name release", "paypal.mcom", ""), "0: ");
     has(&scene.register("paypa1.mcom"), "0: ");

@@ -1,5 +1,5 @@
-//! Services on a real nats-server, reached through a real node: plain ones, and what becomes of requests when a service or
-//! the server fails.
+//! Services on a real nats-server, reached through a real node, including service and server
+//! failures.
 
 mod broker;
 mod events;

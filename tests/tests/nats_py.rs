@@ -1,4 +1,5 @@
-//! A service that another NATS client serves, which knows nothing of CMTP: reached through a real node and a real nats-server.
+//! A service built on another NATS client, unaware of CMTP, reached through a real node and a real
+//! nats-server.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -6,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use cmtp_tests::{Home, NatsServer, Node, python, root};
 
-/// `tests/peer/plain_service.py`, which answers by the time this is made.
+/// A running `tests/peer/plain_service.py`, ready once constructed.
 struct PlainService {
     child: Child,
     id: String,
@@ -25,7 +26,7 @@ impl PlainService {
         Self { child, id }
     }
 
-    /// Tells it to end, and waits until it did.
+    /// Tells the service to stop and waits for it to exit.
     fn stop(mut self) {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args(["-s", "TERM", &id]).status().unwrap().success());
@@ -83,12 +84,12 @@ fn a_service_of_another_nats_client_is_reached() {
         let url = node.url(target);
         home.cmtp([&["call", &url, "--token", &token], more].concat())
     };
-    // By its name and by its target.
+    // Call it by name and by target.
     for target in ["greeter.mcom", "0xS:0x001:greet"] {
         let output = call(target, &["Dexter", "Ada"]);
         assert_eq!(out(&output), "Hello, Dexter, Ada!", "{}", err(&output));
     }
-    // [NAT-3] A header that the route lists goes there and comes back; others stay where they are.
+    // [NAT-3] Headers that the route lists are forwarded in both directions. Others are not.
     let fields = ["-H", "x-trace: 17", "-H", "x-other: 18", "--json", "Ada"];
     let json = out(&call("0xS:0x001:greet", &fields));
     let answer: serde_json::Value = serde_json::from_str(&json).unwrap();
@@ -96,20 +97,20 @@ fn a_service_of_another_nats_client_is_reached() {
     assert_eq!(answer["headers"]["response"]["x-trace"], "seen 17");
     assert_eq!(answer["headers"]["response"]["content-type"], "text/plain");
     assert!(!json.contains("stays on the bus"), "{json}");
-    // It is graded as what it is: bus credentials are all that stands behind it.
+    // The grade shows that only NATS credentials authenticate the response.
     let file = home.file("greeting.cmtp");
     let file = file.to_str().unwrap();
     let tree = err(&call("0xS:0x001:greet", &["Ada", "-v", "--save", file]));
     assert!(tree.contains("plain") && tree.contains("greeter.hello"), "{tree}");
     assert!(!tree.contains("signed by service"), "{tree}");
     assert!(home.cmtp(["verify", file, "--pin", &node.did]).status.success());
-    // [NAT-4] An error of the service's own becomes the status, with its words.
+    // [NAT-4] The service's own error becomes the status and message.
     let output = call("0xS:0x001:greet", &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("400 bad-request: nobody to greet"), "{}", err(&output));
     let output = call("0xS:0x001:greet", &["--data", "no json"]);
     assert!(err(&output).contains("400 bad-request: expected a JSON array"), "{}", err(&output));
-    // [NAT-5] Nobody there: 503 at once, and when to come again.
+    // [NAT-5] No responders: an immediate 503 that says when to retry.
     let output = call("0xS:0x001:nobody", &["x"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(err(&output).contains("503 unavailable"), "{}", err(&output));
@@ -120,7 +121,7 @@ fn a_service_of_another_nats_client_is_reached() {
 }
 
 #[test]
-fn nats_discovery_finds_what_is_there() {
+fn nats_discovery_finds_running_services() {
     let server = NatsServer::start();
     assert!(ping(&server).is_empty());
     let services = ["greeter", "greeter", "other"].map(|name| PlainService::start(&server, name));

@@ -1,4 +1,5 @@
-//! What an operator sees of a node that runs: `cmtpd status`, `cmtpd sessions`, and what Prometheus and Grafana are given.
+//! Operator views of a running node: `cmtpd status`, `cmtpd sessions`, and the files for Prometheus
+//! and Grafana.
 
 mod monitoring;
 
@@ -8,7 +9,7 @@ use cmtp_tests::load::entries;
 use cmtp_tests::{Home, Node, until};
 use serde_json::Value;
 
-/// What a command prints, which has to end with this code.
+/// Asserts the exit code and returns the command's output.
 fn said(output: &Output, code: i32) -> String {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{error}");
@@ -27,7 +28,7 @@ fn logged_in(node: &Node) -> Home {
 }
 
 #[tokio::test]
-async fn a_node_without_http_says_how_it_is() {
+async fn node_without_http_reports_its_status() {
     let node = Node::start("");
     let home = logged_in(&node);
     let echo = node.url("0xS:echo");
@@ -60,13 +61,13 @@ async fn a_node_without_http_says_how_it_is() {
 }
 
 #[test]
-fn only_the_operator_is_told_and_no_journal_is_waited_for() {
+fn status_is_operator_only_and_bypasses_the_journal() {
     // [NKY-15]
     let node = Node::start(
         "[limits]\naddress-journal-max = 1\n[[route]]\ntarget = \"0xI:**\"\nto = \"local:echo\"\n",
     );
     let before = status(&node)["journal"]["entries"].clone();
-    // This address added all that it may, and nothing is journalled for the question.
+    // This address has used up its quota, and the status request is not journalled.
     assert_eq!(status(&node)["journal"]["entries"], before);
     let node = Node::start("");
     let home = Home::new();
@@ -80,21 +81,21 @@ fn only_the_operator_is_told_and_no_journal_is_waited_for() {
 }
 
 #[tokio::test]
-async fn an_operator_whose_root_key_is_elsewhere_sees_the_same() {
+async fn status_works_with_an_offline_root_key() {
     // [NKY-15]
     let (node, elsewhere) = (Node::start(""), tempfile::tempdir().unwrap());
     let file = elsewhere.path().join("root.key");
     let file = file.to_str().unwrap();
     said(&node.cmtpd(&["keys", "export-root", file, "--no-passphrase"]), 0);
     assert_eq!(status(&node)["keys"]["list"], 1);
-    // Where keys may be in other hands the node has another persona.
+    // After an emergency rotation the node has a new persona.
     said(&node.cmtpd(&["keys", "rotate", "--now", "--root", file]), 0);
     until("it takes them over", async || node.cmtpd(&["status"]).status.success()).await;
     assert_eq!(status(&node)["keys"]["list"], 2);
 }
 
 #[test]
-fn a_session_is_listed_until_it_is_hung_up() {
+fn session_is_listed_until_it_is_revoked() {
     let node = Node::start("");
     let home = logged_in(&node);
     let listed = || {
@@ -114,7 +115,7 @@ fn a_session_is_listed_until_it_is_hung_up() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_there_or_hangs_is_told_by_the_exit_code() {
+async fn exit_code_reports_a_stopped_or_hung_node() {
     let mut node = Node::start("");
     node.signal("STOP");
     let hung = node.cmtpd(&["status"]);
@@ -122,7 +123,7 @@ async fn a_node_that_is_not_there_or_hangs_is_told_by_the_exit_code() {
     assert_eq!(said(&hung, 1), "");
     assert!(String::from_utf8_lossy(&hung.stderr).contains("did not respond"));
     until("it answers again", async || node.cmtpd(&["status"]).status.success()).await;
-    // It leaves the file behind that says where it listens.
+    // A killed node leaves its address file on disk.
     node.kill();
     for command in ["status", "sessions"] {
         let gone = node.cmtpd(&[command]);

@@ -1,4 +1,4 @@
-//! The page of `cmtp door --open`: what it verifies by, and a browser that uses it.
+//! The page of `cmtp door --open`: its verifier, and its behaviour in a browser.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -13,16 +13,16 @@ use cmtp_tests::{Home, Node, Running, copy, root, until};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
-/// Of the crate in `cmtp-client/browser`, as it stands in `cmtp`.
+/// The build of `cmtp-client/browser` that is embedded in `cmtp`.
 const VERIFIER: &str = "cmtp-client/src/bin/cmtp/commands/door/page/verifier.wasm";
 
 #[test]
-fn the_browser_judges_each_vector_as_the_codec_does() {
+fn browser_verifier_agrees_with_the_codec_on_each_vector() {
     agrees_with_the_codec(&root().join(VERIFIER));
 }
 
 #[test]
-fn a_rebuilt_verifier_judges_each_vector_as_the_codec_does() {
+fn rebuilt_verifier_agrees_with_the_codec_on_each_vector() {
     let rebuilt = std::env::var_os("CMTP_VERIFIER").expect("run tests/run, which builds it");
     agrees_with_the_codec(Path::new(&rebuilt));
 }
@@ -58,7 +58,7 @@ fn agrees_with_the_codec(verifier: &Path) {
     assert!(authentic > 10, "{authentic} of {}", cases.len());
 }
 
-/// The page of a message, or what is wrong with it.
+/// Returns the page for a message, or the verification error.
 fn by_codec(did: &str, file: &[u8]) -> Result<String, String> {
     let root: PublicKey = did.parse().map_err(|error| format!("the node's DID: {error}"))?;
     let message = Unverified::from_stored(file.to_vec()).map_err(|error| error.to_string())?;
@@ -85,7 +85,7 @@ fn in_node(verifier: &Path, cases: &Value) -> Vec<Value> {
 }
 
 #[test]
-fn a_browser_shows_each_call_and_marks_what_was_changed() {
+fn browser_shows_each_call_and_flags_tampering() {
     let (node, home) = (Node::start(""), Home::new());
     log_in(&node, &home);
     Browsing::begin("browse.mjs", &home, &node, &[]).end();
@@ -145,7 +145,7 @@ fn log_in(node: &Node, home: &Home) {
     assert!(login.status.success(), "{login:?}");
 }
 
-/// A door with its page, and a browser that a script leads through it.
+/// A door that serves its page, and a scripted browser.
 struct Browsing {
     door: Child,
     script: Child,
@@ -153,7 +153,7 @@ struct Browsing {
 }
 
 impl Browsing {
-    /// The script is given the page's link and the door's socket.
+    /// Starts the door, then the script with the page's link and the door's socket.
     fn begin(name: &str, home: &Home, node: &Node, arguments: &[&str]) -> Self {
         let socket = home.file("door/socket");
         let mut door = home
@@ -161,14 +161,14 @@ impl Browsing {
             .args(["door", &node.url(""), "--open", "--socket"])
             .arg(&socket)
             .args(arguments)
-            // No browser but the script's.
+            // Keep the door from opening a browser of its own.
             .env("PATH", "")
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(door.stdout.take().unwrap()).lines().map(Result::unwrap);
         let link = lines.find_map(|line| Some(line.get(line.find("http://127")?..)?.to_owned()));
-        // What it says later has a reader, too, until it ends.
+        // Drain further output until the process exits.
         std::thread::spawn(move || lines.for_each(drop));
         let mut script = Command::new("node")
             .args([&script(name), Path::new(&link.unwrap()), &socket])
@@ -180,17 +180,17 @@ impl Browsing {
         Self { door, script, said }
     }
 
-    /// Waits until the script says this.
+    /// Waits until the script prints `line`.
     fn wait_for(&mut self, line: &str) {
         assert_eq!(self.said.next().expect("it ended before").unwrap(), line);
     }
 
-    /// Tells a script that waits.
+    /// Resumes a waiting script.
     fn go_on(&mut self) {
         self.script.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     }
 
-    /// Waits until the script has seen all that it wanted.
+    /// Waits until the script has passed all its checks.
     fn end(mut self) {
         assert!(self.script.wait().unwrap().success(), "what is missing stands above");
     }
@@ -198,7 +198,7 @@ impl Browsing {
 
 impl Drop for Browsing {
     fn drop(&mut self) {
-        // Whatever became of the test: none of them outlives it.
+        // Neither process may outlive the test, even if it fails.
         for child in [&mut self.script, &mut self.door] {
             let _ended = child.kill();
             let _ended = child.wait();

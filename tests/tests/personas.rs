@@ -1,4 +1,4 @@
-//! What two personas of one person have in common, as a node sees it that tries to find out: nothing.
+//! A node that tries to link two personas of one user finds nothing in common.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,7 +27,7 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 
-/// A node that keeps account of all that callers bring back to it.
+/// A node that tracks every value that callers present back to it.
 struct Linker {
     endpoint: Endpoint,
     root: SigningKey,
@@ -41,7 +41,7 @@ struct Account {
     brought: Mutex<Brought>,
 }
 
-/// What one connection brought back.
+/// Values that one connection presented.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Brought {
     tickets: Vec<Vec<u8>>,
@@ -58,13 +58,13 @@ impl Brought {
 struct Caller {
     brought: Brought,
     address: SocketAddr,
-    /// What it says that it knows of the node's log.
+    /// The size of the node's log that the caller claims to know.
     log_size: u64,
     _quic: quinn::Connection,
 }
 
 impl Linker {
-    /// The node with this root key.
+    /// Starts a node with this root key.
     fn listen(root: &[u8; 32]) -> Self {
         let root = SigningKey::from_seed(root).unwrap();
         let sessions = ServerSessionMemoryCache::new(1000);
@@ -74,7 +74,7 @@ impl Linker {
         Self { endpoint: Endpoint::server(config, any).unwrap(), root, list, account }
     }
 
-    /// Takes another TLS key into use and drops the one before, but resumes the sessions that began under it.
+    /// Replaces the TLS key, but still resumes sessions established under the old one.
     fn rotate(&mut self) {
         let (list, config) = config_of(&self.root, self.list.number + 1, &self.account);
         self.list = list;
@@ -85,7 +85,7 @@ impl Linker {
         self.root.public()
     }
 
-    /// The next connection, up to the point where a client has said all that it says unasked.
+    /// Accepts the next connection and reads everything that the client sends unprompted.
     async fn accept(&self) -> Option<Caller> {
         let quic = self.endpoint.accept().await.unwrap().await.ok()?;
         let brought = std::mem::take(&mut *self.account.brought.lock().unwrap());
@@ -101,7 +101,7 @@ impl Linker {
         Some(Caller { brought, address, log_size, _quic: quic })
     }
 
-    /// Connects, and says what the node saw.
+    /// Connects and returns what the node observed.
     async fn called(
         &self,
         client: &Client,
@@ -111,7 +111,7 @@ impl Linker {
         tokio::join!(client.connect(address, "localhost", trust), self.accept())
     }
 
-    /// The same, where all goes well.
+    /// Like `called`, but expects success.
     async fn meets(&self, client: &Client) -> Caller {
         let (connection, caller) = self.called(client, Trust::Pinned(self.node())).await;
         connection.unwrap();
@@ -136,7 +136,8 @@ async fn log_size(quic: &quinn::Connection) -> Option<u64> {
     }
 }
 
-/// Key list number `number` and QUIC with its TLS key, which is another for each number.
+/// Returns key list `number` and a QUIC configuration with its TLS key. Each number has a different
+/// key.
 fn config_of(root: &SigningKey, number: u64, account: &Arc<Account>) -> (KeyList, ServerConfig) {
     let tls_key = SigningKey::from_seed(&Digest::of(&number.to_be_bytes()).0).unwrap();
     let listed =
@@ -206,19 +207,19 @@ fn two_personas() -> Keyring {
 }
 
 #[tokio::test]
-async fn what_a_node_gave_one_persona_never_comes_back_from_another() {
+async fn values_issued_to_one_persona_are_never_sent_by_another() {
     let (node, keyring) = (Linker::listen(&[1; 32]), two_personas());
     let [main, work] = ["main", "work"].map(|name| client(keyring.identity(Some(name)).unwrap()));
     let first = node.meets(&main).await;
     assert_eq!(first.brought.counts(), (0, 0), "a stranger brings nothing");
-    // What one persona was given comes back from it, each piece once: this node could tell.
+    // The same persona presents each issued value once, so this node can detect reuse.
     let second = node.meets(&main).await;
     assert_eq!(second.brought.counts(), (1, 1));
     let third = node.meets(&main).await;
     assert_eq!(third.brought.counts(), (1, 1));
     assert_ne!(second.brought, third.brought);
 
-    // [IDY-7] Neither a ticket nor an address token, a connection nor a UDP port of one persona serves another.
+    // [IDY-7] Personas share no ticket, address token, connection or UDP port.
     let other = node.meets(&work).await;
     assert_eq!(other.brought.counts(), (0, 0));
     assert_ne!(other.address.port(), first.address.port());
@@ -228,18 +229,18 @@ async fn what_a_node_gave_one_persona_never_comes_back_from_another() {
         .map(|it| (&it.brought.tickets[0], it.brought.address_tokens[0]));
     assert_eq!(seen.iter().map(|it| it.0).collect::<BTreeSet<_>>().len(), 3);
     assert_eq!(seen.iter().map(|it| it.1).collect::<BTreeSet<_>>().len(), 3);
-    // Nor does a second client of the same persona bring what the first was given.
+    // A second client of the same persona does not present the first client's values either.
     let again = client(keyring.identity(Some("main")).unwrap());
     assert_eq!(node.meets(&again).await.brought.counts(), (0, 0));
 }
 
 #[tokio::test]
-async fn a_resumed_session_makes_no_node_more_trusted() {
+async fn resumed_session_does_not_bypass_node_verification() {
     let node = Linker::listen(&[1; 32]);
     let client = client(Identity::ephemeral().unwrap());
     let (connection, _caller) = node.called(&client, Trust::FirstUse).await;
     drop(connection.unwrap());
-    // [IDY-9] [RCP-2] Whom a connection is for is judged each time.
+    // [IDY-9] [RCP-2] The node's identity is verified on every connection.
     let stranger = SigningKey::from_seed(&[9; 32]).unwrap().public();
     let (refused, _caller) = node.called(&client, Trust::Pinned(stranger)).await;
     let refused = refused.unwrap_err();
@@ -248,7 +249,7 @@ async fn a_resumed_session_makes_no_node_more_trusted() {
     let caller = node.meets(&client).await;
     assert_eq!(caller.brought.tickets.len(), 1);
 
-    // [IDY-9] Where the word of authorities is needed, a session that began without it is not resumed.
+    // [IDY-9] If CA validation is required, a session established without it is not resumed.
     let address = node.endpoint.local_addr().unwrap();
     let (refused, caller) =
         tokio::join!(client.connect(address, "localhost", Trust::Authorities), node.accept());
@@ -259,13 +260,13 @@ async fn a_resumed_session_makes_no_node_more_trusted() {
 }
 
 #[tokio::test]
-async fn a_node_with_a_new_tls_key_is_reached_without_the_session_that_began_under_the_old_one() {
+async fn client_drops_its_tls_session_after_the_node_rotates_its_key() {
     let mut node = Linker::listen(&[1; 32]);
     let client = client(Identity::ephemeral().unwrap());
     node.meets(&client).await;
     node.rotate();
-    // [IDY-9] The certificate of the session is not listed any more: the client MUST forget the session and connect once
-    // without it.
+    // [IDY-9] The session's certificate is no longer listed: the client MUST forget the session and
+    // connect once without it.
     let both = async {
         let resumed = node.accept().await;
         assert!(resumed.is_none(), "the client says nothing where it does not trust");
@@ -276,12 +277,12 @@ async fn a_node_with_a_new_tls_key_is_reached_without_the_session_that_began_und
     let (connection, caller) = tokio::join!(client.connect(address, "localhost", trust), both);
     assert_eq!(connection.unwrap().keys().number, 2);
     assert_eq!(caller.brought.tickets.len(), 0);
-    // From then on there is a session again.
+    // Later connections resume again.
     assert_eq!(node.meets(&client).await.brought.tickets.len(), 1);
 }
 
 #[tokio::test]
-async fn a_node_resumes_sessions_and_takes_them_for_no_sign_of_who_calls() {
+async fn node_resumes_tls_sessions_without_treating_them_as_authentication() {
     let node = Node::start("");
     let certificates = Arc::new(AnyCertificate::default());
     let config = wire::client_config_with(
@@ -297,7 +298,7 @@ async fn a_node_resumes_sessions_and_takes_them_for_no_sign_of_who_calls() {
     assert_eq!(answer.status(), Status::OK);
     let again = first.again().await;
     assert_eq!(certificates.seen(), 1, "the second connection resumes the session of the first");
-    // [IDY-10] Each connection proves its token anew.
+    // [IDY-10] Each connection must prove its token again.
     let known = Frame::Auth(Auth::Known(Digest::of(token.as_bytes())));
     let origin = again.origin(&key, "0xS:echo");
     let answer = again.exchange(&[], &origin).await.answer();
@@ -309,20 +310,20 @@ async fn a_node_resumes_sessions_and_takes_them_for_no_sign_of_who_calls() {
 }
 
 #[tokio::test]
-async fn a_returning_address_is_not_asked_to_prove_itself() {
-    // Whoever does not prove its address is sent a Retry, and begins its handshake a second time.
+async fn returning_address_skips_address_validation() {
+    // An unvalidated address gets a Retry and repeats its handshake.
     let node = Node::start("[limits]\nhandshakes-retry = 0");
     let begun = |wire: &Wire| wire.connection.stats().frame_tx.crypto;
     let first = Wire::connect(&node).await;
     let again = first.again().await;
     assert!(begun(&again) < begun(&first), "{} {}", begun(&again), begun(&first));
-    // A stranger is asked still.
+    // A new client still gets a Retry.
     let stranger = Wire::connect(&node).await;
     assert!(begun(&stranger) > begun(&again), "{} {}", begun(&stranger), begun(&again));
 }
 
 #[tokio::test]
-async fn what_is_kept_of_a_node_is_kept_for_each_persona() {
+async fn node_records_are_stored_per_persona() {
     let (node, home) = (Node::start(""), Home::empty());
     let secret = Passphrase::new("open sesame".to_owned());
     let kept = cmtp_client::Home::new(home.file(""));
@@ -353,7 +354,7 @@ async fn what_is_kept_of_a_node_is_kept_for_each_persona() {
         fs::remove_file(&file).unwrap();
         names.push(logs().difference(&before).cloned().collect::<Vec<_>>());
     }
-    // [IDY-8] Each has a file of its own, and no name says whose it is; nor does anything else that is kept.
+    // [IDY-8] Each persona has its own file. No file name or other stored data reveals the persona.
     assert_eq!(names.iter().map(Vec::len).collect::<Vec<_>>(), [1, 1]);
     for persona in keyring.personas() {
         let telling = [persona.did().multibase(), persona.name().to_string() + "\n"];
@@ -365,12 +366,13 @@ async fn what_is_kept_of_a_node_is_kept_for_each_persona() {
             assert!(!holds(&bytes, &persona.did().0), "{name} tells of {}", persona.name());
         }
     }
-    // Of what they sent, nothing that was made at random or is somebody's is the same.
+    // Their messages share no random or identifying value.
     let [one, other] = [&saved[0], &saved[1]].map(own_values);
     assert!(one.len() >= 5, "{one:?}");
     assert_eq!(one.intersection(&other).count(), 0, "{one:?} {other:?}");
 
-    // [IDY-8] The same node asks what was known of its log: of a third persona nothing, though its root was here before.
+    // [IDY-8] A third persona claims no knowledge of the node's log, although its root has called
+    // before.
     keyring.add("third".parse().unwrap()).unwrap();
     let linker = Linker::listen(&root_seed(&node));
     let mut sizes = Vec::new();
@@ -384,7 +386,7 @@ async fn what_is_kept_of_a_node_is_kept_for_each_persona() {
     assert_eq!(sizes[2], 0);
 }
 
-/// Names and contents of all files under a folder.
+/// Returns the names and contents of all files under a directory.
 fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -402,7 +404,7 @@ fn holds(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }
 
-/// What a caller made for one message, or is its own: all that is long enough not to be the same by chance.
+/// Returns a message's per-message and per-caller values that are too long to match by chance.
 fn own_values(message: &Message) -> BTreeSet<Vec<u8>> {
     let origin: &Layer = message.links.first().and_then(Link::layer).unwrap();
     let shared = [FieldIndex::AUDIENCE, FieldIndex::TARGET].map(|index| origin.value(index));

@@ -1,4 +1,4 @@
-//! Policies on a real node: who is let in, how they change under its callers, and that an auditor finds what was not decided so.
+//! Policies on a real node: admission, changes at run time, and audits of decisions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn key() -> SigningKey {
     SigningKey::from_seed(&[5; 32]).expect("a seed")
 }
 
-/// A node with one policy file, somebody with a token for everything, and a connection.
+/// A node with one policy file, a caller with an unrestricted token, and a connection.
 struct Scene {
     node: Node,
     wire: Wire,
@@ -58,7 +58,7 @@ impl Scene {
         self.wire.exchange(&[auth], &origin).await.answer()
     }
 
-    /// Calls until the answer has this status: a change is seen at some time after it was made.
+    /// Calls until the response has this status. Policy changes take effect asynchronously.
     async fn call_until(&self, target: &str, status: Status) {
         while self.call(target).await.status() != status {}
     }
@@ -76,7 +76,7 @@ impl Scene {
         self.counted(&format!("cmtpd_policy_reloads_total{{result=\"{result}\"}}"))
     }
 
-    /// What the node counted, as its metrics call it.
+    /// Reads the node's counter with this metric name.
     fn counted(&self, name: &str) -> u64 {
         let (_, body) = get(self.port, "/metrics").expect("metrics");
         let text = String::from_utf8(body).expect("text");
@@ -111,11 +111,11 @@ const NO_COLOR: &str =
 const ALL: &str = "@id(\"all\") permit (principal, action, resource);";
 
 #[tokio::test]
-async fn what_nothing_permits_is_denied_and_what_something_forbids_too() {
+async fn unpermitted_and_forbidden_requests_are_denied() {
     // [POL-1] [POL-2] [POL-8] [POL-9] [ADM-8]
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     let digest = scene.digest();
-    // Target, status, what the admit layer names, what the refusal says.
+    // Target, status, policy named in the admit layer, error message.
     let table = [
         ("0xS:echo", Status::OK, Some("0xS:** reads"), ""),
         (
@@ -131,7 +131,7 @@ async fn what_nothing_permits_is_denied_and_what_something_forbids_too() {
             "policies of this node deny 0xS:0x001:color: no-color",
         ),
         ("0xS:0x002:color", Status::NOT_FOUND, Some("0xS:** reads"), ""),
-        // The scope comes first, and what it does not cover no policy is asked about.
+        // The scope is checked first. No policy is evaluated for a target outside it.
         ("0xC:status", Status::FORBIDDEN, None, "the token does not cover 0xC:status"),
         ("0xI:log:growth", Status::FORBIDDEN, None, "the token does not cover 0xI:log:growth"),
         ("0xI:log:proof", Status::BAD_REQUEST, Some("0xI:log:*"), ""),
@@ -147,17 +147,17 @@ async fn what_nothing_permits_is_denied_and_what_something_forbids_too() {
             assert_eq!(answer.remedy(), "ask-access");
         }
     }
-    // A name gives no authority: what it stands for is judged, too.
+    // A name grants no authority: the target that it resolves to is evaluated too.
     let answer = scene.call("0xR:name").await;
     assert_eq!((answer.status(), answer.last().step), (Status::FORBIDDEN, Step::RESOLVE));
     assert_eq!(said(answer.last()), "policies of this node deny the name's target: no-color");
     let (exit, view) = scene.audit("journal");
-    // With the node's own consent, which no policy is asked about.
+    // This includes the node's own consent, for which no policy is evaluated.
     assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(7)), "{view:#}");
 }
 
 #[tokio::test]
-async fn where_there_is_nothing_no_policy_is_asked_for() {
+async fn missing_target_needs_no_policy() {
     // [POL-1]
     let echo = "permit (principal, action == Action::\"read\", resource) \
         when { resource in [Fqmn::\"0xS:echo\", Fqmn::\"0xS:name:echo\"] };";
@@ -170,13 +170,13 @@ async fn where_there_is_nothing_no_policy_is_asked_for() {
             Status::NOT_FOUND,
             "this node has no route for 0xS:ehco; did you mean 0xS:echo?",
         ),
-        // What is meant is told, and whether something is kept there is not.
+        // The error suggests the intended target, but does not reveal whether a value is stored.
         (
             "0xS:name:ehco",
             Status::FORBIDDEN,
             "no policy of this node permits 0xS:name:ehco; did you mean 0xS:name:echo?",
         ),
-        // What is kept there is nobody's to know, and one is forbidden whether or not it is there.
+        // A stored key is forbidden whether or not it exists, so its existence stays hidden.
         (
             "0xS:0x002:nothere",
             Status::FORBIDDEN,
@@ -194,7 +194,7 @@ async fn where_there_is_nothing_no_policy_is_asked_for() {
 }
 
 #[tokio::test]
-async fn what_there_is_to_call_is_listed_for_who_may_call_it() {
+async fn listing_shows_only_targets_the_caller_may_call() {
     // [SES-21]
     let some = "permit (principal, action == Action::\"read\", resource) \
         when { resource in [Fqmn::\"0xS:echo\", Fqmn::\"0xS:0x002\", Fqmn::\"0xR:name\"] };\n\
@@ -211,7 +211,7 @@ async fn what_there_is_to_call_is_listed_for_who_may_call_it() {
         (all, about)
     };
     let (all, about) = listed().await;
-    // The name stands for what is not permitted.
+    // The name resolves to a target that is not permitted.
     assert_eq!(all, ["read 0xS:echo", "read 0xS:0x002:**", "write 0xSW:0x003:color"]);
     assert_eq!(about, "gives back the body, or the arguments");
     scene.write("b.cedar", "permit (principal, action, resource in Fqmn::\"0xS:0x001\");");
@@ -220,7 +220,7 @@ async fn what_there_is_to_call_is_listed_for_who_may_call_it() {
     assert_eq!(all[0], "read 0xR:name");
     assert_eq!(about, "stands for 0xS:0x001:color; keeps a value under each key");
     assert!(all.contains(&"write 0xSW:0x001:**".to_owned()), "{all:?}");
-    // Each that is listed is answered, and by the list's own word what it does.
+    // Each listed target responds when called in the form that the list gives.
     for one in all.iter().filter(|it| !it.contains('*')) {
         let (_, target) = one.split_once(' ').expect("two words");
         assert_ne!(scene.call(target).await.status(), Status::FORBIDDEN, "{one}");
@@ -228,7 +228,7 @@ async fn what_there_is_to_call_is_listed_for_who_may_call_it() {
 }
 
 #[tokio::test]
-async fn explain_says_what_the_node_does() {
+async fn explain_agrees_with_the_node() {
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     for target in ["0xS:echo", "0xSW:0x002:color", "0xS:0x001:color", "0xI:log:checkpoint"] {
         let answer = scene.call(target).await;
@@ -250,7 +250,7 @@ async fn explain_says_what_the_node_does() {
 }
 
 #[tokio::test]
-async fn a_good_change_comes_into_force_and_a_bad_one_does_not() {
+async fn valid_policy_change_applies_and_invalid_one_does_not() {
     // [POL-10] [POL-11]
     let scene = Scene::new(READS).await;
     let first = scene.digest();
@@ -267,11 +267,11 @@ async fn a_good_change_comes_into_force_and_a_bad_one_does_not() {
     let answer = scene.call("0xS:echo").await;
     assert_eq!(admit(&answer).digest(FieldIndex::POLICY_DIGEST), Some(second));
     assert_eq!(scene.reloads("invalid"), 1);
-    // A signal asks for it at once.
+    // A signal triggers an immediate reload.
     scene.write("a.cedar", READS);
     scene.node.signal("HUP");
     scene.call_until("0xSW:0x001:color", Status::FORBIDDEN).await;
-    // An empty folder is an empty set.
+    // An empty directory is an empty policy set.
     fs::remove_file(scene.policies().join("a.cedar")).expect("a file");
     scene.call_until("0xS:echo", Status::FORBIDDEN).await;
     let noted: Vec<_> = cmtp_tests::load::entries(&scene.node)
@@ -299,7 +299,7 @@ async fn a_stream_that_a_new_set_denies_is_cut() {
     send.write_all(&bytes).await.expect("a stream");
     send.finish().expect("a stream");
     let first = recv.read_chunk(1, true).await.expect("a stream").expect("its beginning");
-    // One that the new set allows as well goes on.
+    // A stream that the new set also permits continues.
     scene.write("a.cedar", &format!("{ALL}\n{NO_COLOR}"));
     scene.call_until("0xS:0x001:color", Status::FORBIDDEN).await;
     scene.write(
@@ -315,7 +315,7 @@ async fn a_stream_that_a_new_set_denies_is_cut() {
 }
 
 #[tokio::test]
-async fn ten_thousand_decisions_of_a_node_are_judged_again() {
+async fn audit_reevaluates_ten_thousand_decisions() {
     // [POL-13]
     let scene = Scene::new(&format!("{READS}\n{NO_COLOR}")).await;
     let home = Home::new();
@@ -336,7 +336,7 @@ async fn ten_thousand_decisions_of_a_node_are_judged_again() {
     let decisions = view["counts"]["decisions"].as_u64().expect("a count");
     assert!(decisions >= 10_000, "{view:#}");
     println!("{decisions} decisions were judged again");
-    // The sets may come from elsewhere, each in a folder of its own; others are of no use.
+    // Policy sets can be supplied externally, one directory each. Unrelated sets don't help.
     let sets = tempfile::tempdir().expect("a folder");
     for name in ["old", "new"] {
         let set = sets.path().join(name);
@@ -351,7 +351,8 @@ async fn ten_thousand_decisions_of_a_node_are_judged_again() {
     );
 }
 
-/// A data folder that a node would leave which notes this set, if any, and then does this.
+/// Builds the data directory of a node that records the set `noted`, if any, and then makes the
+/// decisions in `judged`.
 fn left_behind(noted: Option<&Policies>, judged: &[Judged<'_>]) -> (tempfile::TempDir, String) {
     let folder = tempfile::tempdir().expect("a folder");
     let plan = Plan { entries: 0, file_entries: 1_000, commit_entries: 20, is_archive: false };
@@ -365,7 +366,7 @@ fn left_behind(noted: Option<&Policies>, judged: &[Judged<'_>]) -> (tempfile::Te
 }
 
 #[test]
-fn an_auditor_finds_what_was_not_decided_so() {
+fn audit_finds_decisions_that_contradict_the_policies() {
     // [POL-13] [POL-14]
     let set = |text: &str| {
         let mut files = PolicyFiles::default();
@@ -383,14 +384,14 @@ fn an_auditor_finds_what_was_not_decided_so() {
         read("0xS:0x001:color", no, digest, Some("0xS:** no-color")),
         read("0xEW:0xR:a:b", no, digest, Some("0xE:**")),
         read("0xI:log:proof", ok, digest, Some("0xI:log:*")),
-        // Refused for another reason: there is nothing to judge.
+        // Rejected for another reason, so there is no decision to evaluate.
         read("0xS:echo", no, digest, None),
         named("0xS:echo", Some("0xR:* reads")),
     ];
     let (folder, did) = left_behind(Some(&policies), &good);
     let (exit, view) = audit(folder.path(), &did, "journal");
     assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(5)), "{view:#}");
-    // What the node said, and the kind and the layer of what is found.
+    // The node's decision, and the kind and layer of the expected finding.
     let bad = [
         (read("0xS:0x001:color", ok, digest, Some("0xS:** reads")), "other-decision", 1),
         (read("0xS:0x001:color", ok, digest, Some("0xS:**")), "other-decision", 1),
@@ -414,16 +415,16 @@ fn an_auditor_finds_what_was_not_decided_so() {
             "{number}: {view:#}"
         );
         assert_eq!(view["counts"]["findings"], 1, "{number}: {view:#}");
-        // Who does not ask for it is told nothing of it.
+        // These findings are reported only on request.
         let home = Home::empty();
         let data = folder.path().to_str().expect("a path is text");
         assert_eq!(home.cmtp(["audit", "verify", data, "--pin", &did]).status.code(), Some(0));
     }
-    // Where no set was ever noted, the scope alone decides, as in nodes of before.
+    // If no set was ever recorded, the scope alone decides, as on older nodes.
     let (folder, did) = left_behind(None, &[read("0xS:echo", ok, none, Some("0xS:**"))]);
     let (exit, view) = audit(folder.path(), &did, "journal");
     assert_eq!((exit, view["counts"]["decisions"].as_u64()), (Some(0), Some(1)), "{view:#}");
-    // A journal that notes no set is judged by what is given.
+    // A journal that records no set is evaluated against the supplied one.
     let (folder, did) = left_behind(None, &good);
     assert_eq!(audit(folder.path(), &did, "journal").1["counts"]["decisions-not-checked"], 5);
     let given = tempfile::tempdir().expect("a folder");

@@ -118,7 +118,7 @@ fn run_all(page: &str) {
         .env_remove("CMTPD_DATA")
         .env_remove("XDG_DATA_HOME")
         .stdin(Stdio::null())
-        // What it leaves running is in its group, and ended with it.
+        // Background processes join the shell's group and are killed with it.
         .process_group(0);
     let output = bash.output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
@@ -138,7 +138,7 @@ fn run_all(page: &str) {
 
 struct Step {
     command: String,
-    /// What the page shows; `…` stands for anything.
+    /// Output shown on the page. `…` matches anything.
     expected: String,
 }
 
@@ -159,11 +159,12 @@ fn steps(readme: &str) -> Vec<Step> {
     steps
 }
 
-/// Runs the commands one after the other in one shell; each one's status and output stand behind a mark.
+/// Builds a script that runs the commands in order in one shell. Each command's status and output
+/// follow a marker.
 fn script(steps: &[Step]) -> String {
     let mut script = SHELL.to_owned();
     for (number, Step { command, .. }) in steps.iter().enumerate() {
-        // A file each: what a command left running still writes to its own.
+        // One file per command, because background processes keep writing to theirs.
         let file = format!("output{number}");
         script += &format!("{{ {command}\n}} >{file} 2>&1; status=$?\n");
         if let Some(log) = log_of(command) {
@@ -174,16 +175,17 @@ fn script(steps: &[Step]) -> String {
     script
 }
 
-/// Where a command writes that is left running.
+/// Returns the log file of a background command.
 fn log_of(command: &str) -> Option<&str> {
     command.strip_suffix(" &")?.split_once(" >")?.1.split(' ').next()
 }
 
-/// What a person has or does, and a script has not or can't.
+/// Shell prelude that emulates an interactive user.
 ///
-/// The repository's own commands run from its root, as the README has them. The virtual environment that a person makes is
-/// the tests' own, in which everything is installed. A person sees when what was started is there, and closes the terminal at
-/// the end: the next page finds its ports free.
+/// The repository's own commands run from its root, as in the README. The tests' virtual
+/// environment, which has everything installed, replaces the one that a user creates. The prelude
+/// waits for background processes to be ready and stops them at the end, which frees the ports for
+/// the next page.
 const SHELL: &str = r#"
 PATH=$BIN:$PATH
 trap 'trap "" TERM; kill 0; wait' EXIT
@@ -205,14 +207,15 @@ ready() {
 }
 "#;
 
-/// The compiler is found through HOME, which these commands have their own of.
+/// Returns variables that locate the compiler, because these commands have their own HOME.
 fn toolchain() -> Vec<(&'static str, String)> {
     let home = std::env::var("HOME").unwrap();
     let or = |name: &str, folder: &str| std::env::var(name).unwrap_or(format!("{home}/{folder}"));
     vec![("CARGO_HOME", or("CARGO_HOME", ".cargo")), ("RUSTUP_HOME", or("RUSTUP_HOME", ".rustup"))]
 }
 
-/// Whether `said` is `expected`, where `…` stands for anything, lines included. Nothing expected is not compared.
+/// Returns whether `said` matches `expected`. `…` matches anything, including line breaks. An empty
+/// `expected` always matches.
 fn matches(expected: &str, said: &str) -> bool {
     if expected.trim().is_empty() {
         return true;

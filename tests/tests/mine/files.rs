@@ -104,7 +104,7 @@ async fn a_followed_file_is_replaced_rewritten_and_rotated() {
     }
     signal(miner.0.id(), "CONT");
     expect(&mut events, 4..=12).await;
-    // The producer writes to the renamed file until it is told.
+    // The producer writes to the renamed file until it is told to reopen.
     let mut writer = File::options().append(true).open(&scene.queue).unwrap();
     fs::rename(scene.rotated(".1"), scene.rotated(".2")).unwrap();
     fs::rename(&scene.queue, scene.rotated(".1")).unwrap();
@@ -147,7 +147,7 @@ fn a_position_of_an_earlier_release_is_honoured() {
     let hash = |text: &str| HEXLOWER.encode(&Digest::of(text.as_bytes()).0);
     let at = |line| json!({"file": 0, "at": lines(1..=line).len(), "line": line});
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000;
-    // Lines 1 and 2 are done, and line 3 was begun.
+    // Lines 1 and 2 are done, and line 3 was started.
     let saved = json!([{
         "from": at(2), "to": at(3), "before": [hash(&lines(1..=2)), hash(&lines(1..=3))],
         "time": now, "event": 0, "left": 1,

@@ -1,4 +1,4 @@
-//! What the miner makes of a line, and what an outcome contains.
+//! Line parsing in the miner, and the contents of outcomes.
 
 use std::fs;
 use std::io::Write;

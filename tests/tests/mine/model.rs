@@ -43,7 +43,7 @@ struct Model {
     written: u64,
     /// The IDs of the outcomes so far.
     done: Vec<u64>,
-    /// What a partial line lacks.
+    /// Unwritten remainder of a partial line.
     rest: String,
     rotations: u32,
 }
@@ -128,7 +128,7 @@ impl Model {
                 () = has_exited => panic!("the miner stopped: {}", self.scene.log()),
             };
             let event: Value = serde_json::from_slice(&event.data()).unwrap();
-            // Only `--from` after an edit gives up lines. They have their outcomes.
+            // Only `--from` after an edit skips lines. Those lines already have outcomes.
             assert!(event["gap"].as_str().is_none_or(|gap| gap.contains("given up")), "{event}");
             if event["line"].is_u64() {
                 assert!(matches!(event["status"].as_u64(), Some(200 | 201)), "{event}");

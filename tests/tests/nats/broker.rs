@@ -1,4 +1,4 @@
-//! The server goes away, and comes back.
+//! Outage and recovery of the NATS server.
 
 use cmtp_spec::{EntryFlags, FieldIndex, Status};
 use cmtp_tests::round_trip;
@@ -23,7 +23,7 @@ const ROUTES: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_dies_takes_no_request_with_it() {
+async fn every_request_gets_a_response_when_the_server_dies() {
     // [NAT-5] [NAT-18] [JRN-2]
     let mut scene = Scene::new("", ROUTES).await;
     let client = scene.client().await;
@@ -33,7 +33,7 @@ async fn a_server_that_dies_takes_no_request_with_it() {
     .await;
     let mut held = client.subscribe("held").await.unwrap();
     round_trip(&client).await;
-    // A read and a write are with the service when the server dies.
+    // A read and a write are in flight at the service when the server dies.
     let read = scene.caller.write(&scene.connection, "0xS:held", "read");
     let write = scene.caller.write(&scene.connection, "0xSW:held", "write");
     let (connection, server) = (&scene.connection, &mut scene.server);
@@ -48,13 +48,13 @@ async fn a_server_that_dies_takes_no_request_with_it() {
     let written = written.unwrap();
     assert_eq!(written.status(), Status::BAD_SERVICE_ANSWER);
     assert!(has(&written, FieldIndex::OUTCOME_UNKNOWN), "{written:?}");
-    // What comes while it is down is refused at once, and a write is known to have had no effect.
+    // During the outage, requests are rejected at once, and writes are known to have had no effect.
     for target in ["0xS:there", "0xSW:there"] {
         let refused = scene.call(target, "x").await;
         assert_eq!((refused.status(), refused.retry_after()), (Status::UNAVAILABLE, Some(1)));
         assert_eq!(has(&refused, FieldIndex::NO_EFFECT), target == "0xSW:there");
     }
-    // The node lives, and finds the server when it is back.
+    // The node stays up and reconnects when the server returns.
     assert_eq!(scene.call("0xS:echo", "x").await.status(), Status::OK);
     scene.server.restart();
     for target in ["0xS:there", "0xSW:there"] {
@@ -68,7 +68,7 @@ async fn a_server_that_dies_takes_no_request_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_killed_again_and_again_costs_no_answer() {
+async fn repeated_server_kills_lose_no_response() {
     // [NAT-5] [NAT-18] [JRN-2]
     let mut scene = Scene::new("", &route("hello", "hello", "timeout-ms = 2000")).await;
     let _instances = [(); 2].map(|()| Process::start(&scene, "hello"));
@@ -83,7 +83,7 @@ async fn a_server_that_is_killed_again_and_again_costs_no_answer() {
     let told = traffic.end(&scene).await;
     let named = |told: &&Told| match told.status {
         Status::OK | Status::UNAVAILABLE | Status::DEADLINE_EXCEEDED => true,
-        // A write that a service may have had when the server died.
+        // The service may have received this write before the server died.
         Status::BAD_SERVICE_ANSWER => told.is_write,
         _ => false,
     };

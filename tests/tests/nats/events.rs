@@ -1,11 +1,11 @@
-//! NATS server and client: events, errors, permissions. What the node answers, logs and shows for each.
+//! NATS events, errors and permission failures, and how the node reports each.
 
 use cmtp_spec::Status;
 
 use super::fake::{Act, Fake};
 use super::site::{Site, outcome, plain};
 
-/// What a server does, the status and outcome of a write that meets it, and what the log says.
+/// A test case: server behaviour, the resulting status and outcome of a write, and the log text.
 type Row = (&'static str, Act, Status, &'static str, &'static str);
 
 const UNSENT: (Status, &str) = (Status::UNAVAILABLE, "no effect");
@@ -151,7 +151,7 @@ fn rows() -> Vec<Row> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_event_and_error_of_a_server_is_told() {
+async fn each_server_event_and_error_is_reported() {
     for (name, act, status, expected, log) in rows() {
         println!("{name}");
         let fake = Fake::start(act);
@@ -165,7 +165,7 @@ async fn each_event_and_error_of_a_server_is_told() {
         let detail = answer.detail().unwrap_or_default();
         assert_eq!((answer.status(), outcome(&answer)), (status, expected), "{name}: {detail}");
         site.logged(log).await;
-        // It lives, serves what needs no bus, and is back once the server is as it should be.
+        // The node stays up, serves targets that need no NATS, and recovers with the server.
         assert_eq!(site.call("0xS:echo", "x").await.status(), Status::OK, "{name}");
         fake.now(Act::Echo);
         if !matches!(act, Act::Unheard(_)) {

@@ -1,4 +1,4 @@
-//! A server of our own that speaks just enough of NATS, to say what a nats-server says too seldom.
+//! A minimal fake NATS server, for messages that a real nats-server rarely sends.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -8,20 +8,20 @@ use std::thread;
 
 use cmtp_tests::until;
 
-/// What the server does with whom.
+/// Behaviour of the fake server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Act {
-    /// Nothing out of the ordinary: a request comes back as it is.
+    /// Echoes each request.
     Echo,
-    /// Sends this for a request, and goes on.
+    /// Sends these bytes for a request and keeps the connection open.
     Say(&'static [u8]),
-    /// Sends this for a request, and ends the connection.
+    /// Sends these bytes for a request and closes the connection.
     End(&'static [u8]),
-    /// Refuses who connects, so.
+    /// Rejects new connections with these bytes.
     Refuse(&'static [u8]),
     /// Sends this for each subscription to an inbox; `%` stands for its subject.
     Unheard(&'static str),
-    /// Answers with these header lines.
+    /// Replies with these header lines.
     Headers(&'static [u8]),
 }
 
@@ -53,17 +53,17 @@ impl Fake {
         Self { url, act, heard, greeted }
     }
 
-    /// Acts so from now on.
+    /// Switches to this behaviour.
     pub(crate) fn now(&self, act: Act) {
         *self.act.lock().unwrap() = act;
     }
 
-    /// Waits until so many connections came.
+    /// Waits for `times` connections.
     pub(crate) async fn greeted(&self, times: usize) {
         until("connections come", async || self.greeted.load(Ordering::Relaxed) >= times).await;
     }
 
-    /// All that it was sent.
+    /// Returns everything the server has received.
     pub(crate) fn heard(&self) -> String {
         String::from_utf8_lossy(&self.heard.lock().unwrap()).into_owned()
     }

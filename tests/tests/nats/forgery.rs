@@ -1,4 +1,4 @@
-//! Who may publish on the bus, and read it, and holds no key: it forges neither a caller nor an answer.
+//! An attacker who can read and publish on NATS but has no key cannot forge a caller or a response.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -29,7 +29,7 @@ async fn no_forged_request_reaches_a_handler() {
         + &route("late", "late", "timeout-ms = 1000");
     let scene = Scene::new("", &routes).await;
     let forger = Forger::new(&scene).await;
-    // What nobody but the forger got is replayed when its deadline has passed.
+    // Only the forger receives this request. It is replayed after its deadline.
     let late = forger.tap("late", async || {
         let answer = scene.call("0xS:late", "x").await;
         assert_eq!(answer.status(), Status::DEADLINE_EXCEEDED);
@@ -68,7 +68,7 @@ async fn no_forged_request_reaches_a_handler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_forged_answer_reaches_a_caller() {
+async fn no_forged_response_reaches_a_caller() {
     // [NAT-8] [NAT-12] [NAT-17]
     let config = route("demo", "demo", "") + "[journal]\nmode = \"async\"\n";
     let scene = Scene::new("", &config).await;
@@ -79,14 +79,14 @@ async fn no_forged_answer_reaches_a_caller() {
         move |call: Call| {
             let (gate, body) = (Arc::clone(&gate), call.body().cloned().unwrap_or_default());
             async move {
-                // The forger is the first to answer, but for every fourth.
+                // The forger replies first, except to every fourth request.
                 gate.passed(&body).await;
                 Ok(Reply::new("text/plain", body))
             }
         }
     });
     let service = service.await;
-    // A true answer, which the forger reads on its way, to replay it.
+    // The forger captures a genuine response to replay it.
     let truth = {
         let mut all = forger.client.subscribe(">").await.unwrap();
         round_trip(&forger.client).await;
@@ -150,10 +150,10 @@ async fn no_forged_answer_reaches_a_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_forges_that_a_write_had_no_effect() {
+async fn no_effect_outcome_cannot_be_forged() {
     // [NAT-18] [PRC-6]
     let scene = Scene::new("", &route("demo", "demo", "")).await;
-    // Where nobody is there, a node can't know it either.
+    // Even if no service is listening, the node cannot be sure of that.
     let refused = scene.call("0xSW:demo", "x").await;
     assert_eq!(refused.status(), Status::UNAVAILABLE);
     assert!(has(&refused, FieldIndex::OUTCOME_UNKNOWN));
@@ -180,7 +180,7 @@ async fn nobody_forges_that_a_write_had_no_effect() {
     raw.write_all(b"CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n")
         .unwrap();
     listen(&forger.client, "demo", move |_client, request| {
-        // As the server says it where nobody listens.
+        // Imitate the server's "no responders" message.
         let (inbox, said) = (request.reply.unwrap(), "NATS/1.0 503\r\nNats-Subject: demo\r\n\r\n");
         let size = said.len();
         raw.write_all(format!("HPUB {inbox} {size} {size}\r\n{said}\r\n").as_bytes()).unwrap();
@@ -202,7 +202,7 @@ async fn nobody_forges_that_a_write_had_no_effect() {
     cmtp_tests::load::check(&scene.node, &[], 0);
 }
 
-/// Answers by what `handler` says.
+/// Starts a service that responds with `handler`.
 async fn start<F>(
     scene: &Scene,
     subjects: &[&str],
@@ -218,7 +218,7 @@ where
     service.start(&scene.server.url).await.unwrap()
 }
 
-/// Lets those through who were named.
+/// A gate that lets the named requests through.
 #[derive(Default)]
 struct Gate {
     open: Mutex<HashSet<Vec<u8>>>,
@@ -243,7 +243,7 @@ impl Gate {
     }
 }
 
-/// Has the bus, and a key of its own.
+/// An attacker with NATS access and a key of its own.
 struct Forger {
     client: Client,
     key: SigningKey,
@@ -256,7 +256,7 @@ impl Forger {
         Self { client: scene.client().await, key, node: scene.node.did.parse().unwrap() }
     }
 
-    /// What is sent on `subject` while `call` runs.
+    /// Captures the message sent on `subject` while `call` runs.
     async fn tap(&self, subject: &'static str, call: impl AsyncFnOnce()) -> Bytes {
         let mut requests = self.client.subscribe(subject).await.unwrap();
         round_trip(&self.client).await;
@@ -264,7 +264,7 @@ impl Forger {
         requests.next().await.unwrap().payload
     }
 
-    /// A request that no node sent to where it goes, made of three that were.
+    /// Builds a forged request from three genuine ones.
     fn request(
         &self,
         number: usize,
@@ -277,7 +277,7 @@ impl Forger {
         let spliced = |parts: &[&[u8]]| Bytes::from(parts.concat());
         let payload_of = match number % 12 {
             0 => Bytes::from(vec![number as u8; number % 200]),
-            // No authentication, as the layers say, too.
+            // No authentication, with layers that declare none.
             1 => {
                 let (_, payload) = self.layers(demo, self.node, BusAuth::NONE);
                 Envelope::open(BusKind::REQUEST, self.node, payload).to_bytes()
@@ -285,22 +285,22 @@ impl Forger {
             2 => flipped(demo, HEADER * 8 + number % (TAG * 8)),
             3 => spliced(&[&demo[..HEADER], &other[HEADER..HEADER + TAG], payload]),
             4 => spliced(&[&demo[..HEADER], tag, &other[HEADER + TAG..]]),
-            // As it is: it was seen.
+            // An unchanged replay.
             5 => demo.clone(),
-            // As it is, on another subject.
+            // Unchanged, on another subject.
             6 => other.clone(),
-            // As it is, after its deadline.
+            // Unchanged, after its deadline.
             7 => return ("late", late.clone()),
-            // By the forger's own key, with the origin of a caller that signed.
+            // The forger's own key, with an origin that a caller signed.
             8 => {
                 let (head, payload) = self.layers(demo, self.key.public(), BusAuth::SIGNATURE);
                 Envelope::sign(BusKind::REQUEST, envelope.key_id, head, payload, &self.key)
                     .to_bytes()
             }
             9 => demo.slice(..number % demo.len()),
-            // Not in the key id, which would be asked for.
+            // Skip the key id: changing it would trigger a key request.
             10 => flipped(demo, 19 * 8 + number % ((demo.len() - 19) * 8)),
-            // In the node's name, under a key that is not its route's.
+            // In the node's name, under a key that does not belong to the route.
             _ => {
                 let (head, payload) = self.layers(demo, self.node, BusAuth::MAC);
                 let key = MacKey::new([number as u8; 32]);
@@ -311,7 +311,7 @@ impl Forger {
         ("demo", payload_of)
     }
 
-    /// The origin of a true request, admitted and dispatched by `sender`, as the forger says.
+    /// Wraps the origin of a genuine request in forged admit and dispatch layers from `sender`.
     fn layers(&self, request: &Bytes, sender: PublicKey, scheme: BusAuth) -> (Digest, Bytes) {
         let request = decoded(request);
         let (origin, mut admit) = (request.layers()[0].clone(), request.layers()[1].clone());
@@ -328,7 +328,7 @@ impl Forger {
         (head, BusRequest::payload([&origin, &admit, &dispatch]))
     }
 
-    /// An answer that no service made to this request; `truth` is one that was made to another.
+    /// Forges a response to `request`. `truth` is a genuine response to another request.
     fn answer(&self, number: usize, request: &Bytes, truth: &Bytes) -> (HeaderMap, Bytes) {
         let head = decoded(request).head();
         let service = actor().did();
@@ -391,8 +391,8 @@ fn flipped(bytes: &Bytes, bit: usize) -> Bytes {
     bytes.into()
 }
 
-/// Of each, against one service and one node.
+/// Number of forged requests, and of forged responses, against one service and one node.
 const TRIES: usize = 10_000;
-/// Bytes before the tag, and of the tag in scheme `mac`.
+/// Number of bytes before the tag.
 const HEADER: usize = 51;
 const TAG: usize = 32;

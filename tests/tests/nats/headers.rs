@@ -7,12 +7,13 @@ use super::raw::Raw;
 use super::scene::listen;
 use super::site::{Site, outcome, plain};
 
-/// Header lines that a service may send. The client library can't read them, which costs the connection, but for the last one.
+/// Header lines that a service may send. All but the last are unreadable to the client library and
+/// make it drop the connection.
 const ODD: &[&[u8]] =
     &[b"X-Name: caf\xe9", b"X Name: a", b"X-N\xc3\xa4me: a", b"X-Name", b"X-Note: a\rb"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_with_odd_headers_harms_its_own_callers_alone() {
+async fn malformed_headers_affect_only_that_services_callers() {
     let server = NatsServer::start();
     let client = async_nats::connect(&server.url).await.unwrap();
     let (sender, mut asked) = tokio::sync::mpsc::unbounded_channel();
@@ -28,7 +29,7 @@ async fn a_service_with_odd_headers_harms_its_own_callers_alone() {
     for number in 0..readable {
         let (written, ()) = tokio::join!(site.call("0xSW:slow", "order"), async {
             let request = asked.recv().await.unwrap();
-            // Somebody else's service answers badly while this one is at work.
+            // Another service sends a malformed reply while this one is busy.
             let answer = site.call("0xSW:odd", &format!("bad {number}")).await;
             assert_eq!(
                 (answer.status(), outcome(&answer)),
@@ -47,7 +48,7 @@ async fn a_service_with_odd_headers_harms_its_own_callers_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_say_that_an_answer_could_not_be_read() {
+async fn tools_report_an_unreadable_reply() {
     let server = NatsServer::start();
     let _odd = Raw::start(&server.url, "$SRV.*", ODD);
     let home = Home::empty();

@@ -1,4 +1,4 @@
-//! Several instances of a layered service in a queue group: one dies, one is told to stop.
+//! Killing and draining instances of a layered service in a queue group.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use cmtp_spec::Status;
 use super::scene::{Scene, route};
 use super::traffic::{Process, Told, Traffic};
 
-/// How often each status came.
+/// Counts the responses by status.
 fn statuses(told: &[Told]) -> BTreeMap<u16, usize> {
     told.iter().fold(BTreeMap::new(), |mut counts, told| {
         *counts.entry(told.status.0).or_default() += 1;
@@ -16,7 +16,7 @@ fn statuses(told: &[Told]) -> BTreeMap<u16, usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_that_is_killed_takes_no_request_with_it() {
+async fn every_request_gets_a_response_when_an_instance_is_killed() {
     // [NAT-5] [NAT-18] [JRN-2]
     let scene = Scene::new("", &route("hello", "hello", DEADLINE)).await;
     let mut instances = [(); 3].map(|()| Process::start(&scene, "hello"));
@@ -27,7 +27,7 @@ async fn an_instance_that_is_killed_takes_no_request_with_it() {
     let told = traffic.end(&scene).await;
     println!("{:?}", statuses(&told));
     for Told { status, detail, .. } in &told {
-        // What the dead one had is late, and nothing else happens.
+        // Requests at the killed instance time out. No other error occurs.
         assert!([Status::OK, Status::DEADLINE_EXCEEDED].contains(status), "{status} {detail}");
     }
     let late = told.iter().filter(|told| told.status != Status::OK).count();
@@ -35,7 +35,7 @@ async fn an_instance_that_is_killed_takes_no_request_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_that_is_told_to_stop_finishes_what_it_has() {
+async fn draining_instance_finishes_its_requests() {
     let scene = Scene::new("", &route("hello", "hello", DEADLINE)).await;
     let mut instances = vec![Process::start(&scene, "hello"), Process::start(&scene, "hello")];
     let traffic = Traffic::begin(&scene, "hello", 16);
@@ -51,11 +51,11 @@ async fn an_instance_that_is_told_to_stop_finishes_what_it_has() {
     let of = |status: Status| told.iter().filter(|told| told.status == status).count();
     let (served, late) = (of(Status::OK), of(Status::DEADLINE_EXCEEDED));
     assert_eq!(served + late, told.len(), "{:?}", statuses(&told));
-    // The NATS client forgets a subscription before the server does, so what is on its way just then is lost with it: much
-    // less than the requests that the instance has.
+    // The NATS client drops a subscription before the server does, so messages in transit at that
+    // moment are lost. They are far fewer than the requests that the instance is processing.
     assert!(late < 16 * DRAINS / 2, "{late} requests were lost");
 }
 
-/// Only a request that was lost is this late.
+/// A timeout that only a lost request reaches.
 const DEADLINE: &str = "timeout-ms = 10000";
 const DRAINS: usize = 3;

@@ -1,4 +1,4 @@
-//! Who gets the keys of a layered route: `cmtp-spec/spec/11-nats.md`, section Keys.
+//! Key distribution for layered routes: `cmtp-spec/spec/11-nats.md`, section Keys.
 
 use async_nats::Client;
 use bytes::Bytes;
@@ -11,11 +11,11 @@ use futures::StreamExt;
 
 use super::scene::{Scene, actor, route};
 
-/// Somebody on the bus who asks.
+/// A NATS client that requests keys.
 struct Asker {
     client: Client,
     node: PublicKey,
-    /// Whom the routes pin.
+    /// The actor that the routes pin.
     actor: SigningKey,
 }
 
@@ -44,7 +44,7 @@ impl Asker {
         Ask { node: self.node, instance, sealing_key, time: now() }
     }
 
-    /// What the node says: the keys, or the number of its refusal.
+    /// Returns the keys, or the node's error code.
     async fn send(&self, ask: Bytes) -> Result<Bytes, String> {
         let subject = format!("cmtp.bus.{}.keys", self.node.multibase());
         let reply = self.client.request(subject, ask).await.unwrap();
@@ -66,7 +66,7 @@ impl Asker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_for_who_is_pinned_and_asks_as_it_must() {
+async fn keys_require_a_valid_request_from_the_pinned_actor() {
     // [NAT-10] [NAT-20]
     let scene = Scene::new("", &route("demo", "demo", "")).await;
     let asker = Asker::new(&scene).await;
@@ -99,9 +99,8 @@ async fn keys_are_for_who_is_pinned_and_asks_as_it_must() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_of_one_route_one_instance_and_one_start() {
-    // [NAT-19]
-    // What was dispatched before a reload keeps its keys until it is answered, or late.
+async fn keys_are_specific_to_route_instance_and_node_start() {
+    // [NAT-19] A request dispatched before a reload keeps its keys until it completes or times out.
     let more = "timeout-ms = 10000";
     let routes = route("demo", "demo", more) + &route("other", "other", more);
     let mut scene = Scene::new("", &routes).await;
@@ -117,7 +116,7 @@ async fn keys_are_of_one_route_one_instance_and_one_start() {
         assert_ne!(another, id);
         assert_ne!(asker.keys(another, 1).await.request_key, first.request_key);
     }
-    // A reload that changes nothing of the route keeps its keys; one that unpins the actor takes them away.
+    // A reload that leaves the route unchanged keeps its keys. Unpinning the actor withdraws them.
     let file = scene.node.data().join("cmtpd.toml");
     let config = std::fs::read_to_string(&file).unwrap();
     let stranger = SigningKey::from_seed(&[8; 32]).unwrap().public();
@@ -126,7 +125,7 @@ async fn keys_are_of_one_route_one_instance_and_one_start() {
     scene.node.signal("HUP");
     let sealing_key = SealingKey::generate().unwrap();
     let ask = || asker.ask(1, &sealing_key).sign(id, &asker.actor).to_bytes();
-    // The signal is seen at some time after it was sent.
+    // The signal is handled asynchronously.
     until("the keys are withdrawn", async || asker.send(ask()).await.is_err()).await;
     assert_eq!(asker.send(ask()).await, Err("404".to_owned()));
     assert_ne!(asker.key_id(&scene, "0xS:demo", "demo").await, id);
@@ -138,7 +137,7 @@ async fn keys_are_of_one_route_one_instance_and_one_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn services_go_on_while_the_keys_of_the_node_are_replaced() {
+async fn services_keep_working_during_node_key_rotation() {
     // [NAT-19] [NKY-10]
     for scheme in ["", "bus-auth = \"signature\""] {
         let scene = Scene::new("", &route("demo", "demo", scheme)).await;
@@ -148,7 +147,7 @@ async fn services_go_on_while_the_keys_of_the_node_are_replaced() {
         let running = service.start(&scene.server.url).await.unwrap();
         for number in 1..=3 {
             let began = std::time::Instant::now();
-            // Before, while and after the node takes the list over.
+            // Call before, while and after the node adopts the new key list.
             while began.elapsed().as_millis() < 300 || scene.connection.keys().number < number {
                 for target in ["0xS:demo", "0xSW:demo"] {
                     let answer = scene.call(target, "x").await;

@@ -1,4 +1,4 @@
-//! Layered services: their layers stand in the answer as they made them.
+//! Layered services, whose layers appear unchanged in the response.
 
 use std::future::pending;
 
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::scene::{Scene, actor, has, listen, route};
 
-/// The service of most tests: says what it was given, and refuses what is called so.
+/// Starts the service that most tests use. It reports its input, and fails on request.
 async fn start(scene: &Scene, subject: &str, identity: Identity) -> Running {
     Service::new("hello", "0.1.0", identity)
         .for_node(scene.node.did.parse().unwrap())
@@ -38,7 +38,7 @@ fn serve_layer(answer: &Answer) -> (usize, &Layer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_layer_of_a_service_is_its_own() {
+async fn service_layer_is_passed_on_unchanged() {
     // [NAT-1] [NAT-12]
     for (scheme, grade) in [("mac", "vouched by node"), ("signature", "signed by service")] {
         let more = format!("bus-auth = \"{scheme}\"");
@@ -63,7 +63,7 @@ async fn the_layer_of_a_service_is_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_reads_a_saved_answer_sees_who_signed_it() {
+async fn saved_response_shows_its_signer() {
     let scene = Scene::new("", &route("demo", "demo", "bus-auth = \"signature\"")).await;
     let _service = start(&scene, "demo", actor()).await;
     let home = Home::new();
@@ -81,7 +81,7 @@ async fn who_reads_a_saved_answer_sees_who_signed_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_says_what_came_of_a_write() {
+async fn service_reports_the_outcome_of_a_write() {
     // [NAT-14] [NAT-16] [PRC-6] [IDM-5]
     let scene = Scene::new("", &route("demo", "demo", "")).await;
     let _service = start(&scene, "demo", actor()).await;
@@ -99,7 +99,7 @@ async fn a_service_says_what_came_of_a_write() {
         assert_eq!(has(&answer, FieldIndex::OUTCOME_UNKNOWN), is_recorded);
         let receipt = answer.replay().message.seal.receipt.clone().unwrap();
         assert_eq!(receipt.entry_flags, flags);
-        // The id of a write without effect is free: the service is asked again.
+        // A write without effect frees its id, so the service is called again.
         let again = scene.connection.send(&request).await.unwrap();
         assert_eq!(again.is_recorded(), is_recorded);
     }
@@ -107,7 +107,7 @@ async fn a_service_says_what_came_of_a_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_goes_away_is_told_to_the_handler() {
+async fn caller_cancellation_reaches_the_handler() {
     // [NAT-15]
     let routes = route("held", "held", "") + &route("late", "late", "timeout-ms = 3000");
     let scene = Scene::new("", &routes).await;
@@ -140,11 +140,11 @@ async fn who_goes_away_is_told_to_the_handler() {
     let mut seen = [events.recv().await.unwrap(), events.recv().await.unwrap()];
     seen.sort_unstable();
     assert_eq!(seen, ["cancelled", "dropped"]);
-    // Counted right after it was dropped.
+    // The count rises just after the handler is dropped.
     while service.counts().cancelled == 0 {
         tokio::task::yield_now().await;
     }
-    // [NAT-6] Nor does anybody wait after the deadline.
+    // [NAT-6] The deadline also cancels the handler.
     let answer = scene.call("0xS:late", "x").await;
     assert_eq!(answer.status(), Status::DEADLINE_EXCEEDED);
     assert_eq!(events.recv().await, Some("begun"));
@@ -160,15 +160,15 @@ impl Drop for OnDrop {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_under_a_foreign_key_is_refused_and_journalled() {
+async fn response_under_a_foreign_key_is_rejected_and_journalled() {
     // [NAT-8] [NAT-20]
     let routes = route("mac", "mac", "") + &route("signed", "signed", "bus-auth = \"signature\"");
     let scene = Scene::new("", &routes).await;
-    // A whole service that the route does not pin gets no keys, …
+    // A service that the route does not pin gets no keys.
     let _other = start(&scene, "mac", Identity::from_seed(&[8; 32]).unwrap()).await;
     let answer = scene.call("0xS:mac", "x").await;
     assert_eq!(answer.status(), Status::BAD_SERVICE_ANSWER);
-    // … and one that needs none for its answer is known by its key.
+    // A service that signs its response needs none, but its signing key gives it away.
     let foreign = cmtp_codec::SigningKey::from_seed(&[9; 32]).unwrap();
     listen(&scene.client().await, "signed", move |client, request| {
         let answer = signed_answer(&foreign, &request.payload);
@@ -189,7 +189,7 @@ async fn an_answer_under_a_foreign_key_is_refused_and_journalled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pinned_service_that_breaks_a_rule_is_refused() {
+async fn pinned_service_that_breaks_a_rule_is_rejected() {
     // [NAT-8] [NAT-12] [NAT-16]
     type Make = fn(Layer) -> Layer;
     let refuses: Make = |layer| layer.with_status(Status::FORBIDDEN);
@@ -242,13 +242,13 @@ async fn a_pinned_service_that_breaks_a_rule_is_refused() {
     cmtp_tests::load::check(&scene.node, &[], 0);
 }
 
-/// An answer as a service under `key` makes it, to the request in `payload`.
+/// Builds a response to the request in `payload`, signed with `key`.
 fn signed_answer(key: &cmtp_codec::SigningKey, payload: &Bytes) -> Bytes {
     let envelope = Envelope::decode(payload.clone(), 1 << 20).unwrap();
     answer(key, BusRequest::decode(envelope, 1 << 20).unwrap().untrusted(), |layer| layer)
 }
 
-/// An answer under `key`, with a layer that `make` changes.
+/// Builds a response under `key`, with its layer changed by `make`.
 fn answer(
     key: &cmtp_codec::SigningKey,
     request: &BusRequest,
@@ -261,7 +261,7 @@ fn answer(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bus_without_authentication_is_asked_for_by_name() {
+async fn unauthenticated_nats_requires_explicit_opt_in() {
     // [NAT-9]
     let server = NatsServer::start();
     let routes = route("demo", "demo", "bus-auth = \"none\"");
@@ -287,7 +287,7 @@ async fn a_bus_without_authentication_is_asked_for_by_name() {
     }
     let output = cmtpd(&["check-config", file, "--insecure-bus"]);
     assert!(String::from_utf8_lossy(&output.stdout).contains("bus-auth = \"none\""));
-    // Asked for, it works where the service's operator asked for it, too, and the layer says so.
+    // It works if the service's operator also opts in, and the layer records the scheme.
     let wrapper = ["sh", "-c", "exec \"$0\" \"$@\" --insecure-bus"];
     let scene = Scene::wrapped(server, &routes, &wrapper).await;
     let service = |insecure: bool| {

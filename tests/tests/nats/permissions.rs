@@ -1,4 +1,4 @@
-//! What a real nats-server allows, and what it does not.
+//! Permissions and limits of a real nats-server.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::scene::{listen, route};
 use super::site::{Site, outcome, plain};
 
-/// A server with a configuration, which may be changed.
+/// A server whose configuration can be changed.
 struct Server {
     nats: NatsServer,
     file: PathBuf,
@@ -26,7 +26,7 @@ impl Server {
         Self { nats, file, _folder: folder }
     }
 
-    /// The URL with a user's name, who is in with `pw`.
+    /// Returns the URL for `user`, with the password `pw`.
     fn url(&self, user: &str) -> String {
         self.nats.url.replace("//", &format!("//{user}:pw@"))
     }
@@ -66,12 +66,12 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
     echo(&service, "other").await;
     let site = Site::new(&server.url("node"), &(plain("svc") + &plain("other"))).await;
     assert_eq!(site.call("0xSW:svc", "x").await.body().unwrap(), "x");
-    // Refused at once, and not at its deadline.
+    // Rejected at once, not at the deadline.
     let answer = site.call("0xSW:other", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::UNAVAILABLE, "no effect"));
     site.logged("does not let the node publish to other").await;
     assert!(!site.log().contains("pw@"), "{}", site.log());
-    // Without its inbox it can't be answered, which it knows.
+    // The node detects that it cannot receive replies without its inbox.
     tokio::task::block_in_place(|| server.again(&users("svc, other", "nothing")));
     site.healthy("subscribe to _INBOX.> (permissions violation)").await;
     let answer = site.call("0xSW:svc", "x").await;
@@ -83,7 +83,7 @@ async fn a_node_needs_its_subjects_and_inbox_and_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_layered_services_says_that_they_get_no_keys() {
+async fn node_reports_that_layered_services_cannot_get_keys() {
     let server = Server::new(&users("svc", "\"_INBOX.>\""));
     let site = Site::new(&server.url("node"), &plain("svc")).await;
     let layered = Site::new(&server.url("node"), &route("svc", "svc", "")).await;
@@ -92,7 +92,7 @@ async fn a_node_with_layered_services_says_that_they_get_no_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_inbox_of_the_nodes_own_is_named_by_the_url() {
+async fn url_sets_a_custom_inbox() {
     let server = Server::new(&users("svc", "\"_INBOX_node.>\""));
     let service = server.service().await;
     echo(&service, "svc").await;
@@ -102,7 +102,7 @@ async fn an_inbox_of_the_nodes_own_is_named_by_the_url() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_room_for_one_connection_is_enough() {
+async fn node_needs_only_one_server_connection() {
     let server = Server::new("max_connections: 2\n");
     let service = async_nats::connect(&server.nats.url).await.unwrap();
     echo(&service, "svc").await;
@@ -112,7 +112,7 @@ async fn a_server_with_room_for_one_connection_is_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_starts_without_its_bus_and_finds_it() {
+async fn node_starts_without_nats_and_connects_later() {
     let mut server = NatsServer::start();
     server.kill();
     let site = Site::new(&server.url, &plain("svc")).await;
@@ -130,7 +130,7 @@ async fn a_node_starts_without_its_bus_and_finds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_that_is_refused_for_a_while_is_tried_again() {
+async fn rejected_password_is_retried() {
     let good = users("svc", "\"_INBOX.>\"");
     let mut server = Server::new(&good);
     let site = Site::new(&server.url("node"), &plain("svc")).await;
@@ -139,12 +139,12 @@ async fn a_password_that_is_refused_for_a_while_is_tried_again() {
     site.healthy("authorization violation").await;
     let service = server.service().await;
     echo(&service, "svc").await;
-    // Either the node is told the new one …
+    // Either the node gets the new password …
     site.reload("node:pw@", "node:changed@");
     site.until("0xSW:svc", Status::OK).await;
     site.reload("node:changed@", "node:pw@");
     site.healthy("authorization violation").await;
-    // … or the server takes the old one again.
+    // … or the server accepts the old one again.
     tokio::task::block_in_place(|| server.again(&good));
     let service = server.service().await;
     echo(&service, "svc").await;

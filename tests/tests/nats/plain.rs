@@ -1,4 +1,4 @@
-//! Plain services, as people call them.
+//! Plain services, called from the command line.
 
 use std::process::Output;
 
@@ -40,7 +40,7 @@ impl Scene {
         async_nats::connect(&self.server.url).await.unwrap()
     }
 
-    /// Runs the command line beside the services of this test.
+    /// Runs `cmtp` while this test's services keep running.
     async fn call(&self, target: &str, arguments: &[&str]) -> Output {
         let url = self.node.url(target);
         let mut all = vec!["call", &url, "--token", &self.token];
@@ -49,7 +49,7 @@ impl Scene {
     }
 }
 
-/// Answers what comes on `subject` as `answer` says; other headers come back as they are.
+/// Replies to requests on `subject` using `answer`. Other headers are echoed.
 async fn serve(
     client: &Client,
     subject: &'static str,
@@ -72,10 +72,10 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plain_service_answers() {
+async fn plain_service_responds() {
     let scene = Scene::new();
     let client = scene.client().await;
-    // [NAT-1] The subject is the one that the target maps to; [NAT-3] listed headers pass, others don't.
+    // [NAT-1] The target maps to the subject. [NAT-3] Only listed headers are forwarded.
     serve(&client, "cmtp.s.0x001.upper", |request| {
         let mut headers = HeaderMap::new();
         let passed = request.headers.clone().unwrap_or_default();
@@ -96,24 +96,24 @@ async fn a_plain_service_answers() {
     assert_eq!(json["headers"]["response"]["x-trace"], "1 header");
     let all = text(&output.stdout);
     assert!(!all.contains("stays on the bus") && !all.contains("cmtp-status"), "{all}");
-    // The tree names the bus.
+    // The tree shows the NATS hop.
     let output = scene.call("0xS:0x001:upper", &["-v", "--data", "x"]).await;
     for shown in ["dispatch", "cmtp.s.0x001.upper", "plain", "deadline"] {
         assert!(text(&output.stderr).contains(shown), "{shown}: {}", text(&output.stderr));
     }
-    // Arguments are the payload where there is no body; [FQN-8] they stand in no subject.
+    // Without a body, the arguments are the payload. [FQN-8] They never appear in the subject.
     let output = scene.call("0xS:0x001:upper", &["a", "b"]).await;
     assert_eq!(text(&output.stdout), r#"["A","B"]"#);
     let output = scene.call("0xS:0x001:upper", &["a", "--data", "b"]).await;
     assert!(text(&output.stderr).contains("bad-request"), "{}", text(&output.stderr));
-    // [NAT-3] Nor a value with CR, LF or NUL.
+    // [NAT-3] A value with CR, LF or NUL is not forwarded either.
     let output = scene.call("0xS:0x001:upper", &["--data", "b", "-H", "x-trace: a\nb"]).await;
     assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
     assert!(text(&output.stderr).contains("bad-request"), "{}", text(&output.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failing_service_is_named() {
+async fn service_failures_map_to_statuses() {
     let scene = Scene::new();
     let client = scene.client().await;
     // [NAT-5] [NAT-6]

@@ -5,11 +5,12 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc;
 use std::thread;
 
-/// Answers until it is dropped.
+/// A service that replies until it is dropped.
 pub(crate) struct Raw(TcpStream);
 
 impl Raw {
-    /// Sends each request back; `bad 1`, and an empty one, with the header lines of that number, or the first.
+    /// Echoes each request. The body `bad N` selects the header lines at index N, and an empty body
+    /// selects the first.
     pub(crate) fn start(url: &str, subject: &str, headers: &'static [&'static [u8]]) -> Self {
         let stream = TcpStream::connect(url.strip_prefix("nats://").unwrap()).unwrap();
         let (mut out, mut lines) =
@@ -24,7 +25,7 @@ impl Raw {
                 match words.as_slice() {
                     ["PONG"] => ready.send(()).unwrap(),
                     ["PING"] => out.write_all(b"PONG\r\n").unwrap(),
-                    // One with headers says how long they are.
+                    // A message with headers includes their length.
                     ["MSG" | "HMSG", _, _, reply, head @ .., length] => {
                         let mut payload = vec![0; length.parse::<usize>().unwrap() + 2];
                         lines.read_exact(&mut payload).unwrap();
@@ -61,7 +62,7 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // The server may have ended it.
+        // The server may have closed the connection already.
         let _ended = self.0.shutdown(Shutdown::Both);
     }
 }

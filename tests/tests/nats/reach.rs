@@ -1,4 +1,4 @@
-//! How a bus is reached: TLS, several servers, and files that let a user in.
+//! Connecting to NATS: TLS, multiple servers and credential files.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::fake::{Act, Fake};
 use super::site::{Site, outcome, plain};
 
-/// Writes `ca.pem`, and certificate and key of a server on loopback and of a client.
+/// Writes `ca.pem`, and a certificate and key each for a loopback server and a client.
 fn certificates(folder: &Path) {
     let write = |name: &str, text: String| std::fs::write(folder.join(name), text).unwrap();
     let ca_key = KeyPair::generate().unwrap();
@@ -37,7 +37,7 @@ fn pem(what: &str, der: &[u8]) -> String {
     format!("-----BEGIN {what}-----\n{}\n-----END {what}-----\n", lines.join("\n"))
 }
 
-/// A server with TLS, and these lines in its table of it.
+/// Starts a TLS server with `more` added to its TLS block.
 fn with_tls(folder: &Path, more: &str) -> NatsServer {
     certificates(folder);
     let config = format!(
@@ -54,7 +54,7 @@ fn with_user(url: &str) -> String {
     url.replace("//", "//node:secret@")
 }
 
-/// Nobody listens, which only a bus that is connected says.
+/// Checks for "no responders", which only a connected server can report.
 async fn is_connected(site: &Site) {
     let nobody = "no service answers this target; its subject is ";
     let is_nobody = async || {
@@ -65,12 +65,12 @@ async fn is_connected(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_tls_is_reached_as_it_wants() {
+async fn node_meets_the_servers_tls_requirements() {
     let table = [
         ("", "ca={}/ca.pem", None),
         ("verify: true", "ca={0}/ca.pem&cert={0}/client.pem&key={0}/client.key", None),
         ("handshake_first: true", "ca={}/ca.pem&tls=first", None),
-        // A certificate by nobody that the system knows, none where one is asked for, and a file that is not there.
+        // An unknown issuer, a missing client certificate, and a missing file.
         ("", "tls", Some("UnknownIssuer")),
         ("verify: true", "ca={}/ca.pem", Some("CertificateRequired")),
         ("", "ca={}/no.pem", Some("no.pem: No such file")),
@@ -100,12 +100,12 @@ async fn a_server_with_tls_is_reached_as_it_wants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_goes_out_by_tls_or_not_at_all() {
+async fn password_is_never_sent_after_a_tls_downgrade() {
     let folder = tempfile::tempdir().unwrap();
     let mut nats = with_tls(folder.path(), "");
     let ca = folder.path().join("ca.pem").display().to_string();
     let plaintext = Fake::start(Act::Echo);
-    // The URL says nothing of TLS: the server alone asks for it.
+    // The URL does not mention TLS. Only the server requires it.
     let alone = with_user(&nats.url);
     let alone = Site::in_environment(&alone, &plain("svc"), ("SSL_CERT_FILE", &ca)).await;
     let list = format!("{},{}", with_user(&nats.url).replace("nats:", "tls:"), plaintext.url);
@@ -113,11 +113,11 @@ async fn a_password_goes_out_by_tls_or_not_at_all() {
     is_connected(&alone).await;
     is_connected(&list).await;
     nats.kill();
-    // Somebody else is there now, who does without TLS.
+    // Another server, without TLS, takes over the address.
     let place = nats.url.strip_prefix("nats://").unwrap();
     let impostor = Fake::on(TcpListener::bind(place).unwrap(), Act::Echo);
     for (site, server) in [(&alone, &impostor), (&list, &plaintext)] {
-        // The client library tries again at once, and the node itself later.
+        // The client library retries at once, and the node retries later.
         server.greeted(8).await;
         site.healthy("warning: bus ").await;
         assert_eq!(site.call("0xSW:svc", "x").await.status(), Status::UNAVAILABLE);
@@ -127,7 +127,7 @@ async fn a_password_goes_out_by_tls_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bus_of_several_servers_is_there_as_long_as_one_is() {
+async fn nats_is_available_while_any_server_is_up() {
     let mut servers = [(); 2].map(|()| NatsServer::start());
     let urls = format!("{},{}", servers[0].url, servers[1].url);
     let site = Site::new(&urls, &plain("svc")).await;
@@ -138,7 +138,7 @@ async fn a_bus_of_several_servers_is_there_as_long_as_one_is() {
     }
 }
 
-/// A key on the bus (an nkey): its public half begins with a letter that says whose it is.
+/// A NATS key (nkey). The first letter of the public key gives its type.
 struct Key(Ed25519KeyPair, [u8; 32], u8);
 
 impl Key {
@@ -166,7 +166,7 @@ impl Key {
     }
 }
 
-/// Base32 with a CRC-16 behind.
+/// Appends a CRC-16 and encodes as Base32.
 fn encoded(mut bytes: Vec<u8>) -> String {
     let mut crc = 0_u16;
     for byte in &bytes {
@@ -188,7 +188,7 @@ const ACCOUNT: u8 = 0;
 const USER: u8 = 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_nkey_lets_in() {
+async fn nkey_authenticates_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let user = Key::new(USER, 1);
     let config = folder.path().join("nats.conf");
@@ -203,7 +203,7 @@ async fn an_nkey_lets_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_credentials_file_that_ran_out_is_replaced_while_the_node_runs() {
+async fn expired_credentials_file_is_replaced_without_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (operator, account, user) =
         (Key::new(OPERATOR, 1), Key::new(ACCOUNT, 2), Key::new(USER, 3));

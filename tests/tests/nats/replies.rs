@@ -1,4 +1,4 @@
-//! Replies that come too large, too late, twice, or where nobody expects them.
+//! Oversized, late, duplicate and unexpected replies.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use cmtp_spec::{FieldIndex, Status};
 use super::scene::{Scene, has, listen, plain_route};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reply_that_is_too_large_is_refused() {
+async fn oversized_reply_is_rejected() {
     // [NAT-5] [NAT-18]
     let scene = Scene::new("body-max = 1000", &plain_route("big", "big", "")).await;
     let client = scene.client().await;
@@ -22,14 +22,14 @@ async fn a_reply_that_is_too_large_is_refused() {
     assert_eq!((answer.status(), answer.body().unwrap().len()), (Status::OK, 1000));
     let answer = scene.call("0xS:big", "1001").await;
     assert_eq!((answer.status(), answer.body()), (Status::BAD_SERVICE_ANSWER, None));
-    // What a write did before its answer was too large, nobody knows.
+    // The outcome of a write with an oversized reply is unknown.
     let answer = scene.call("0xSW:big", "1001").await;
     assert_eq!(answer.status(), Status::BAD_SERVICE_ANSWER);
     assert!(has(&answer, FieldIndex::OUTCOME_UNKNOWN), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_dispatched_after_its_time() {
+async fn nothing_is_dispatched_after_its_deadline() {
     let scene = Scene::new("", &plain_route("ready", "ready", "")).await;
     let client = scene.client().await;
     listen(&client, "ready", async |client, request| {
@@ -37,7 +37,7 @@ async fn nothing_is_dispatched_after_its_time() {
     })
     .await;
     let mut late = 0;
-    // Some of them are in time at their admission, and not at their dispatch.
+    // Some of these requests expire between admission and dispatch.
     for micros in (0..8_000).step_by(20) {
         let target = if micros % 40 == 0 { "0xS:ready" } else { "0xSW:ready" };
         let request = Request::new(Fqmn::parse(target).unwrap());
@@ -45,7 +45,7 @@ async fn nothing_is_dispatched_after_its_time() {
         let request = scene.connection.prepare(request).unwrap();
         let not_after = request.origin().number(FieldIndex::NOT_AFTER).unwrap();
         let answer = match scene.connection.send(&request).await {
-            // The client saw it before it sent.
+            // The client noticed the expiry before sending.
             Err(CallError::TooLate) => continue,
             answer => answer.unwrap(),
         };
@@ -61,7 +61,7 @@ async fn nothing_is_dispatched_after_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_and_double_replies_reach_nobody_and_are_counted() {
+async fn late_and_duplicate_replies_are_dropped_and_counted() {
     // [NAT-17]
     let routes = "[[route]]\ntarget = \"0xS:twice\"\nto = \"nats:twice\"\n\
         [[route]]\ntarget = \"0xS:late\"\nto = \"nats:late\"\ntimeout-ms = 1000\n";
@@ -78,7 +78,7 @@ async fn late_and_double_replies_reach_nobody_and_are_counted() {
         let answer = scene.call("0xS:twice", &body).await;
         assert_eq!(answer.body().unwrap(), body);
     }
-    // The last second reply may be on its way still.
+    // The last duplicate may still be in flight.
     while scene.counter("cmtpd_bus_double_replies_total") < 100 {}
     assert_eq!(scene.counter("cmtpd_bus_double_replies_total"), 100);
     assert_eq!(scene.counter("cmtpd_bus_late_replies_total"), 0);
@@ -92,7 +92,7 @@ async fn late_and_double_replies_reach_nobody_and_are_counted() {
     assert_eq!(answer.status(), Status::DEADLINE_EXCEEDED);
     let inbox = inboxes.recv().await.unwrap();
     client.publish(inbox.clone(), "late".into()).await.unwrap();
-    // To a place that never was.
+    // Reply to an inbox subject that was never issued.
     let prefix = inbox.rsplit_once('.').unwrap().0.to_owned();
     client.publish(format!("{prefix}.ffffffffffffffff"), "?".into()).await.unwrap();
     client.publish(format!("{prefix}.x"), "?".into()).await.unwrap();
@@ -103,7 +103,7 @@ async fn late_and_double_replies_reach_nobody_and_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_line_of_a_callers_field_ends_early() {
+async fn caller_fields_cannot_inject_line_breaks() {
     // [NAT-3]
     let routes =
         "[[route]]\ntarget = \"0xS:fields\"\nto = \"nats:fields\"\nheaders = [\"x-trace\"]\n";

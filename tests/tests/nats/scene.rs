@@ -1,4 +1,4 @@
-//! What these tests share.
+//! Shared fixture of the NATS tests.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ use cmtp_tests::{NatsServer, Node, reserve_port, round_trip};
 use futures::StreamExt;
 use tempfile::TempDir;
 
-/// A node on a nats-server, and who calls it.
+/// A nats-server, a node and a caller.
 pub(crate) struct Scene {
     pub(crate) server: NatsServer,
     pub(crate) node: Node,
@@ -24,12 +24,12 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    /// Starts a node whose configuration goes on with `config`; what has to stand before its tables is `head`.
+    /// Starts a node with `config` appended to its configuration. `head` goes before the tables.
     pub(crate) async fn new(head: &str, config: &str) -> Self {
         Self::start(NatsServer::start(), head, config, &[]).await
     }
 
-    /// Starts a node by way of `wrapper`, a command that is given the node's.
+    /// Starts a node through `wrapper`, which receives the node's command line.
     pub(crate) async fn wrapped(server: NatsServer, config: &str, wrapper: &[&str]) -> Self {
         Self::start(server, "", config, wrapper).await
     }
@@ -51,7 +51,7 @@ impl Scene {
         async_nats::connect(&self.server.url).await.unwrap()
     }
 
-    /// Calls `target` with a body; as a write where the target is one.
+    /// Calls `target` with a body, as a write if the target is a write form.
     pub(crate) async fn call(&self, target: &str, body: &str) -> Answer {
         let request = self.caller.write(&self.connection, target, body);
         self.connection.send(&request).await.unwrap()
@@ -64,7 +64,7 @@ impl Scene {
         self.connection.call(request).await.unwrap()
     }
 
-    /// A counter of the node's.
+    /// Reads one of the node's counters.
     pub(crate) fn counter(&self, name: &str) -> u64 {
         let text = self.scrape();
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -72,7 +72,7 @@ impl Scene {
     }
 
     fn scrape(&self) -> String {
-        // The node says that it listens for requests before it listens for this.
+        // The node announces its QUIC listener before it opens the HTTP listener.
         let mut stream = loop {
             if let Ok(stream) = TcpStream::connect(self.metrics) {
                 break stream;
@@ -86,7 +86,7 @@ impl Scene {
     }
 }
 
-/// Gives each request on `subject` to `answer`, which may answer or not.
+/// Passes each request on `subject` to `answer`, which need not reply.
 pub(crate) async fn listen<F: Future<Output = ()> + Send>(
     client: &Client,
     subject: &str,
@@ -111,12 +111,12 @@ pub(crate) fn actor() -> Identity {
     Identity::from_seed(&[7; 32]).unwrap()
 }
 
-/// A route to a layered service of [`actor`]'s: for reads and for writes, with more lines in each.
+/// Returns read and write routes to a layered service of [`actor`], with `more` added to each.
 pub(crate) fn route(target: &str, subject: &str, more: &str) -> String {
     plain_route(target, subject, &format!("actors = [\"{}\"]\n{more}", actor().did()))
 }
 
-/// The same to a plain service.
+/// Like [`route`], for a plain service.
 pub(crate) fn plain_route(target: &str, subject: &str, more: &str) -> String {
     ["0xS", "0xSW"]
         .map(|opcode| {

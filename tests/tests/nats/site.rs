@@ -1,4 +1,4 @@
-//! A node on any bus, and what it says: in its answers, its log, `/healthz` and `/metrics`.
+//! A node on any NATS server, with access to its responses, log, `/healthz` and `/metrics`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::scene::has;
 
-/// A node whose log is kept, and who calls it.
+/// A node whose log is captured, and a caller.
 pub(crate) struct Site {
     pub(crate) node: Node,
     pub(crate) caller: Arc<Caller>,
@@ -22,12 +22,12 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Starts a node on the bus at `url`, whose configuration goes on with `config`.
+    /// Starts a node that connects to NATS at `url`, with `config` appended to its configuration.
     pub(crate) async fn new(url: &str, config: &str) -> Self {
         Self::in_environment(url, config, ("CMTPD_BUS", "")).await
     }
 
-    /// The same with an environment variable.
+    /// Like [`Self::new`], with an environment variable set.
     pub(crate) async fn in_environment(url: &str, config: &str, set: (&str, &str)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (log, http) = (folder.path().join("stderr"), reserve_port());
@@ -44,7 +44,7 @@ impl Site {
         Self { node, caller, connection, http, log, folder }
     }
 
-    /// Replaces something in the configuration, and has the node read it.
+    /// Replaces text in the configuration and makes the node reload it.
     pub(crate) fn reload(&self, from: &str, to: &str) {
         let file = self.folder.path().join("cmtpd.toml");
         let text = std::fs::read_to_string(&file).unwrap();
@@ -58,7 +58,7 @@ impl Site {
         self.connection.send(&request).await.unwrap()
     }
 
-    /// Calls until it is answered with this status.
+    /// Calls until the response has this status.
     pub(crate) async fn until(&self, target: &str, status: Status) -> Answer {
         let mut answer = self.call(target, "again").await;
         until(&format!("{target} is answered with {}", status.0), async || {
@@ -75,18 +75,18 @@ impl Site {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits until the log has this text.
+    /// Waits until the log contains `text`.
     pub(crate) async fn logged(&self, text: &str) {
         until(text, async || self.log().contains(text)).await;
     }
 
-    /// Waits until `/healthz` has this text; it is 200 all the time.
+    /// Waits until `/healthz` contains `text`. The status must be 200 throughout.
     pub(crate) async fn healthy(&self, text: &str) {
         until(text, async || self.page("/healthz").contains(text)).await;
     }
 
     pub(crate) fn page(&self, path: &str) -> String {
-        // The node says that it listens for requests before it listens for this.
+        // The node announces its QUIC listener before it opens the HTTP listener.
         let (head, body) = loop {
             if let Ok(page) = http::get(self.http, path) {
                 break page;
@@ -97,7 +97,7 @@ impl Site {
     }
 }
 
-/// What an answer says of a write's outcome.
+/// Returns the write outcome that a response reports.
 pub(crate) fn outcome(answer: &Answer) -> &'static str {
     match (has(answer, FieldIndex::NO_EFFECT), has(answer, FieldIndex::OUTCOME_UNKNOWN)) {
         (true, false) => "no effect",
@@ -106,7 +106,7 @@ pub(crate) fn outcome(answer: &Answer) -> &'static str {
     }
 }
 
-/// Routes for reads and writes of a plain service, which lead to the subject of the same name.
+/// Returns read and write routes to a plain service on the subject of the same name.
 pub(crate) fn plain(subject: &str) -> String {
     let route =
         |opcode| format!("[[route]]\ntarget = \"{opcode}:{subject}\"\nto = \"nats:{subject}\"\n");

@@ -1,4 +1,4 @@
-//! JetStream streams that record what services are asked.
+//! JetStream streams that capture requests to services.
 
 use async_nats::jetstream::{self, stream::Config};
 use cmtp_spec::Status;
@@ -14,7 +14,7 @@ fn recording(subject: &str, no_ack: bool) -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_does_not_answer_in_a_services_place() {
+async fn stream_ack_is_not_mistaken_for_a_service_reply() {
     let store = tempfile::tempdir().unwrap();
     let server = NatsServer::start_with(&["-js", "-sd", store.path().to_str().unwrap()]);
     let client = async_nats::connect(&server.url).await.unwrap();
@@ -26,9 +26,9 @@ async fn a_stream_does_not_answer_in_a_services_place() {
     round_trip(&client).await;
     let routes = ["known", "quiet", "later"].map(plain).concat();
     let site = Site::new(&server.url, &routes.replace("to =", "timeout-ms = 10000\nto =")).await;
-    // The node looked when it connected, and finds out about one that came later by its first word.
+    // The node looks up streams when it connects, and detects a later stream by its first ack.
     site.healthy("KNOWN records known").await;
-    // Each route looks by itself, and that of `later` must have looked before its stream exists.
+    // Each route does its own lookup. The lookup for `later` must precede that stream's creation.
     while !String::from_utf8_lossy(&lookups.next().await.unwrap().payload).contains("later") {}
     context.stream_by_subject("later").await.unwrap_err();
     context.create_stream(recording("later", false)).await.unwrap();
@@ -36,7 +36,7 @@ async fn a_stream_does_not_answer_in_a_services_place() {
     assert_eq!((answer.status(), outcome(&answer)), (Status::BAD_SERVICE_ANSWER, "unknown"));
     let detail = answer.detail().unwrap();
     assert!(detail.contains("LATER") && detail.contains("no_ack"), "{detail}");
-    // Nobody did what was asked, whoever recorded it.
+    // The stream recorded the request, but no service executed it.
     let answer = site.call("0xSW:known", "x").await;
     assert_eq!((answer.status(), outcome(&answer)), (Status::DEADLINE_EXCEEDED, "unknown"));
     for subject in ["known", "quiet", "later"] {

@@ -1,4 +1,4 @@
-//! Callers that read and write all the time, and what they were told.
+//! Continuous read and write traffic, with a record of the responses.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::scene::Scene;
 
-/// What was answered.
+/// Summary of one response.
 #[derive(Debug)]
 pub(crate) struct Told {
     pub(crate) status: Status,
@@ -25,7 +25,7 @@ pub(crate) struct Told {
     receipt: Receipt,
 }
 
-/// Callers at work.
+/// A set of running callers.
 pub(crate) struct Traffic {
     shared: Arc<Shared>,
     slots: JoinSet<()>,
@@ -39,7 +39,7 @@ struct Shared {
 }
 
 impl Traffic {
-    /// Begins to call `target`, in turns as a read and as a write, in so many slots at a time.
+    /// Starts calling `target` from `slots` concurrent callers, alternating reads and writes.
     pub(crate) fn begin(scene: &Scene, target: &str, slots: usize) -> Self {
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
@@ -56,7 +56,7 @@ impl Traffic {
                     let opcode = if is_write { "0xSW" } else { "0xS" };
                     let body = format!("{slot} {number}");
                     let request = caller.write(&connection, &format!("{opcode}:{target}"), &body);
-                    // No request is left without an answer, whatever happens behind the node.
+                    // Every request gets a response, whatever happens upstream.
                     let answer = connection.send(&request).await.expect("an answer");
                     shared.take(&answer, is_write, &body);
                 }
@@ -65,20 +65,21 @@ impl Traffic {
         Self { shared, slots: tasks }
     }
 
-    /// Waits for so many more answers of the service.
+    /// Waits for `more` further responses from the service.
     pub(crate) async fn served(&self, more: usize) {
         let goal = self.shared.served() + more;
         self.shared.until(|shared| shared.served() >= goal).await;
     }
 
-    /// Waits for so many more answers by the node itself.
+    /// Waits for `more` further errors from the node itself.
     pub(crate) async fn refused(&self, more: usize) {
         let refused = |shared: &Shared| shared.count(|told| told.status != Status::OK);
         let goal = refused(&self.shared) + more;
         self.shared.until(|shared| refused(shared) >= goal).await;
     }
 
-    /// Ends, and gives all that was answered, by the journal's word, too: one outcome for each write, one entry for each read.
+    /// Stops the callers and returns all responses. Checks that the journal has one outcome per
+    /// write and one entry per read.
     pub(crate) async fn end(self, scene: &Scene) -> Vec<Told> {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.slots.join_all().await;
@@ -134,7 +135,7 @@ impl Shared {
     async fn until(&self, reached: impl Fn(&Self) -> bool) {
         loop {
             let mut progress = pin!(self.progress.notified());
-            // From here on progress is noticed, so none is missed between the look and the wait.
+            // Register first, so that no notification is missed between the check and the wait.
             progress.as_mut().enable();
             if reached(self) {
                 return;
@@ -144,11 +145,11 @@ impl Shared {
     }
 }
 
-/// An instance of a layered service in a process of its own, whose actor is that of [`super::scene::actor`].
+/// An instance of a layered service in its own process, running as [`super::scene::actor`].
 pub(crate) struct Process(Child);
 
 impl Process {
-    /// Starts it, and waits until it answers.
+    /// Starts the instance and waits until it responds.
     pub(crate) fn start(scene: &Scene, subject: &str) -> Self {
         let seed = HEXLOWER.encode(&[7; 32]);
         let mut child = Command::new(cmtp_tests::binary("hello_service"))
@@ -161,13 +162,13 @@ impl Process {
         Self(child)
     }
 
-    /// Kills it as `kill -9` does.
+    /// Kills the instance with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
     }
 
-    /// Tells it to stop, and waits until it did.
+    /// Tells the instance to stop and waits for it to exit.
     pub(crate) fn drain(mut self) {
         let id = self.0.id().to_string();
         assert!(Command::new("kill").args(["-s", "TERM", &id]).status().unwrap().success());
@@ -177,7 +178,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself, which is as good.
+        // The process may have exited already.
         let _ended = self.0.kill();
         let _ended = self.0.wait();
     }

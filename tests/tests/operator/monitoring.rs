@@ -1,4 +1,4 @@
-//! The alerts and the dashboard of `cmtp-server/monitoring`, held against a node's own metrics.
+//! Checks the alerts and dashboard in `cmtp-server/monitoring` against a node's metrics.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,7 @@ fn file(name: &str) -> String {
     fs::read_to_string(root().join("cmtp-server/monitoring").join(name)).unwrap()
 }
 
-/// What a YAML text holds.
+/// Parses a YAML document.
 fn yaml(text: &str) -> Value {
     let convert = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.argv[1])))";
     let output = python().args(["-c", convert, text]).output().unwrap();
@@ -20,7 +20,7 @@ fn yaml(text: &str) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// All values of this key, however deep.
+/// Returns all values of `key`, at any depth.
 fn values(value: &Value, key: &str) -> Vec<String> {
     let below: Vec<&Value> = match value {
         Value::Object(members) => members.values().collect(),
@@ -31,7 +31,7 @@ fn values(value: &Value, key: &str) -> Vec<String> {
     own.into_iter().chain(below.into_iter().flat_map(|it| values(it, key))).collect()
 }
 
-/// The metrics and the labels that an expression in PromQL names.
+/// Returns the metrics and labels in a PromQL expression.
 fn named(expression: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut metrics, mut labels) = (BTreeSet::new(), BTreeSet::new());
     let (mut rest, mut depth, mut is_grouping) = (expression, 0, false);
@@ -59,7 +59,7 @@ fn named(expression: &str) -> (BTreeSet<String>, BTreeSet<String>) {
 }
 
 #[test]
-fn expressions_are_taken_apart() {
+fn expressions_are_parsed() {
     let (metrics, labels) =
         named("sum by (le, a) (rate(m_x{b=~\"c|d\", e!=\"f\"}[5m])) / n > 0.5 and max(o) == 0");
     let texts = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
@@ -68,8 +68,8 @@ fn expressions_are_taken_apart() {
 }
 
 #[test]
-fn alerts_and_dashboard_name_what_a_node_shows() {
-    // With all that a node can have, and so all that it can show.
+fn alerts_and_dashboard_use_only_exported_metrics() {
+    // Enable every feature, so that the node exports every metric.
     let (server, site) = (NatsServer::start(), Site::new());
     let witness = Witness::start(&site.logs());
     let config = format!("bus = \"{}\"\n{}", server.url, site.config(&[&witness]));
@@ -100,11 +100,11 @@ fn alerts_and_dashboard_name_what_a_node_shows() {
         let (metrics, labels) = named(&expression);
         assert!(!metrics.is_empty(), "{expression}");
         for metric in metrics {
-            // Prometheus' own: whether it could ask.
+            // Prometheus adds `up`, which tells whether the scrape succeeded.
             assert!(metric == "up" || is_shown(&metric), "{expression}: {metric}\n{shown}");
         }
         for label in labels {
-            // Prometheus adds two.
+            // Prometheus adds these two labels.
             let is_known = ["instance", "job"].contains(&&*label);
             assert!(is_known || shown.contains(&format!("{label}=\"")), "{expression}: {label}");
         }
