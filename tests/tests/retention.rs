@@ -1,4 +1,5 @@
-//! A node that has messages expire, under a clock that the test sets. `cmtp-spec/spec/17-journal.md`, section Retention.
+//! Message expiry on a node whose clock the test controls. `cmtp-spec/spec/17-journal.md`, section
+//! Retention.
 
 mod clock;
 mod followers;
@@ -44,7 +45,7 @@ impl Scene {
         scene
     }
 
-    /// It is so many hours after the start.
+    /// Sets the clock to `hours` after the start.
     fn at(&mut self, hours: u64) {
         self.clock.set(&format!("+{hours}h"));
         let all = ["0xS:**", "0xE:**", "0xR:**"].map(|it| format!("--scope {it} --write {it}"));
@@ -59,7 +60,7 @@ impl Scene {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    /// What `cmtp` prints, or the status of a refusal; `~` stands for the node.
+    /// Returns the output of `cmtp`, or the status on an error. `~` expands to the node's URL.
     fn says(&self, line: &str) -> String {
         let line = format!("{line} --token {}", self.token).replace('~', &self.node.url(""));
         let output = self.clock.cmtp(&self.home, &line.split(' ').collect::<Vec<_>>());
@@ -83,13 +84,13 @@ impl Scene {
             match journal.read().unwrap() {
                 Next::Commit(commit) => pieces.extend(commit.pieces),
                 Next::FileEnd => {}
-                // The node may begin another log just now: who waits for something looks again.
+                // The node may be starting another log. Callers that poll will retry.
                 _ => return pieces,
             }
         }
     }
 
-    /// Whether anything that the node can decrypt has this text.
+    /// Returns whether anything that the node can decrypt contains `text`.
     fn has(&self, text: &str) -> bool {
         let mut contents =
             self.pieces().into_iter().filter_map(|it| it.hidden.content(&it.entry.seal));
@@ -114,7 +115,7 @@ impl Scene {
         until("the index has them", async || self.index_has("patient-") == Some(true)).await;
     }
 
-    /// Whether the index file has this text anywhere, or `None` if there is no file.
+    /// Returns whether the index file contains `text`, or `None` if there is no file.
     fn index_has(&self, text: &str) -> Option<bool> {
         let bytes = fs::read(self.node.data().join("index")).ok()?;
         Some(String::from_utf8_lossy(&bytes).contains(text))
@@ -143,17 +144,18 @@ impl Scene {
         assert!(self.node.wait().success());
     }
 
-    /// [RET-5] By the auditor, the node's own check, and the reader that is written from the specification.
+    /// [RET-5] Checks the journal with the auditor, the node's own check and the independent
+    /// reader.
     fn is_sound(&mut self, more: &[&str]) {
         self.stop();
         let audit = self.audit(self.node.data(), more);
         assert_eq!(audit["verdict"], "sound", "{audit}");
         self.cmtpd("journal check");
-        // Some may be pending: the node is stopped wherever its sweep is.
+        // Some may be pending, because the node can be stopped mid-sweep.
         assert!(self.node.read_by_peer()["erased"].as_u64().unwrap() > 0);
     }
 
-    /// Stops the node, and reads the rows of what its services keep.
+    /// Stops the node and reads the rows that its services store.
     fn index(&mut self) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
         use redb::{ReadableDatabase, ReadableTable, TableDefinition};
         self.stop();
@@ -168,7 +170,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn what_is_old_goes_and_what_is_kept_goes_on() {
+async fn old_messages_expire_and_live_state_survives() {
     // [RET-1] [RET-3] [RET-4]
     let mut scene = Scene::new("age = \"3h\"");
     let batch = scene.home.file("batch");
@@ -189,7 +191,8 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
         assert!(!scene.says(line).starts_with('4'), "{line}");
     }
     (1..=5).for_each(|it| assert_eq!(scene.says("pub ~orders old-order"), it.to_string()));
-    // The first stays for its dead letter, and has 1 and 2 wait; the second, which says otherwise, expires.
+    // The first write is retained for its dead letter and leaves events 1 and 2 pending. The
+    // second, which acknowledges them, expires.
     for said in ["bury -H events:3", "ack -H events:1-2", "ack -H events:4"] {
         assert!(
             scene.says(&format!("call ~0xEW:orders:billing -H verb:{said}")).contains("position")
@@ -199,7 +202,7 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
     scene.cmtpd("erase --redact --of 0xS:0x001:secret --yes");
     scene.at(2);
     assert_eq!(scene.says("pub ~orders young"), "6");
-    // [STT-9] What reads them now is young, and has no copy.
+    // [STT-9] These reads are recent, but their journal entries contain no copy of the value.
     assert_eq!(scene.says("get ~0x001:color --version 1"), "old-blue");
     assert_eq!(scene.says("sub ~quiet --from 1 --count 1"), "old-news");
     scene.at(4);
@@ -207,7 +210,7 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
     for text in ["old-key", "old-blue", "old-lease", "old-echo", "old-news"] {
         scene.loses(text).await;
     }
-    // What expired may be erased all the same.
+    // An expired message can still be erased.
     let emptied = scene.pieces().iter().position(|it| it.hidden == Hidden::EMPTIED).unwrap();
     scene.cmtpd(&format!("erase --forget {emptied} --yes"));
     let live = scene.index();
@@ -241,7 +244,7 @@ async fn what_is_old_goes_and_what_is_kept_goes_on() {
 }
 
 #[tokio::test]
-async fn a_group_stays_as_far_as_it_was_whichever_of_its_writes_are_erased() {
+async fn group_progress_survives_erasure_of_any_of_its_writes() {
     // [GRP-5]
     let mut scene = Scene::new("age = \"3h\"");
     (1..=6).for_each(|it| drop(scene.says(&format!("pub ~orders order-{it}"))));
@@ -251,7 +254,8 @@ async fn a_group_stays_as_far_as_it_was_whichever_of_its_writes_are_erased() {
         );
         scene.pieces().iter().rposition(|it| it.entry.opcode == Opcode::EW).unwrap()
     };
-    // The first has 1 and 2 wait, and the next two finish one each. The third leaves no row, so it expires.
+    // The first write leaves events 1 and 2 pending, and the next two finish one each. The third
+    // leaves no row, so it expires.
     let said =
         ["ack -H events:3", "ack -H events:1", "ack -H events:2 -d old-ack", "bury -H events:5"];
     let [first, second, ..] = said.map(|it| say(&scene, "billing", it));
@@ -279,7 +283,7 @@ async fn a_group_stays_as_far_as_it_was_whichever_of_its_writes_are_erased() {
 }
 
 #[tokio::test]
-async fn versions_beyond_the_limit_go_once_nobody_may_send_them_again() {
+async fn excess_versions_expire_after_the_retry_window() {
     // [RET-2]
     let mut scene = Scene::new("versions = 2");
     scene.says("call ~0xS:echo -d stays");
@@ -298,7 +302,7 @@ async fn versions_beyond_the_limit_go_once_nobody_may_send_them_again() {
 }
 
 #[tokio::test]
-async fn a_crash_behind_the_note_is_made_good_and_keys_without_a_note_are_missed() {
+async fn crash_after_the_note_is_recovered_and_key_loss_without_a_note_is_detected() {
     // [RET-1] [RET-5]
     let mut scene = Scene::new("age = \"2h\"");
     for line in ["put ~0x001:key old", "del ~0x001:key", "pub ~news old-news"] {
@@ -383,19 +387,19 @@ async fn a_node_that_writes_for_ten_times_its_age_stays_within_its_bound() {
 }
 
 #[tokio::test]
-async fn a_full_disk_gets_room_from_what_expires() {
+async fn expiry_frees_space_on_a_full_disk() {
     // [JRN-20]
     let volume = Volume::new(32);
     let mut scene = Scene::in_folder(volume.path(), "age = \"2h\"");
     let put = format!("call ~0xSW:0x001:key -d {}", "x".repeat(100_000));
     (0..80).for_each(|_| assert_eq!(scene.says(&put), ""));
-    // What the node moves gives some room back, which the same ballast takes.
+    // Moving the log frees some space, so fill the disk again.
     let (_ballast, mut refused) = (volume.fill(), 0);
     while refused < 3 {
         std::mem::forget(volume.fill());
         refused = if scene.says(&put) == "507" { refused + 1 } else { 0 };
     }
-    // [JRN-21] On this day the caller added more than will be free.
+    // [JRN-21] On that day the caller added more than expiry will free.
     scene.at(25);
     until("it expired", async || scene.says("get ~0x001:key --version 1") == "404").await;
     for _ in 0..5 {
@@ -427,7 +431,7 @@ async fn expired_names_leave_the_index_on_a_full_disk() {
     let mut scene = Scene::in_folder(volume.path(), "age = \"2h\"");
     scene.says("put ~0x001:kept value");
     scene.put_patients().await;
-    // An erasure moves the log, for which the full disk will have no room.
+    // An erasure moves the log, for which the full disk will have no space.
     scene.says("put ~0x001:erased value");
     scene.cmtpd("erase --forget --of 0xS:0x001:erased --yes");
     until("the index was rewritten", async || scene.index_has("0x001:erased") == Some(false)).await;

@@ -1,4 +1,5 @@
-//! The same bytes again: executed once, answered from the record. `cmtp-spec/spec/14-idempotency.md`.
+//! Retried writes are executed once, then served from the record.
+//! `cmtp-spec/spec/14-idempotency.md`.
 
 use std::fs;
 
@@ -19,7 +20,7 @@ fn write(wire: &Wire, key: &SigningKey, target: &str, body: &str) -> Layer {
     signed(wire.origin(key, target).with_body(salt(), body.to_owned()), key)
 }
 
-/// An origin with the id of another.
+/// Gives `origin` the id of `other`.
 fn with_id_of(other: &Layer, mut origin: Layer) -> Layer {
     let is_id = |field: &&mut Field| field.name.index() == Some(FieldIndex::MESSAGE_ID);
     let id = other.value(FieldIndex::MESSAGE_ID).unwrap().clone();
@@ -39,7 +40,7 @@ fn version(answer: &Answer) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn a_node_answers_alike_with_its_index_and_without_it() {
+async fn responses_are_the_same_with_and_without_the_index() {
     // [IDM-1] [IDM-2] [ERA-5]
     let mut node = Node::start("");
     let wire = Wire::connect(&node).await;
@@ -86,13 +87,13 @@ async fn a_node_answers_alike_with_its_index_and_without_it() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_comes_again_from_the_record() {
+async fn lost_response_is_replayed_from_the_record() {
     // [IDM-2]
     let mut node = Node::start("");
     let wire = Wire::connect(&node).await;
     let origin = write(&wire, &key(1), "0xSW:0x001:color", "blue");
     let token = Forge::new(&node, key(1).public()).token();
-    // The answer is lost on purpose: nobody reads it, and the connection ends once the journal has it.
+    // Lose the response: don't read it, and close the connection once it is journalled.
     let (mut lost, recv) = wire.open().await;
     let mut bytes = bytes::BytesMut::new();
     wire.auth(&token, &key(1)).encode(&mut bytes);
@@ -104,19 +105,20 @@ async fn a_lost_answer_comes_again_from_the_record() {
     let again = Wire::connect(&node).await;
     let recorded = send(&again, &node, &key(1), &origin).await;
     assert_eq!((recorded.status(), version(&recorded)), (Status::CREATED, Some(1)));
-    // The process that answered first may have been this second one; the third is from the record for certain.
+    // The second request may have been the one that executed. The third is certainly served from
+    // the record.
     let third = send(&Wire::connect(&node).await, &node, &key(1), &origin).await;
     assert!(third.replay.message.seal.recorded);
     let first = recorded.replay.message.seal.receipt.clone();
     assert_eq!(third.replay.message.seal.receipt, first, "its first R0, and no new entry");
-    // … and so after the node was killed.
+    // The same applies after the node is killed.
     node.kill();
     node.restart();
     let fourth = send(&Wire::connect(&node).await, &node, &key(1), &origin).await;
     assert!(fourth.replay.message.seal.recorded);
     assert_eq!(fourth.replay.message.seal.receipt, first);
     node.kill();
-    // The node's own sessions are of 0xIW.
+    // The node's own sessions use 0xIW.
     let is_ours = |entry: &&Value| entry["executed_write"] == true && entry["opcode"] == "0xSW";
     assert_eq!(entries(&node).iter().filter(is_ours).count(), 1, "one effect");
 }
@@ -161,7 +163,8 @@ async fn writes_go_on_after_the_clock_was_ahead_for_hours() {
     let mut connection = caller.connect().await;
     let first = caller.write(&connection, "0xSW:0x001:color", "blue");
     assert_eq!(connection.send(&first).await.unwrap().status(), Status::CREATED);
-    // Each start opens a session, which is a write. The second one rebuilds the index, and so drops that id of tomorrow.
+    // Each start opens a session, which is a write. The second start rebuilds the index and so
+    // drops the future-dated id.
     for time in ["+24h", "+27h"] {
         node.kill();
         fs::remove_file(node.data().join("index")).unwrap();
@@ -194,7 +197,7 @@ async fn the_library_does_not_offer_a_new_request_for_a_write_that_was_done() {
 }
 
 #[tokio::test]
-async fn an_id_belongs_to_its_caller_and_its_bytes() {
+async fn id_is_bound_to_its_caller_and_its_bytes() {
     // [IDM-1] [IDM-5]
     let node = Node::start("");
     let wire = Wire::connect(&node).await;
@@ -206,14 +209,14 @@ async fn an_id_belongs_to_its_caller_and_its_bytes() {
     };
     let other = send(&wire, &node, &key(1), &with_id(&key(1), "green")).await;
     assert_eq!(other.status(), Status::ID_REUSED);
-    // 422 tells nothing of the first: neither its layers nor its receipt.
+    // The 422 reveals neither the layers nor the receipt of the first write.
     assert_eq!(other.replay.message.links.len(), 2);
     assert!(!other.replay.message.seal.recorded);
     // Another caller with the same id has a write of its own.
     let stranger = send(&wire, &node, &key(2), &with_id(&key(2), "red")).await;
     assert_eq!((stranger.status(), version(&stranger)), (Status::OK, Some(2)));
     assert!(!stranger.replay.message.seal.recorded);
-    // A refusal claims no id: the same id with other bytes is free after it.
+    // A rejected request claims no id, so the id can be reused with other bytes.
     let conflict = wire.origin(&key(1), "0xSW:0x001:color").with_body(salt(), "x");
     let conflict = conflict.with_public(Field::number(FieldIndex::IF_STATE_VERSION, 9));
     let conflict = signed(conflict, &key(1));
@@ -224,7 +227,7 @@ async fn an_id_belongs_to_its_caller_and_its_bytes() {
 }
 
 #[tokio::test]
-async fn many_at_once_are_one_write() {
+async fn concurrent_duplicates_execute_once() {
     // [IDM-2]
     let node = Node::start("");
     let wire = Wire::connect(&node).await;
@@ -238,7 +241,7 @@ async fn many_at_once_are_one_write() {
 }
 
 #[tokio::test]
-async fn a_write_that_was_dispatched_when_the_node_died_is_of_unknown_outcome() {
+async fn write_in_flight_at_a_crash_has_an_unknown_outcome() {
     // [IDM-2] [PRC-6] [JRN-2] [JRN-6]
     let nats = NatsServer::start();
     let mut node = Node::start(&format!(
@@ -251,7 +254,7 @@ async fn a_write_that_was_dispatched_when_the_node_died_is_of_unknown_outcome() 
     let caller = Caller::new(&node);
     let mut connection = caller.connect().await;
     let request = caller.write(&connection, "0xSW:orders:new", "an order");
-    // The service has the order and does not answer; the node dies.
+    // The node dies after the service has received the order, but before it replies.
     tokio::select! {
         answer = connection.send(&request) => panic!("{answer:?}"),
         order = orders.next() => assert_eq!(order.unwrap().payload, "an order"),
@@ -268,7 +271,7 @@ async fn a_write_that_was_dispatched_when_the_node_died_is_of_unknown_outcome() 
         answer.replay().message.seal.receipt.as_ref().unwrap().entry_type,
         EntryType::OUTCOME
     );
-    // The service was not asked again: nothing came after the first.
+    // The service received no second request.
     service.publish("orders", "end".into()).await.unwrap();
     assert_eq!(orders.next().await.unwrap().payload, "end");
 }
@@ -287,7 +290,7 @@ async fn a_write_without_effect_frees_its_id() {
     let refused = caller.insist(&mut connection, &request).await;
     assert_eq!(refused.status(), Status::UNAVAILABLE);
     assert!(refused.fields().any(|field| field.name.index() == Some(FieldIndex::NO_EFFECT)));
-    // Now somebody answers: the same bytes are executed, once.
+    // With a service listening, the same bytes are executed once.
     let service = async_nats::connect(&nats.url).await.unwrap();
     let mut orders = service.subscribe("orders").await.unwrap();
     round_trip(&service).await;
@@ -303,7 +306,7 @@ async fn a_write_without_effect_frees_its_id() {
 }
 
 #[tokio::test]
-async fn a_caller_may_ask_for_more_than_the_route_has_and_never_less() {
+async fn caller_can_raise_but_not_lower_the_journal_mode() {
     // [RCP-3] [RCP-14] [JRN-3]
     let node = Node::start("[journal]\nmode = \"async\"\n");
     let wire = Wire::connect(&node).await;
@@ -325,7 +328,7 @@ async fn a_caller_may_ask_for_more_than_the_route_has_and_never_less() {
 }
 
 #[tokio::test]
-async fn each_of_many_callers_learns_that_its_node_was_started_again() {
+async fn each_of_many_callers_detects_a_node_restart() {
     let mut node = Node::start("");
     let caller = Caller::new(&node);
     let echo = || {

@@ -1,4 +1,5 @@
-//! What is hung up is refused on every connection, and what it let go on ends, within a second; and so it stays.
+//! Revocation rejects a token on every connection and cuts its streams within a second. It survives
+//! restarts.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +17,7 @@ use cmtp_tests::{KillPoint, Node};
 use quinn::RecvStream;
 use tokio::task::spawn_blocking;
 
-/// Who hangs up, and what is named.
+/// The revoking party and the subject of the revocation.
 #[derive(Clone, Copy, Debug)]
 enum By {
     Jti,
@@ -49,7 +50,7 @@ async fn what_is_hung_up_ends_within_a_second() {
                 let answer = persona.hang_up(token, Some(&named)).await.answer();
                 assert_eq!(answer.status(), Status::OK, "{:?}", answer.last());
                 let answered = Instant::now();
-                // Whoever had the token in use elsewhere is refused at its next request.
+                // Other connections that use the token are rejected at their next request.
                 while held.status().await == Status::OK {}
                 (answered, Instant::now())
             };
@@ -65,7 +66,7 @@ async fn what_is_hung_up_ends_within_a_second() {
 }
 
 #[tokio::test]
-async fn what_was_hung_up_stays_so_after_kill_9() {
+async fn revocation_survives_kill_9() {
     // [SES-17] [SES-12]
     let mut node = Node::start("");
     for round in 0..KILLS {
@@ -82,7 +83,7 @@ async fn what_was_hung_up_stays_so_after_kill_9() {
         assert_eq!(echo(&wire, &issued.token, &key).await, Some(Status::TOKEN_INVALID));
         let renewed = persona.send(&persona.renew(issued.grant)).await.answer();
         assert_eq!(renewed.status(), Status::TOKEN_INVALID);
-        // And what was not hung up stays, too.
+        // Sessions that were not revoked survive too.
         assert_eq!(echo(&wire, &other.token, &key).await, Some(Status::OK));
         let renewed = persona.send(&persona.renew(other.grant)).await.answer();
         assert_eq!(renewed.status(), Status::OK);
@@ -90,11 +91,12 @@ async fn what_was_hung_up_stays_so_after_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hangup_that_was_not_answered_is_as_the_journal_says() {
-    // [SES-17] Durable before it is answered: what was answered stands, and what was not stands or falls whole.
+async fn unacknowledged_revocation_follows_the_journal() {
+    // [SES-17] A revocation is durable before the response. An unacknowledged one applies
+    // completely or not at all.
     let mut node = Node::start("");
     let mut outcomes = BTreeSet::new();
-    // The node is killed before it writes the entry, before it syncs it, and after it has answered.
+    // Kill the node before it writes the entry, before it syncs it, and after it has responded.
     for (round, call) in (0..KILLS).zip([Some("pwrite64"), Some("fdatasync"), None].iter().cycle())
     {
         let key = key(round);
@@ -151,14 +153,14 @@ impl<'a> Held<'a> {
         Self { key, issued, wire, calling, streaming, operator }
     }
 
-    /// What a call by the token's digest alone is answered, on a connection that knows it.
+    /// Calls with only the token's digest, on a connection that knows it. Returns the status.
     async fn status(&self) -> Status {
         let known = Frame::Auth(Auth::Known(Digest::of(self.issued.token.as_bytes())));
         let origin = self.calling.origin(self.key, "0xS:echo");
         self.calling.exchange(&[known], &origin).await.answer().status()
     }
 
-    /// A stream of a line every 10 ms, of which something came already.
+    /// Opens a stream that yields a line every 10 ms, and waits for its first data.
     async fn stream(&self) -> Stream {
         let wire = &self.streaming;
         let args = Field::bytes(FieldIndex::ARGS, "[1000000, 10]");
@@ -182,7 +184,7 @@ struct Stream {
 }
 
 impl Stream {
-    /// When it ends, which is by being cut.
+    /// Waits for the stream to be cut and returns the time.
     async fn ends(self, held: &Held<'_>) -> Instant {
         let Self { origin, begun, recv } = self;
         let answer = held.streaming.read_answer_from(begun, recv, &origin).await.answer();
@@ -201,7 +203,7 @@ async fn echo(wire: &Wire, token: &str, key: &SigningKey) -> Option<Status> {
     }
 }
 
-/// Prints how long it took, and holds it against the rule.
+/// Prints the latencies and checks them against the protocol limit.
 fn report(by: By, what: &str, mut took: Vec<Duration>) {
     took.sort_unstable();
     let (middle, most) = (took[took.len() / 2], took[took.len() - 1]);
@@ -211,7 +213,7 @@ fn report(by: By, what: &str, mut took: Vec<Duration>) {
         most.as_secs_f64() * 1_000.0,
         took.len()
     );
-    // [SES-17] `revocation-max` is a rule of the protocol, and no benchmark.
+    // [SES-17] `revocation-max` is a protocol rule, not a benchmark.
     assert!(most <= Duration::from_millis(limits::REVOCATION_MAX), "{by:?}: {what}: {most:?}");
 }
 

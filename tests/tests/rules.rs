@@ -30,7 +30,7 @@ fn every_must_is_cited_by_code_and_by_a_test() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Each rule, and whether it has a MUST that binds in this version.
+/// Returns each rule, and whether it has a MUST that applies in this version.
 fn rules() -> BTreeMap<String, bool> {
     let mut rules = BTreeMap::new();
     for chapter in files(&root().join("cmtp-spec/spec"), &["md"]) {
@@ -45,7 +45,7 @@ fn rules() -> BTreeMap<String, bool> {
     rules
 }
 
-/// What code cites, and what tests cite.
+/// Returns the rules cited by code and the rules cited by tests.
 fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut code, mut tests) = (BTreeSet::new(), BTreeSet::new());
     for name in [
@@ -61,7 +61,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
         let sources = root().join(name).join("src");
         for file in files(&sources, &["rs"]) {
             let text = fs::read_to_string(&file).expect("a source is text");
-            // The folder of the workspace may have any name.
+            // The workspace directory may have any name.
             let place = file.strip_prefix(&sources).expect("a file of the folder");
             let is_test = file.ends_with("tests.rs")
                 || place.components().any(|part| part.as_os_str() == "vectors");
@@ -88,7 +88,7 @@ fn citations() -> (BTreeSet<String>, BTreeSet<String>) {
     (code, tests)
 }
 
-/// Rule ids in square brackets, such as `[FRM-3]` — but not this one's own example.
+/// Returns the rule ids in square brackets, such as `[FRM-3]`. This example itself is not counted.
 fn cited(text: &str) -> impl Iterator<Item = String> {
     text.split('[').skip(1).filter_map(|rest| {
         let (id, _) = rest.split_once(']')?;

@@ -1,4 +1,4 @@
-//! The service library on a real nats-server, with the node's side played by hand: `cmtp-spec/spec/11-nats.md`.
+//! The service library on a real nats-server, with a simulated node: `cmtp-spec/spec/11-nats.md`.
 
 mod node;
 
@@ -44,7 +44,7 @@ impl Scene {
         self.node.call(wanted, self.actor).await
     }
 
-    /// The NATS micro error that answers an envelope.
+    /// Sends an envelope and returns the NATS micro error in the reply.
     async fn error(&self, envelope: &Envelope) -> (String, String) {
         let reply = self.node.send(envelope).await.expect("a service listens");
         error_of(&reply).expect("a NATS micro error")
@@ -62,7 +62,7 @@ async fn hello(call: Call) -> Result<Reply, Refusal> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_answers_a_node_and_asks_for_its_keys_once() {
+async fn service_responds_and_requests_its_keys_once() {
     // [NAT-12] [NAT-21] [NAT-22]
     let scene = Scene::new().await;
     let running = scene.start(scene.service().endpoint(SUBJECT, hello)).await;
@@ -83,8 +83,8 @@ async fn a_service_answers_a_node_and_asks_for_its_keys_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn instances_share_what_comes_on_their_subjects() {
-    // [NAT-21] Each instance asks for itself: its answer key is its own.
+async fn instances_share_the_requests_on_their_subjects() {
+    // [NAT-21] Each instance requests keys separately, because it has its own response key.
     let scene = Scene::new().await;
     let service = || {
         let other = |call: Call| async move { Ok(Reply::text(call.target().to_string())) };
@@ -99,11 +99,11 @@ async fn instances_share_what_comes_on_their_subjects() {
     }
     let answered = [one.counts().answered, other.counts().answered];
     assert_eq!(answered[0] + answered[1], 64);
-    // That all go to one of them happens once in 2^63 runs.
+    // The chance that one instance gets every request is 1 in 2^63.
     assert!(!answered.contains(&0), "{answered:?}");
     assert_eq!(scene.node.asks.load(Ordering::SeqCst), 2);
     one.drain().await.unwrap();
-    // The one that is left takes all.
+    // The remaining instance gets every request.
     for _ in 0..8 {
         scene.call(scene.node.wanted()).await;
     }
@@ -111,7 +111,7 @@ async fn instances_share_what_comes_on_their_subjects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_the_route_wants_evidence_the_layer_is_signed() {
+async fn layer_is_signed_if_the_route_requires_evidence() {
     let scene = Scene::new().await;
     let running = scene.start(scene.service().endpoint(SUBJECT, hello)).await;
     let wanted = Wanted { scheme: BusAuth::SIGNATURE, ..scene.node.wanted() };
@@ -124,7 +124,7 @@ async fn where_the_route_wants_evidence_the_layer_is_signed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_authenticated_is_not_acted_on() {
+async fn unauthenticated_requests_are_not_handled() {
     // [NAT-7] [NAT-9] [NAT-10] [NAT-11] [NAT-13]
     let scene = Scene::new().await;
     let ran = Arc::new(AtomicUsize::new(0));
@@ -196,7 +196,7 @@ async fn what_is_not_authenticated_is_not_acted_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scheme_none_is_for_who_asked_for_it() {
+async fn scheme_none_requires_opt_in() {
     // [NAT-9]
     let scene = Scene::new().await;
     let running = scene.start(scene.service().endpoint(SUBJECT, hello).insecure_bus()).await;
@@ -207,7 +207,7 @@ async fn scheme_none_is_for_who_asked_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_id_that_nobody_has_costs_one_ask() {
+async fn unknown_key_id_costs_one_key_request() {
     // [NAT-22]
     let scene = Scene::new().await;
     let running = scene.start(scene.service().endpoint(SUBJECT, hello)).await;
@@ -216,13 +216,13 @@ async fn a_key_id_that_nobody_has_costs_one_ask() {
     let replies = futures::future::join_all(forged.iter().map(|forged| scene.error(forged))).await;
     assert!(replies.iter().all(|reply| *reply == ("503".into(), "no-keys".into())));
     let asks = scene.node.asks.load(Ordering::SeqCst);
-    // Who came while an ask was on its way shares what it learnt; who came after it asks again.
+    // Requests that arrive during a key request share its result. Later ones trigger another.
     assert!(asks < 20, "{asks} asks");
     assert_eq!(scene.call(scene.node.wanted()).await.status, Status::OK);
     running.drain().await.unwrap();
 }
 
-/// A handler that says when it begins, never ends by itself, and says when it is dropped.
+/// Returns a handler that never completes, and reports when it starts and when it is dropped.
 fn stuck(events: mpsc::UnboundedSender<&'static str>) -> impl Fn(Call) -> Stuck + Send + Sync {
     move |call| {
         let told = Told(events.clone());
@@ -245,13 +245,13 @@ struct Told(mpsc::UnboundedSender<&'static str>);
 
 impl Drop for Told {
     fn drop(&mut self) {
-        // Whoever listened may be gone.
+        // The receiver may have been dropped.
         let _gone = self.0.send("dropped");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancel_stops_what_it_names_and_nothing_else() {
+async fn cancel_stops_only_the_named_request() {
     // [NAT-15]
     let scene = Scene::new().await;
     let (events, mut happened) = mpsc::unbounded_channel();
@@ -277,7 +277,7 @@ async fn a_cancel_stops_what_it_names_and_nothing_else() {
         let (kind, key) = (BusKind::CANCEL, MacKey::new([key; 32]));
         Envelope::mac(kind, id, sender, head, payload.clone(), &key)
     };
-    // Cancels are taken in their order: once the last one had its effect, the others had theirs.
+    // Cancels are processed in order: once the last has taken effect, so have the others.
     let cancels = [
         Envelope::open(BusKind::CANCEL, sender, payload.clone()),
         forged(ROUTE, 0xcc),
@@ -293,13 +293,13 @@ async fn a_cancel_stops_what_it_names_and_nothing_else() {
     ended.sort_unstable();
     assert_eq!(ended, ["cancelled", "dropped"]);
     gate.notify_one();
-    // The one that was cancelled is not answered, the other is.
+    // Only the request that was not cancelled gets a reply.
     let reply = inbox.next().await.unwrap();
     assert_eq!(node.answer(&kept, &reply, scene.actor).status, Status::OK);
     let counter = running.counter();
     running.drain().await.unwrap();
     assert_eq!((counter().cancelled, counter().late, counter().answered), (1, 0, 1));
-    // The server has all that the service sent: a message of our own comes next.
+    // The server has everything that the service sent, so this marker arrives next.
     node.client.publish("answers", "end".into()).await.unwrap();
     assert_eq!(inbox.next().await.unwrap().payload, "end");
 }
@@ -322,7 +322,7 @@ async fn a_deadline_stops_the_handler() {
     assert_eq!((counter().cancelled, counter().late), (0, 1));
 }
 
-/// A handler that waits until it is let go.
+/// Returns a handler that waits for `gate`.
 fn gated(began: Arc<Notify>, gate: Arc<Notify>) -> impl Fn(Call) -> Stuck + Send + Sync {
     move |_call| {
         let (began, gate) = (began.clone(), gate.clone());
@@ -335,7 +335,7 @@ fn gated(began: Arc<Notify>, gate: Arc<Notify>) -> impl Fn(Call) -> Stuck + Send
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_service_says_so_in_a_layer() {
+async fn overloaded_service_rejects_in_a_layer() {
     // [NAT-14]
     let scene = Scene::new().await;
     let (began, gate) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
@@ -361,7 +361,7 @@ async fn a_full_service_says_so_in_a_layer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drained_service_finishes_what_it_took() {
+async fn draining_service_finishes_accepted_requests() {
     let scene = Scene::new().await;
     let (began, gate) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let waits = gated(began.clone(), gate.clone());
@@ -374,7 +374,7 @@ async fn a_drained_service_finishes_what_it_took() {
         began.notified().await;
         let drained = running.drain();
         let let_go = async {
-            // The endpoint goes while the handler still runs.
+            // The endpoint is removed while the handler still runs.
             let probe = Wanted { args: "[]", ..scene.node.wanted() };
             while scene.node.is_served(&scene.node.request(probe).envelope).await {}
             gate.notify_one();
@@ -387,7 +387,7 @@ async fn a_drained_service_finishes_what_it_took() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_says_what_came_of_a_write() {
+async fn error_reports_the_outcome_of_a_write() {
     // [NAT-14]
     let scene = Scene::new().await;
     let service = scene.service().endpoint(SUBJECT, |call: Call| async move {
@@ -422,7 +422,7 @@ async fn a_refusal_says_what_came_of_a_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_lost_the_server_finds_it_again() {
+async fn service_reconnects_to_the_server() {
     let scene = Scene::new().await;
     let port = scene.server.url.rsplit(':').next().unwrap().to_owned();
     let running = scene.start(scene.service().endpoint(SUBJECT, hello)).await;
@@ -430,7 +430,7 @@ async fn a_service_that_lost_the_server_finds_it_again() {
     let Scene { server, node, actor } = scene;
     drop(server);
     let _server = NatsServer::start_with(&["--port", &port]);
-    // Both ends reconnect by themselves; until the service has, nobody responds.
+    // Both ends reconnect automatically. Until the service has, there are no responders.
     let wanted = node.wanted();
     let reply = loop {
         let sent = node.request(wanted);
@@ -444,7 +444,7 @@ async fn a_service_that_lost_the_server_finds_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_see_what_is_on_the_bus() {
+async fn nats_tools_discover_the_service() {
     let scene = Scene::new().await;
     let running = scene.start(scene.service().endpoint(SUBJECT, hello)).await;
     scene.call(scene.node.wanted()).await;

@@ -1,4 +1,4 @@
-//! Sessions, as a person and a program have them: from an identity to an answer, and to the end.
+//! The session lifecycle, from the command line and from the library.
 
 use std::fs;
 use std::process::Output;
@@ -19,7 +19,7 @@ fn out(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// Runs `cmtp`, and gives its exit code with what it said.
+/// Runs `cmtp` and returns its exit code and output.
 fn run(home: &Home, arguments: &[&str]) -> (i32, String) {
     let output = home.cmtp(arguments);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -48,23 +48,23 @@ fn call(target: &str) -> Request {
 }
 
 #[test]
-fn from_nothing_to_an_answer_it_is_three_commands() {
+fn first_response_takes_three_commands() {
     // [SES-5] [SES-15] [SES-19]
     let (node, home) = (Node::start(""), Home::empty());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
     good(&home, &["id", "new", "--no-passphrase"]);
-    // Nobody is there to agree.
+    // There is no user to confirm.
     let (code, said) = run(&home, &["login", &url]);
     assert!(code == 2 && said.contains("--yes"), "{said}");
     assert_eq!(run(&home, &["call", &echo]).0, 1);
     let said = good(&home, &["login", &url, "--yes"]);
     assert!(said.contains(&format!("a session at {}", node.did)), "{said}");
     assert_eq!(out(&home.cmtp(["call", &echo, "--data", "hi"])), "hi");
-    // What nobody permits is denied, though the scope covers it.
+    // A request that no policy permits is denied, even if the scope covers it.
     let (code, said) = run(&home, &["call", &node.url("0xSW:a:b"), "--data", "x"]);
     assert!(code == 1 && said.contains("403 forbidden: no policy of this node permits"), "{said}");
 
-    // Another session takes the place of the one before, and leaves none behind.
+    // A new login replaces the previous session and leaves no trace of it.
     good(&home, &["login", &url, "--yes"]);
     let there = good(&home, &["sessions", &url, "--json"]);
     assert_eq!(there.lines().count(), 1, "{there}");
@@ -82,13 +82,13 @@ fn from_nothing_to_an_answer_it_is_three_commands() {
     let (code, said) = run(&home, &["call", &echo, "--token", token]);
     assert!(code == 1 && said.contains("401 token-invalid"), "{said}");
     assert_eq!(good(&home, &["sessions"]), "");
-    // By itself only where that was said.
+    // Automatic login requires `--login`.
     assert_eq!(run(&home, &["call", &echo]).0, 1);
     assert_eq!(out(&home.cmtp(["call", &echo, "--data", "again", "--login"])), "again");
 }
 
 #[test]
-fn a_session_that_is_opened_again_is_no_wider_and_not_opened_to_end_one() {
+fn session_is_not_reopened_wider_or_just_to_revoke_one() {
     // [SES-19] [SES-8] [SES-18]
     let node = Node::start("[session]\nrequire-recovery = true\n");
     let home = Home::empty();
@@ -97,7 +97,7 @@ fn a_session_that_is_opened_again_is_no_wider_and_not_opened_to_end_one() {
     let did = good(&home, &["id", "show"]);
     good(&home, &["login", &url, "--yes", "--always", "--read", "0xS:echo"]);
     assert!(node.cmtpd(&["hangup", &did]).status.success());
-    // With its recovery key, which this node insists on.
+    // The new session includes the recovery key, which this node requires.
     good(&home, &["call", &echo]);
     let listed: Value = serde_json::from_str(&good(&home, &["sessions", &url, "--json"])).unwrap();
     assert_eq!(listed["scope"], json!({ "read": ["0xS:echo"], "write": [] }));
@@ -111,7 +111,7 @@ fn a_session_that_is_opened_again_is_no_wider_and_not_opened_to_end_one() {
 }
 
 #[test]
-fn the_operator_and_the_recovery_key_end_sessions() {
+fn operator_and_recovery_key_revoke_sessions() {
     // [SES-16] [SES-18]
     let (node, home) = (Node::start(""), Home::empty());
     let (url, echo) = (format!("cmtp://{}", node.address), node.url("0xS:echo"));
@@ -120,7 +120,7 @@ fn the_operator_and_the_recovery_key_end_sessions() {
     good(&home, &["login", &url, "--yes", "--always"]);
     let hung_up = node.cmtpd(&["hangup", &did]);
     assert!(hung_up.status.success(), "{hung_up:?}");
-    // Another one is opened, as the person said.
+    // A new session is opened, as the user allowed.
     good(&home, &["call", &echo]);
     let grant: Value = serde_json::from_str(&good(&home, &["sessions", "--json"])).unwrap();
     let hung_up = node.cmtpd(&["hangup", grant["grant"].as_str().unwrap()]);
@@ -136,7 +136,8 @@ fn the_operator_and_the_recovery_key_end_sessions() {
     assert!(code == 1 && said.contains("401"), "{said}");
     let (code, said) = run(&home, &["login", &url, "--yes"]);
     assert!(code == 1 && said.contains("401"), "{said}");
-    // Said again it changes nothing; of somebody who committed to no such key it is not taken.
+    // Repeating it changes nothing. It is rejected for an identity that committed to no recovery
+    // key.
     good(&home, &["id", "revoke", "main", "--at", &url]);
     good(&home, &["id", "persona", "add", "other"]);
     assert_eq!(run(&home, &["id", "revoke", "other", "--at", &url]).0, 1);
@@ -150,7 +151,7 @@ fn the_operator_and_the_recovery_key_end_sessions() {
 }
 
 #[tokio::test]
-async fn a_program_gets_its_session_where_it_is_allowed_to() {
+async fn library_opens_a_session_if_allowed() {
     // [SES-19] [SES-12]
     let node = Node::start("[session]\ntoken-seconds = 20\n");
     let (_client, connection) = connect(&node, ClientConfig::new(persona(1))).await;
@@ -161,7 +162,7 @@ async fn a_program_gets_its_session_where_it_is_allowed_to() {
     let config =
         ClientConfig { sessions: Arc::clone(&sessions), login, ..ClientConfig::new(persona(1)) };
     let (client, connection) = connect(&node, config).await;
-    // Sixteen at once share one session.
+    // Sixteen concurrent calls share one session.
     let calls = (0..16).map(|_| connection.call(call("0xS:echo")));
     for answer in futures::future::join_all(calls).await {
         assert_eq!(answer.unwrap().status(), Status::OK);
@@ -171,7 +172,7 @@ async fn a_program_gets_its_session_where_it_is_allowed_to() {
     let listed = connection.sessions().await.unwrap();
     let listed: Value = serde_json::from_slice(&listed.body().unwrap()).unwrap();
     assert_eq!(listed["grants"].as_array().unwrap().len(), 1);
-    // A stream, too, begins where nothing was shown yet.
+    // A stream also starts on a connection that has not yet seen the token.
     drop((client, connection));
     let config = ClientConfig { login: Some(Login::default()), ..ClientConfig::new(persona(2)) };
     let (_client, connection) = connect(&node, config).await;
@@ -179,7 +180,7 @@ async fn a_program_gets_its_session_where_it_is_allowed_to() {
     let streaming = connection.open(request).await.unwrap();
     assert_eq!(streaming.finish().await.unwrap().status(), Status::OK);
 
-    // After half of the token's life, calls go on under another token of the same grant.
+    // After half of the token's lifetime, calls continue with a new token of the same grant.
     let config = ClientConfig { sessions: Arc::clone(&sessions), ..ClientConfig::new(persona(1)) };
     let (_client, connection) = connect(&node, config).await;
     let session = || sessions.find(&did).unwrap().unwrap();
@@ -192,7 +193,7 @@ async fn a_program_gets_its_session_where_it_is_allowed_to() {
 }
 
 #[tokio::test]
-async fn an_outside_token_puts_a_persona_into_groups_that_policies_know() {
+async fn identity_provider_token_assigns_groups_for_policies() {
     // [SES-13] [ISS-1] [POL-13]
     let folder = tempfile::tempdir().unwrap();
     let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
@@ -221,7 +222,7 @@ async fn an_outside_token_puts_a_persona_into_groups_that_policies_know() {
         format!("{signed}.{signature}")
     };
     let write = || call("0xSW:0x001:color");
-    // Who shows nothing is in no group, and another's token is not one's own.
+    // A caller without a provider token is in no group, and cannot use another caller's token.
     let (_client, connection) = connect(&node, ClientConfig::new(persona(1))).await;
     let offered = connection.begin_login(&Login::default()).await.unwrap();
     assert!(offered.offer().asked.contains(&("issuer:corp".to_owned(), false)));
@@ -238,7 +239,7 @@ async fn an_outside_token_puts_a_persona_into_groups_that_policies_know() {
     let session = offered.consent().await.unwrap();
     connection.show(&session.token);
     assert_eq!(connection.call(write()).await.unwrap().status(), Status::CREATED);
-    // The group is of the grant: a renewed token has it, and so it is after a restart.
+    // The group belongs to the grant, so it survives token renewal and a restart.
     let renewed = connection.renew(&session).await.unwrap();
     let mut node = node;
     node.kill();

@@ -1,4 +1,4 @@
-//! What a node keeps in its State, as people use it and when many write at once. `cmtp-spec/spec/27-state.md`.
+//! State from the command line and under concurrent writes. `cmtp-spec/spec/27-state.md`.
 
 mod routing;
 
@@ -35,7 +35,7 @@ impl Scene {
         self.home.cmtp(command.chain(arguments.iter().copied()))
     }
 
-    /// What a command prints that has to succeed.
+    /// Runs a command that must succeed and returns its output.
     fn says(&self, command: &str, key: &str, arguments: &[&str]) -> String {
         let output = self.run(ALL, command, key, arguments);
         assert!(output.status.success(), "{command} {key} {arguments:?}: {}", text(&output.stderr));
@@ -54,7 +54,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn values_have_versions_conditions_and_an_end() {
+fn values_have_versions_conditions_and_expiry() {
     // [STT-2] [STT-4]
     let mut scene = Scene::new();
     let color = "0x001:color";
@@ -65,7 +65,7 @@ fn values_have_versions_conditions_and_an_end() {
     assert_eq!(scene.says("del", color, &[]), "version 3");
     assert!(scene.fails("get", color, &[]).contains("404"));
     assert_eq!(scene.says("put", color, &["green", "--if-absent"]), "version 4");
-    // The same from the disk.
+    // The results are the same when read from disk.
     for round in 0..2 {
         assert_eq!(scene.says("get", color, &[]), "green");
         assert_eq!(scene.says("get", color, &["--version", "2"]), "red", "{round}");
@@ -93,7 +93,7 @@ fn values_have_versions_conditions_and_an_end() {
 }
 
 #[test]
-fn a_list_has_what_its_caller_may_read() {
+fn list_shows_only_what_its_caller_may_read() {
     // [STT-5]
     let scene = Scene::new();
     for (key, value) in [("a:mine", "1"), ("a:mine:deep", "22"), ("a:yours", "3"), ("ab", "4")] {
@@ -116,7 +116,7 @@ fn a_list_has_what_its_caller_may_read() {
 }
 
 #[test]
-fn a_name_belongs_to_who_came_first() {
+fn name_belongs_to_the_first_registrant() {
     // [NAM-1] [NAM-2] [NAM-4] [NAM-5] [NAM-6]
     let mut scene = Scene::with(
         "[names]\n\"operator.mcom\" = \"0xS:echo\"\n[[route]]\ntarget = \"0xS:0x001:hello_world\"\nto = \"local:hello\"\n",
@@ -127,7 +127,7 @@ fn a_name_belongs_to_who_came_first() {
         assert!(said.contains("stands for 0xS:0x001:hello_world"), "{said}");
     }
     assert_eq!(scene.says("call", "helloworld.mcom", &["Dexter"]), "Hello, Dexter!");
-    // Somebody else is told who has it.
+    // Another caller is told who owns the name.
     let other = Home::new();
     let first = std::mem::replace(&mut scene.home, other);
     let refused = scene.fails("name register", "helloworld.mcom", &["0xS:echo"]);
@@ -138,7 +138,7 @@ fn a_name_belongs_to_who_came_first() {
     let other = std::mem::replace(&mut scene.home, first);
     scene.says("name transfer", "helloworldexample.mcom", &[&other.did]);
     assert!(scene.says("name list", "", &[]).starts_with("helloworld.mcom stands"));
-    // What it rests on can't be erased, and it is there after a crash.
+    // The registration cannot be erased, and it survives a crash.
     scene.node.kill();
     scene.node.restart();
     let said: Value =
@@ -156,7 +156,7 @@ fn a_name_belongs_to_who_came_first() {
 }
 
 #[test]
-fn events_come_in_their_order_to_who_may_see_them() {
+fn events_reach_authorized_followers_in_order() {
     // [EVT-1] [EVT-2] [EVT-3]
     let mut scene = Scene::new();
     let begun = scene.node.url("0xS:0x001");
@@ -177,7 +177,7 @@ fn events_come_in_their_order_to_who_may_see_them() {
     assert_eq!(events[2]["from"], scene.home.did.as_str());
     let shown = scene.says("sub", "alarms:kitchen", &["--from", "3", "--count", "1"]);
     assert_eq!(shown, "\u{1b}[2Jout", "a pipe gets the text unchanged");
-    // It lost its node meanwhile, and asked again.
+    // The follower lost its connection in the meantime and resubscribed.
     scene.says("put", "0x001:color", &["blue"]);
     scene.says("put", "0x002:color", &["red"]);
     scene.says("del", "0x001:color", &[]);
@@ -186,14 +186,14 @@ fn events_come_in_their_order_to_who_may_see_them() {
     let changes =
         ["0xS:0x001:color is at version 1, 4 bytes", "0xS:0x001:color was removed, version 2"];
     assert_eq!(lines, changes);
-    // A token for all events is none for what others keep.
+    // A token for all events does not cover other callers' stored values.
     let events = ["--scope", "0xE:**"];
     let refused = scene.run(&events, "sub", "0xS:0x001", &["--from", "0"]);
     assert!(text(&refused.stderr).contains("403"), "{}", text(&refused.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_who_write_one_key_do_it_one_after_the_other() {
+async fn concurrent_writes_to_one_key_are_serialized() {
     // [STT-1]
     let mut node = Node::start("");
     let caller = Arc::new(Caller::new(&node));
@@ -202,7 +202,7 @@ async fn many_who_write_one_key_do_it_one_after_the_other() {
     let write = |number: usize| {
         let expected = Field::number(FieldIndex::IF_STATE_VERSION, (number / 2) as u64);
         let request = Request::new(target.clone()).body(number.to_string());
-        // Every other one has a condition, which one at most meets.
+        // Every second write has a condition, which at most one can meet.
         if number.is_multiple_of(2) { request } else { request.field(expected) }
     };
     let answers = join_all((0..200).map(|number| connection.call(write(number)))).await;
@@ -233,7 +233,7 @@ const ALL: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn names_are_registered_refused_and_called_and_who_follows_sees_each_step() {
+async fn log_follower_sees_each_name_registration_rejection_and_call() {
     let node = Node::start(
         "[[route]]\ntarget = \"0xS:0x001:hello_world\"\nto = \"local:hello\"\n[[route]]\ntarget = \"0xS:0x001:0xS:hello\"\nto = \"local:hello\"\n",
     );
@@ -270,7 +270,7 @@ async fn names_are_registered_refused_and_called_and_who_follows_sees_each_step(
         for line in lines.lines() {
             let entry = line.split_once(' ').unwrap().1;
             let entry = data_encoding::BASE64.decode(entry.as_bytes()).unwrap();
-            // Each ends with F.
+            // Each entry ends in F.
             steps.retain(|step| entry[36..] != step.0);
         }
     }

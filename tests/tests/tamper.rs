@@ -1,6 +1,7 @@
-//! An archive is changed in a thousand ways, its checksums made good each time, and every change is found where it is.
+//! Tampers with an archive in many ways, repairs its checksums each time, and checks that the audit
+//! locates every change.
 //!
-//! `CMTP_ROUNDS` says how many changes there are (50), `CMTP_SEED` which.
+//! `CMTP_ROUNDS` sets the number of changes (default 50), and `CMTP_SEED` selects them.
 
 use std::env;
 use std::fs;
@@ -16,7 +17,7 @@ use cmtp_codec::{Body, Chain, Entry, Link, RedactedLayer};
 use cmtp_spec::{EntryType, JournalMode};
 use cmtp_tests::archive::{Archive, KEYS_HEADER, Plan};
 
-/// Numbers that are the same for the same seed.
+/// A seeded pseudorandom number generator.
 struct Random(u64);
 
 impl Random {
@@ -28,25 +29,25 @@ impl Random {
     }
 }
 
-/// One file of the journal, taken apart.
+/// A parsed journal file.
 struct Taken {
     first: u64,
     commits: Vec<Commit>,
 }
 
-/// What a change should be found as.
+/// The finding expected for a change.
 #[derive(Debug)]
 struct Expected {
     #[expect(dead_code, reason = "a failing test prints it")]
     what: &'static str,
     index: u64,
     layer: Option<u32>,
-    /// All files behind are removed.
+    /// Whether all later files are removed.
     cuts: bool,
 }
 
 #[test]
-fn every_change_is_found_where_it_is() {
+fn audit_locates_every_change() {
     // [AUD-2] [AUD-3] [AUD-5] [AUD-9]
     let number = |name: &str, default| {
         env::var(name).map_or(default, |text| text.parse().expect("a number"))
@@ -112,7 +113,7 @@ fn without_a_log_the_signature_of_a_commit_names_the_commit() {
 }
 
 #[test]
-fn a_log_that_was_changed_is_told_from_a_journal_that_was() {
+fn log_tampering_is_distinguished_from_journal_tampering() {
     // [AUD-3]
     let folder = tempfile::tempdir_in(memory()).expect("a temporary directory");
     let plan =
@@ -152,14 +153,14 @@ fn open(archive: &Archive) -> Audit {
     Audit::open(&archive.folder, &options).expect("it opens")
 }
 
-/// The finding with the lowest index, of the first file that has any.
+/// Returns the finding with the lowest index in the first file that has any.
 fn first_of(mut audit: Audit) -> Finding {
     let mut found = Vec::new();
     while found.is_empty() && audit.step().expect("the files can be read") {
         found = audit.findings();
     }
     found.extend(audit.finish(u64::MAX).expect("the files can be read").1);
-    // What follows from where the test stopped is none of its business.
+    // Ignore findings caused by the test's own truncation.
     let is_end = |it: &Finding| matches!(it.what, What::Missing { .. });
     if found.len() > 1 {
         found.retain(|it| !is_end(it));
@@ -171,7 +172,7 @@ fn first_of(mut audit: Audit) -> Finding {
         .expect("it is found")
 }
 
-/// Changes something, and says where it has to be found.
+/// Makes one change and returns the expected finding.
 fn change(taken: &mut Taken, random: &mut Random, round: usize) -> Expected {
     // The first commits are the node's own notes.
     let commit = loop {
@@ -270,7 +271,8 @@ fn change(taken: &mut Taken, random: &mut Random, round: usize) -> Expected {
             let mut links = links(piece);
             let mut chain = Chain::default();
             for link in &mut links {
-                // Whoever forges signs nothing: what was signed is vouched for by the node alone.
+                // The forger cannot sign, so signed layers become layers that only the node
+                // attests.
                 if let Link::Layer(layer) = link {
                     layer.flags.0 &= !cmtp_spec::LayerFlags::SIGNED.0;
                     layer.signature = None;
@@ -290,7 +292,8 @@ fn change(taken: &mut Taken, random: &mut Random, round: usize) -> Expected {
     }
 }
 
-/// Changes a layer of a piece, and whatever is hashed over it but F; the layer, where its own signature tells.
+/// Changes a layer of a piece and recomputes every hash over it except F. Returns the layer's
+/// number if its own signature exposes the change.
 fn rehash(piece: &mut Record, random: &mut Random) -> Option<u32> {
     let mut links = links(piece);
     let place = random.below(links.len());
@@ -300,7 +303,8 @@ fn rehash(piece: &mut Record, random: &mut Random) -> Option<u32> {
         _ => layer.time += 1,
     }
     let is_signed = layer.signature.is_some();
-    // A layer that was signed tells of itself; else the seal tells, or the cores, which are made as if no piece came before.
+    // A signed layer exposes the change itself. Otherwise the seal does, or the cores, which are
+    // computed as if no piece came before.
     let is_first = place == 0 && is_signed;
     let first = piece.entry.layers - u32::try_from(links.len()).expect("few");
     hide(piece, &links);
@@ -309,7 +313,7 @@ fn rehash(piece: &mut Record, random: &mut Random) -> Option<u32> {
 
 fn links(piece: &Record) -> Vec<Link> {
     let content = piece.hidden.content(&piece.entry.seal).expect("its keys are there");
-    // An outcome or a later segment begins with a later layer.
+    // An outcome or a later segment starts at a later layer.
     read_links(content.clone(), 0).or_else(|_| read_links(content, 3)).expect("its own layers")
 }
 
@@ -382,14 +386,14 @@ impl Taken {
     }
 }
 
-/// The three files of a segment: records, entries, all keys.
+/// Reads the three files of a segment: records, entries and keys.
 fn read(archive: &Archive, first: u64) -> [(PathBuf, Vec<u8>); 3] {
     let path = |ending: &str| archive.folder.join(format!("journal/{first:020}.{ending}"));
     [path("records"), path("entries"), archive.keys.clone()]
         .map(|path| (path.clone(), fs::read(path).expect("a file is there")))
 }
 
-/// Takes the files away that begin behind `first`.
+/// Moves away the files that start after `first`.
 fn hide_files(archive: &Archive, first: u64) -> Vec<PathBuf> {
     let later = archive.files.iter().filter(|later| **later > first);
     let path = |later| archive.folder.join(format!("journal/{later:020}.entries"));
@@ -398,7 +402,7 @@ fn hide_files(archive: &Archive, first: u64) -> Vec<PathBuf> {
     paths
 }
 
-/// Where files are kept in memory, if anywhere.
+/// Returns a directory in memory, if there is one.
 fn memory() -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { memory.to_owned() } else { env::temp_dir() }

@@ -1,4 +1,4 @@
-//! What a terminal gets: colours, unless somebody asked for none, and lines that fit it; what is piped is plain.
+//! Terminal output is coloured, unless disabled, and fits the width. Piped output is plain.
 
 use std::fs;
 
@@ -27,7 +27,7 @@ impl Scene {
         Self { node, home, file }
     }
 
-    /// What `cmtp ARGUMENTS FILE` prints on a terminal with these variables set.
+    /// Returns the output of `cmtp ARGUMENTS FILE` on a terminal with these variables set.
     fn on_a_terminal(&self, arguments: &[&str], variables: &[(&str, &str)]) -> String {
         let output = python()
             .args(["-c", ON_A_TERMINAL])
@@ -53,7 +53,7 @@ fn trees_and_verdicts_are_coloured_on_a_terminal_only() {
     for command in ["inspect", "verify"] {
         let coloured = [
             (&[command][..], &[][..]),
-            // An empty NO_COLOR is none; who asks for colours gets them all the same.
+            // An empty NO_COLOR counts as unset. An explicit request for colours overrides it.
             (&[command], &[("NO_COLOR", "")]),
             (&[command, "--color", "always"], &[("NO_COLOR", "1")]),
         ];
@@ -82,7 +82,7 @@ fn trees_and_verdicts_are_coloured_on_a_terminal_only() {
 }
 
 #[test]
-fn the_tree_of_a_call_goes_by_the_same_rules() {
+fn call_tree_follows_the_same_colour_rules() {
     let scene = Scene::new();
     let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
     let url = scene.node.url("0xS:echo");
@@ -95,7 +95,7 @@ fn the_tree_of_a_call_goes_by_the_same_rules() {
 }
 
 #[test]
-fn a_terminal_gets_what_fits_it() {
+fn output_fits_the_terminal() {
     let scene = Scene::new();
     let narrow = ["sh", "-c", "stty cols 80 rows 40; exec \"$@\"", "sh"];
     let on_a_narrow_one = |arguments: &[&str]| {
@@ -114,7 +114,7 @@ fn a_terminal_gets_what_fits_it() {
     let picture = scene.home.file("picture.png");
     fs::write(&picture, b"\x89PNG\r\n\x1a\n\0").unwrap();
     let token = scene.node.grant(&scene.home.did, &["--scope", "0xS:**"]);
-    // As people type it.
+    // Omit the scheme, as users do.
     let url = scene.node.url("0xS:echo").replace("cmtp://", "");
     let data = format!("@{}", picture.display());
     let call = ["call", &url, "--token", &token, "-d", &data];
@@ -124,7 +124,7 @@ fn a_terminal_gets_what_fits_it() {
 }
 
 #[test]
-fn control_characters_of_others_do_not_reach_the_terminal() {
+fn untrusted_control_characters_do_not_reach_the_terminal() {
     let (node, home) = (Node::start(""), Home::new());
     let all = ["0xS:**", "0xE:**"].map(|it| ["--scope", it, "--write", it]).concat();
     let token = node.grant(&home.did, &all);

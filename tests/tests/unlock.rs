@@ -1,6 +1,8 @@
-//! An identity under a passphrase: who typed it is not asked again for a while, and nobody else has anything of it.
+//! Unlocking an identity: the passphrase is not prompted for again for a while, and no other user
+//! gains access.
 //!
-//! The kernel's keyring is needed. Where that is forbidden, as in many containers, these tests fail and say so.
+//! These tests need the kernel keyring. If it is forbidden, as in many containers, they fail and
+//! report that.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -34,7 +36,7 @@ os.execv(sys.argv[1], sys.argv[1:])
 
 const ASKED: &str = "Passphrase of";
 
-/// Who has just made an identity under the passphrase `sesame`, and typed it for that.
+/// Creates an identity with the passphrase `sesame` typed at the prompt, which leaves it unlocked.
 fn unlocked() -> Home {
     let home = Home::empty();
     let shown = said(&typed(&home, &["sesame", "sesame"], &["id", "new"]));
@@ -56,7 +58,7 @@ fn said(output: &Output) -> String {
     said
 }
 
-/// Whether it calls, and nobody was there to be asked.
+/// Returns whether a call works without a passphrase prompt.
 fn is_open(home: &Home) -> bool {
     is_shown(&home.cmtp(["id", "show"]))
 }
@@ -67,7 +69,7 @@ fn is_shown(output: &Output) -> bool {
     output.status.success()
 }
 
-/// The same command by way of `program`, which is Python.
+/// Wraps `command` in the Python script `program`.
 fn by_way_of(program: &str, command: &Command) -> Command {
     let mut python = python();
     python.args(["-c", program]).arg(command.get_program()).args(command.get_args());
@@ -81,7 +83,7 @@ fn by_way_of(program: &str, command: &Command) -> Command {
 }
 
 #[test]
-fn a_passphrase_is_asked_for_once_and_again_after_a_lock() {
+fn passphrase_is_prompted_once_and_again_after_a_lock() {
     let (node, home) = (Node::start(""), unlocked());
     let shown = said(&home.cmtp(["id", "show"]));
     let token = node.grant(shown.trim(), &["--scope", "0xS:**"]);
@@ -94,13 +96,13 @@ fn a_passphrase_is_asked_for_once_and_again_after_a_lock() {
     assert!(!is_open(&home));
     assert!(said(&typed(&home, &["sesame"], &call)).contains(ASKED));
     assert!(!said(&typed(&home, &[], &call)).contains(ASKED));
-    // Locked twice is locked.
+    // Locking is idempotent.
     said(&home.cmtp(["id", "lock"]));
     said(&home.cmtp(["id", "lock"]));
 }
 
 #[test]
-fn what_needs_the_root_or_changes_the_file_asks_each_time() {
+fn root_operations_and_file_changes_always_prompt() {
     let home = unlocked();
     let file = home.file("made");
     let file = file.to_str().unwrap();
@@ -113,13 +115,13 @@ fn what_needs_the_root_or_changes_the_file_asks_each_time() {
     ] {
         assert!(!is_shown(&home.cmtp(arguments)), "{arguments:?}");
     }
-    // Who was asked for that is not asked again for a call.
+    // That prompt also unlocks the identity for calls.
     assert!(said(&typed(&home, &["sesame"], &["id", "persona", "add", "work"])).contains(ASKED));
     assert!(said(&home.cmtp(["id", "list"])).contains("work"));
 }
 
 #[test]
-fn nothing_opens_by_a_wrong_passphrase_beside_another_file_or_in_another_home() {
+fn wrong_passphrase_other_file_or_other_home_stays_locked() {
     let (home, other) = (unlocked(), Home::empty());
     let identity = fs::read(home.file("identity")).unwrap();
     cmtp_client::write_whole(&other.file("identity"), &identity, cmtp_client::Existing::Keep)
@@ -136,7 +138,7 @@ fn nothing_opens_by_a_wrong_passphrase_beside_another_file_or_in_another_home() 
 }
 
 #[tokio::test]
-async fn it_locks_by_itself_after_the_time_that_was_chosen() {
+async fn identity_locks_after_the_chosen_idle_time() {
     let home = unlocked();
     let unlock = |arguments: &[&str]| {
         let output = home.cmtp([&["id", "unlock"], arguments].concat());
@@ -146,7 +148,7 @@ async fn it_locks_by_itself_after_the_time_that_was_chosen() {
     assert!(unlock(&["--for", "8h"]).contains("after 8 h without use"));
     assert!(unlock(&[]).contains("after 8 h without use"), "the time stays as it was chosen");
     assert!(unlock(&["--for", "1s"]).contains("after 1 s without use"));
-    // To look at the list is no use.
+    // Listing the keys does not count as use.
     let name = home.file("").canonicalize().unwrap().display().to_string();
     let is_kept = || {
         let keys = fs::read_to_string("/proc/keys").unwrap();
@@ -157,7 +159,7 @@ async fn it_locks_by_itself_after_the_time_that_was_chosen() {
 }
 
 #[test]
-fn a_script_unlocks_and_every_login_of_the_user_has_it() {
+fn scripted_unlock_applies_to_every_login_of_the_user() {
     let home = unlocked();
     said(&home.cmtp(["id", "lock"]));
     let show = || {
@@ -165,7 +167,7 @@ fn a_script_unlocks_and_every_login_of_the_user_has_it() {
         show.args(["id", "show"]);
         show
     };
-    // A passphrase in the environment opens the file for that one command, unless it is to unlock.
+    // A passphrase in the environment applies to one command only, unless that command is `unlock`.
     for (command, opens) in [("show", false), ("unlock", true)] {
         let output = home.command().args(["id", command]).env("CMTP_PASSPHRASE", "sesame").output();
         said(&output.unwrap());
@@ -177,7 +179,7 @@ fn a_script_unlocks_and_every_login_of_the_user_has_it() {
 }
 
 #[test]
-fn who_wants_nothing_kept_is_asked_each_time() {
+fn disabled_caching_prompts_each_time() {
     let home = unlocked();
     said(&home.cmtp(["id", "lock"]));
     for _ in 0..2 {
@@ -193,7 +195,7 @@ fn who_wants_nothing_kept_is_asked_each_time() {
 }
 
 #[test]
-fn more_personas_than_the_keyring_takes_are_asked_for_each_time() {
+fn too_many_personas_for_the_keyring_prompts_each_time() {
     let (root, home) = (Home::new(), unlocked());
     let words = said(&root.cmtp(["id", "backup", "--plain"]));
     let restore = ["id", "restore", "--force", "--personas", "300"];
@@ -206,7 +208,7 @@ fn more_personas_than_the_keyring_takes_are_asked_for_each_time() {
 }
 
 #[test]
-fn without_a_keyring_it_asks_each_time_and_says_why_to_who_wants_to_unlock() {
+fn missing_keyring_prompts_each_time_and_unlock_explains_why() {
     let home = Home::empty();
     let forbidden = |answers: &[&str], arguments: &[&str]| {
         by_way_of(NO_KEYRING, home.typing(answers).args(arguments)).output().unwrap()

@@ -1,4 +1,4 @@
-//! Watches of State, begun while others write.
+//! State watches that start during concurrent writes.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ fn put(key: &str, version: u64) -> Option<Watched> {
 }
 
 #[tokio::test]
-async fn no_change_is_missed_or_told_twice() {
+async fn no_change_is_missed_or_reported_twice() {
     let node = Node::start("");
     let state = State::new(Caller::allowed(&node, &ALL).channel());
     let mut watchers = Vec::new();
@@ -117,7 +117,7 @@ fn cmtp_on(clock: &Clock, node: &Node, home: &Home, token: &str) -> impl Fn(&str
 }
 
 #[test]
-fn the_end_of_a_ttl_is_reported_unless_the_key_was_renewed() {
+fn ttl_expiry_is_reported_unless_the_key_was_renewed() {
     let (clock, home, data) = (Clock::new(), Home::new(), tempfile::tempdir().unwrap());
     let node = clock.start(data.path(), "").unwrap();
     let token = node.grant(&home.did, &ALL);
@@ -144,7 +144,7 @@ fn the_end_of_a_ttl_is_reported_unless_the_key_was_renewed() {
 }
 
 #[tokio::test]
-async fn the_first_values_take_no_request_each() {
+async fn initial_values_need_no_request_per_key() {
     // [EVT-10] [STT-5]
     let node = Node::start("");
     let state = State::new(Caller::allowed(&node, &ALL).channel());
@@ -182,7 +182,8 @@ fn checks_of_many_renewed_keys_do_not_hold_up_changes() {
         }
     };
     put_all("--ttl 300");
-    // The watch blocks on its full pipe, and reads the renewals only after the first ttl has ended.
+    // The watch blocks on its full pipe, and reads the renewals only after the first ttl has
+    // expired.
     let mut watch = start("watch ~0x001 --keys-only");
     watch.line();
     put_all("");

@@ -1,4 +1,5 @@
-//! Every rule of the QUIC binding and of admission, over real connections, by a client that breaks them one by one.
+//! The rules of the QUIC binding and of admission, tested over real connections by a client that
+//! breaks them one by one.
 
 use bytes::BytesMut;
 use cmtp_codec::{Auth, Digest, Field, Frame, Layer, ProcessVerdict, SigningKey};
@@ -48,20 +49,20 @@ impl Scene {
         self.wire.origin(&self.key, target)
     }
 
-    /// What a request with a good token and this origin is answered.
+    /// Returns the status of a request with a valid token and this origin.
     async fn status(&self, origin: Layer) -> Status {
         self.wire.exchange(&[self.auth()], &origin).await.answer().status()
     }
 }
 
 #[tokio::test]
-async fn an_echo_is_answered_and_verifies() {
+async fn echo_response_verifies() {
     let scene = Scene::new().await;
     let origin = signed(scene.origin("0xS:echo").with_body(salt(), "hi"), &scene.key);
     let answer = scene.wire.exchange(&[scene.auth()], &origin).await.answer();
     assert_eq!(answer.status(), Status::OK);
     assert_eq!(answer.last().data().unwrap(), "hi");
-    // [HSH-6] Fresh salts: the same request again is salted anew by the node.
+    // [HSH-6] The node uses fresh salts when the same request is repeated.
     let again = scene.wire.exchange(&[scene.auth()], &origin).await.answer();
     assert_ne!(answer.last().public_salt, again.last().public_salt);
     // [ADM-8]
@@ -77,7 +78,7 @@ async fn an_echo_is_answered_and_verifies() {
 }
 
 #[tokio::test]
-async fn the_handshake_is_ours_alone() {
+async fn handshake_follows_the_quic_binding() {
     let node = Node::start("");
     // [QUI-1]
     assert!(dial(&node, "h3").await.is_err());
@@ -98,7 +99,7 @@ async fn the_handshake_is_ours_alone() {
 }
 
 #[tokio::test]
-async fn a_token_is_shown_once_and_then_named() {
+async fn token_is_sent_once_and_then_referenced_by_digest() {
     let scene = Scene::new().await;
     let known = Frame::Auth(Auth::Known(Digest::of(scene.token.as_bytes())));
     let origin = scene.origin("0xS:echo");
@@ -110,7 +111,7 @@ async fn a_token_is_shown_once_and_then_named() {
     assert_eq!(answer.status(), Status::OK);
     let answer = scene.wire.exchange(std::slice::from_ref(&known), &origin).await.answer();
     assert_eq!(answer.status(), Status::OK);
-    // [QUI-12] What is known on one connection is not on another.
+    // [QUI-12] A token known on one connection is unknown on another.
     let other = Wire::connect(&scene.node).await;
     let answer = other.exchange(&[known], &origin).await.answer();
     assert_eq!(answer.remedy(), "resend-token");
@@ -124,7 +125,8 @@ async fn a_token_expires_in_the_middle_of_a_connection() {
     forge.claims["exp"] = json!(now + 2);
     scene.token = forge.token();
     assert_eq!(scene.status(scene.origin("0xS:echo")).await, Status::OK);
-    // [QUI-13] [ADM-4] Known, proved, and checked again at each request: refused from the second on that `exp` names.
+    // [QUI-13] [ADM-4] Even a known and proved token is checked on each request, and is rejected
+    // from the second in `exp` onwards.
     let answer = loop {
         let known = Frame::Auth(Auth::Known(Digest::of(scene.token.as_bytes())));
         let before = cmtp_tests::wire::now();
@@ -138,10 +140,10 @@ async fn a_token_expires_in_the_middle_of_a_connection() {
 }
 
 #[tokio::test]
-async fn what_this_node_lacks_is_said() {
+async fn unsupported_features_are_reported() {
     let scene = Scene::new().await;
     let journal = Field::octet(FieldIndex::JOURNAL, JournalMode::WAL.0 + 1);
-    // A journal mode that there is not yet: a caller that asks for it must not be told that it has it.
+    // A request for an unimplemented journal mode must not be reported as honoured.
     let origin = scene.origin("0xS:echo").with_public(journal);
     assert_eq!(scene.status(origin).await, Status::NOT_IMPLEMENTED);
 }
@@ -149,7 +151,8 @@ async fn what_this_node_lacks_is_said() {
 #[tokio::test]
 async fn unknown_frames_are_skipped() {
     let scene = Scene::new().await;
-    // [FRM-2] Unknown frames of odd type are skipped, wherever they stand, and are no part of the message.
+    // [FRM-2] Unknown frames of odd type are skipped in any position, and are not part of the
+    // message.
     let origin = scene.origin("0xS:echo");
     let mut skipped = BytesMut::from(&[0x21, 0x02, 1, 2][..]);
     scene.auth().encode(&mut skipped);
@@ -175,10 +178,10 @@ async fn names_are_resolved() {
         ("0xR:writes", Status::WRITE_FORM_REQUIRED),
         // [PRC-9]
         ("0xR:loop", Status::LOOP_DETECTED),
-        // [ADM-7] So MUST a target that resolution gave.
+        // [ADM-7] A resolved target MUST be authorized too.
         ("0xR:secret", Status::FORBIDDEN),
         ("0xS:0x001:nowhere", Status::NOT_FOUND),
-        // What the name stands for goes on with what follows it.
+        // The remaining segments are appended to the resolved target.
         ("0xR:hello:there", Status::NOT_FOUND),
     ];
     for (target, status) in table {
@@ -192,7 +195,7 @@ async fn names_are_resolved() {
 }
 
 #[tokio::test]
-async fn a_write_that_is_given_to_nobody_says_that_it_had_no_effect() {
+async fn undispatched_write_reports_no_effect() {
     let scene = Scene::new().await;
     // [PRC-6]
     let origin = signed(scene.origin("0xSW:nowhere"), &scene.key);
@@ -207,9 +210,9 @@ async fn a_write_that_is_given_to_nobody_says_that_it_had_no_effect() {
 }
 
 #[tokio::test]
-async fn a_refusal_need_not_wait_for_the_body() {
+async fn rejection_need_not_wait_for_the_body() {
     let scene = Scene::new().await;
-    // [QUI-17] No token: the answer stands before the body has come.
+    // [QUI-17] Without a token, the response is sent before the body arrives.
     let origin = scene.origin("0xS:echo").with_body(salt(), vec![0; 50_000]);
     let (mut send, recv) = scene.wire.open().await;
     let mut head = BytesMut::new();

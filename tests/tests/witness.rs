@@ -1,4 +1,4 @@
-//! Witnesses: real processes, and the logs of real nodes and of liars.
+//! Witness processes, tested against the logs of real nodes and dishonest logs.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -19,7 +19,7 @@ use cmtp_tests::witness::{Site, Witness, until};
 use cmtp_tests::{KillPoint, Node, binary, copy};
 use data_encoding::HEXLOWER;
 
-/// A log that does as it pleases.
+/// A dishonest log that the test controls.
 struct Liar {
     signer: NoteSigner,
     leaves: Vec<Digest>,
@@ -32,7 +32,7 @@ impl Liar {
         Self { signer, leaves: Vec::new() }
     }
 
-    /// Another story from here on.
+    /// Forks the log at its current size.
     fn fork(&self) -> Self {
         Self { leaves: self.leaves.clone(), ..Self::new(self.origin()) }
     }
@@ -84,7 +84,7 @@ fn consistency(old: usize, leaves: &[Digest], is_known: bool) -> Vec<Digest> {
 }
 
 #[test]
-fn a_witness_answers_as_tlog_witness_says() {
+fn witness_follows_the_tlog_witness_protocol() {
     // [LOG-24]
     let mut log = Liar::new("log.example/a");
     let witness = Witness::start(&format!("log {}", log.signer.public()));
@@ -121,7 +121,7 @@ fn a_witness_answers_as_tlog_witness_says() {
     }
     assert_eq!(witness.post(&[0xff; 10]).unwrap().0, 400);
     let long = vec![b'a'; 256 << 10];
-    // It may close the connection while more comes.
+    // The witness may close the connection before the whole body is sent.
     assert!(witness.post(&long).is_none_or(|(status, _)| status == 413));
     let seen = witness.seen(log.origin()).unwrap();
     assert_eq!((seen.untrusted().size, &seen.untrusted().root), (9, &tree_root(&log)));
@@ -145,7 +145,8 @@ fn a_killed_witness_never_cosigns_a_fork() {
     let mut log = Liar::new("log.example/killed");
     let mut witness = Witness::start(&format!("log {}", log.signer.public()));
     let (mut known, mut outcomes) = (0, BTreeSet::new());
-    // The witness is killed before it syncs the new file, before it syncs the rename, and after it has answered.
+    // Kill the witness before it syncs the new file, before it syncs the rename, and after it has
+    // responded.
     for sync in [Some(1), Some(2), None].into_iter().cycle().take(20) {
         let fork = log.fork();
         log.grow("true", 3);
@@ -176,14 +177,14 @@ fn a_killed_witness_never_cosigns_a_fork() {
     }
     let all = [(false, false), (false, true), (true, true)];
     assert_eq!(outcomes, all.into(), "(answered, stored): a kill missed its moment");
-    // One that is not killed in time is cosigned, or the test has shown nothing.
+    // Control case: without a kill, the witness cosigns.
     log.grow("true", 1);
     assert_eq!(witness.add(&log.growth(known)).0, 200);
 }
 
 #[test]
-fn of_two_stories_a_witness_cosigns_one() {
-    // [LOG-24] [LOG-22] A hundred logs that show two people two things at the same time.
+fn witness_cosigns_only_one_side_of_a_split_view() {
+    // [LOG-24] [LOG-22] A hundred logs each present two conflicting checkpoints at the same time.
     let mut logs: Vec<_> = (0..100).map(|it| Liar::new(&format!("fork.example/{it}"))).collect();
     let lines: Vec<_> = logs.iter().map(|log| format!("log {}", log.signer.public())).collect();
     let witness = Witness::start(&lines.join("\n"));
@@ -217,7 +218,7 @@ fn of_two_stories_a_witness_cosigns_one() {
 }
 
 #[test]
-fn a_witness_that_lost_its_memory_does_not_begin_anew() {
+fn witness_that_lost_its_state_does_not_start_over() {
     // [LOG-22]
     let mut log = Liar::new("log.example/lost");
     let mut witness = Witness::start(&format!("log {}", log.signer.public()));
@@ -265,12 +266,12 @@ async fn ask(node: &Node, target: &str) -> Answer {
     let wire = Wire::connect(node).await;
     let origin = signed(wire.origin(&key(), target).with_body(salt(), "red"), &key());
     let answer = wire.exchange(&[wire.auth(&forge.token(), &key())], &origin).await.answer();
-    // A node that is told to stop waits for who does not say goodbye.
+    // A stopping node waits for clients that have not closed their connections.
     wire.close().await;
     answer
 }
 
-/// An echo's R0, and what its leaf is.
+/// Returns the R0 of an echo and its leaf.
 async fn echo(node: &Node) -> (Receipt, Digest) {
     let answer = ask(node, "0xS:echo").await;
     assert_eq!(answer.status(), Status::OK);
@@ -282,7 +283,7 @@ async fn echo(node: &Node) -> (Receipt, Digest) {
 }
 
 #[tokio::test]
-async fn a_checkpoint_has_its_quorum_also_where_a_witness_is_down() {
+async fn checkpoint_reaches_its_quorum_with_a_witness_down() {
     // [LOG-25]
     let site = Site::new();
     let logs = site.logs();
@@ -306,7 +307,7 @@ async fn a_checkpoint_has_its_quorum_also_where_a_witness_is_down() {
         assert_eq!(who.witnesses.iter().map(|it| &it.0[..]).collect::<Vec<_>>(), ["w0", "w1"]);
         size = grown;
     }
-    // Who comes back is asked again, though nothing happens.
+    // A witness that comes back is retried, even if the log is idle.
     witnesses[2].restart();
     let all = || cosigned().filter(|(_, it)| it.witnesses.len() == 3);
     let (same, _) = until("all three", all);
@@ -325,7 +326,7 @@ async fn a_checkpoint_has_its_quorum_also_where_a_witness_is_down() {
 }
 
 #[tokio::test]
-async fn what_a_witness_is_shown_is_on_the_disk_and_stays() {
+async fn checkpoint_is_durable_before_a_witness_sees_it() {
     // [LOG-25] [LOG-5]
     let site = Site::new();
     let key = site.log_key(0);
@@ -355,7 +356,7 @@ async fn what_a_witness_is_shown_is_on_the_disk_and_stays() {
                 stream.write_all(b"HTTP/1.1 404 x\r\ncontent-length: 0\r\n\r\n").unwrap();
                 continue;
             }
-            // A tree without leaves only asks how many are known.
+            // A request with an empty tree only queries the known size.
             if growth.old != known.size || shown_now.size == 0 {
                 let size = known.size.to_string();
                 let length = size.len();
@@ -369,7 +370,8 @@ async fn what_a_witness_is_shown_is_on_the_disk_and_stays() {
                 false => Err(format!("{note} is on the disk, and not {shown_now:?}")),
             });
             known = shown_now;
-            // A signature that is not its own must not get into the checkpoint: no answer comes in time, or this one.
+            // Reply too late or with a signature over another checkpoint, which the node must not
+            // include.
             let line = signer.sign(&Checkpoint { size: 7, ..known.clone() }, 1);
             let length = line.len();
             shown.send(judged).unwrap();
@@ -396,7 +398,7 @@ async fn what_a_witness_is_shown_is_on_the_disk_and_stays() {
     assert!(!published.note().contains("\u{2014} w "), "{published}");
 }
 
-/// A request with its body.
+/// Reads an HTTP request, including its body.
 fn read_request(stream: &mut TcpStream) -> String {
     let (mut request, mut bytes) = (String::new(), [0; 4096]);
     loop {
@@ -414,7 +416,7 @@ fn read_request(stream: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn of_two_copies_of_a_node_one_is_cosigned() {
+async fn only_one_of_two_node_copies_is_cosigned() {
     // [LOG-24] [LOG-23]
     let one = Site::new();
     let mut witness = Witness::start(&one.logs());
@@ -429,7 +431,7 @@ async fn of_two_copies_of_a_node_one_is_cosigned() {
     let two = Site::new();
     copy(&one.data(), &two.data());
     let common = witness.seen(key.name()).unwrap().untrusted().size;
-    // Nobody can tell while the witness is down.
+    // The fork is undetectable while the witness is down.
     witness.kill();
     let log = "exec 2>\"$0\"; exec \"$@\"";
     let file = |site: &Site| site.folder.path().join("log");
@@ -458,7 +460,7 @@ async fn of_two_copies_of_a_node_one_is_cosigned() {
     until("the other is cosigned", || is_cosigned(won));
     assert_eq!(is_cosigned(lost), None);
     drop(nodes);
-    // And the next start says what is wrong.
+    // The next start reports the cause.
     let refused = String::from_utf8(lost.refused().stderr).unwrap();
     for part in [witness.key.name(), "--follow-log"] {
         assert!(refused.contains(part), "{part}: {refused}");
@@ -466,7 +468,7 @@ async fn of_two_copies_of_a_node_one_is_cosigned() {
 }
 
 #[tokio::test]
-async fn a_restored_backup_is_refused_and_followed_by_a_log_that_says_so() {
+async fn restored_backup_is_rejected_and_a_successor_log_records_the_loss() {
     // [LOG-23] [LOG-19] [LOG-1]
     let site = Site::new();
     let witness = Witness::start(&site.logs());
@@ -493,7 +495,7 @@ async fn a_restored_backup_is_refused_and_followed_by_a_log_that_says_so() {
     let mut newest = seen(0, leaves[5].0.index().unwrap()).untrusted().clone();
     stop(&mut node);
     for (number, key) in (0..).zip(&keys).skip(1) {
-        // The first time the old log itself is cut, the second time its successor is lost as a whole.
+        // The first round truncates the old log. The second loses its whole successor.
         std::fs::remove_dir_all(site.data()).unwrap();
         copy(backup.path(), &site.data());
         let refused = String::from_utf8(site.refused().stderr).unwrap();
@@ -522,7 +524,7 @@ async fn a_restored_backup_is_refused_and_followed_by_a_log_that_says_so() {
             site.published(number).filter(|it| it.untrusted().size == size)
         });
         published.verify(key).unwrap();
-        // Indices go on, and the entry behind the old ones cites the newest checkpoint that anybody has.
+        // Indices continue, and the first new entry cites the newest known checkpoint.
         let now = site.entries(number, size);
         let opened = &now[usize::try_from(held).unwrap()];
         assert_eq!(opened.entry_type, EntryType::OPENED);
@@ -533,7 +535,7 @@ async fn a_restored_backup_is_refused_and_followed_by_a_log_that_says_so() {
             Tree::new(now.iter().map(Entry::leaf).collect()).root(),
             published.untrusted().root
         );
-        // It is what it is now: nothing has to be said again.
+        // Later starts need no further confirmation.
         stop(&mut node);
         let node = site.start(&[&witness], &[]);
         assert_eq!(ask(&node, "0xSW:0x001:color").await.status(), Status::UNAVAILABLE);
@@ -575,9 +577,10 @@ async fn a_node_without_witnesses_knows_its_own_checkpoint() {
     let (receipt, _) = echo(&node).await;
     let number = |receipt: &Receipt| parse_log_origin(&receipt.statement.log_origin).unwrap().1;
     let first = number(&receipt);
-    // No witness tells whether the same backup was restored before: the clock keeps its logs apart.
+    // Without a witness, the node cannot tell whether this backup was restored before. It uses the
+    // clock to keep its logs distinct.
     assert!(first > 1_000_000, "{first}");
-    // The operator's word counts, whatever the node finds.
+    // The operator's declaration overrides the node's own detection.
     drop(node);
     let node = site.start(&[], &["sh", "-c", "exec \"$@\" --follow-log", "sh"]);
     let (receipt, _) = echo(&node).await;
@@ -589,7 +592,7 @@ fn stop(node: &mut Node) {
     assert!(node.wait().success());
 }
 
-/// Entries of the journal of a node that does not run.
+/// Counts the journal entries of a stopped node.
 fn entries(site: &Site) -> u64 {
     let output = Node::stopped(&site.data()).cmtpd(&["journal", "check", "--json"]);
     let check: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

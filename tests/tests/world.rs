@@ -1,4 +1,5 @@
-//! Where nodes and commands are really run: odd files, wrong clocks, full disks, readers that go away, services that misbehave.
+//! Nodes and commands under real-world conditions: unusual files, wrong clocks, full disks, closed
+//! pipes and misbehaving services.
 
 mod callers;
 mod calls;

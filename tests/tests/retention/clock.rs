@@ -1,4 +1,5 @@
-//! A clock that was ahead for a while: writes go on, a `ttl` keeps its length, and retention destroys nothing fresh.
+//! A clock that was ahead for a while: writes continue, a `ttl` keeps its length, and retention
+//! destroys nothing recent.
 
 use std::fs;
 
@@ -13,7 +14,7 @@ impl Scene {
 }
 
 #[test]
-fn writes_and_reads_go_by_the_corrected_clock() {
+fn writes_and_reads_use_the_corrected_clock() {
     // [STT-4] [AUD-14]
     let mut scene = Scene::new("");
     assert_eq!(scene.says("put ~0x001:lock ann --if-absent --ttl 3000"), "version 1");
@@ -51,7 +52,7 @@ fn the_first_write_after_a_correction_succeeds() {
 }
 
 #[tokio::test]
-async fn a_lock_taken_while_the_clock_was_ahead_ends_after_its_ttl() {
+async fn lock_taken_while_the_clock_was_ahead_expires_after_its_ttl() {
     // [STT-4] [AUD-14]
     let mut scene = Scene::new("");
     scene.at(1);

@@ -1,4 +1,4 @@
-//! What followers are told about expired events and changes.
+//! Notifying followers of expired events and changes.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use super::Scene;
 use crate::events::program::Program;
 
 #[tokio::test]
-async fn followers_are_told_what_expired() {
+async fn followers_are_notified_of_expiry() {
     // [RET-4] [EVT-1] [EVT-8]
     let mut scene = Scene::new("age = \"3h\"");
     (1..=4).for_each(|_| drop(scene.says("pub ~orders old-order")));

@@ -61,7 +61,7 @@ async fn a_removed_group_stays_removed_when_its_removal_expires() {
     let mut scene = Scene::new("age = \"3h\"");
     (1..=3).for_each(|_| drop(scene.says("pub ~orders order")));
     scene.says("call ~0xEW:orders:billing -H verb:bury -H events:3");
-    // The note of an erased write stays for ever, and would bring its rows back.
+    // The note of an erased write never expires, and would restore its rows.
     let bury = scene.pieces().iter().rposition(|it| it.entry.opcode == Opcode::EW).unwrap();
     scene.cmtpd(&format!("erase --forget {bury} --yes"));
     assert!(

@@ -1,4 +1,4 @@
-//! A node's side of the bus, by hand: what a service meets when it meets a node, or somebody who says so.
+//! A simulated node on NATS, which sends genuine or forged requests to a service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,18 +24,18 @@ pub(crate) struct Node {
     pub(crate) layer_key: SigningKey,
     pub(crate) caller: SigningKey,
     pub(crate) client: Client,
-    /// How often it was asked for keys.
+    /// Number of key requests received.
     pub(crate) asks: Arc<AtomicUsize>,
 }
 
-/// A request as the node would send it, to be changed at will.
+/// A request as a node would send it, open to modification.
 #[derive(Clone)]
 pub(crate) struct Sent {
     pub(crate) envelope: Envelope,
     pub(crate) chain: Chain,
 }
 
-/// What a request is to be.
+/// Parameters of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) scheme: BusAuth,
@@ -45,12 +45,12 @@ pub(crate) struct Wanted {
     pub(crate) args: &'static str,
     pub(crate) audience: PublicKey,
     pub(crate) time_left: Duration,
-    /// How long ago the node dispatched it, by the node's clock.
+    /// Time since dispatch, by the node's clock.
     pub(crate) age: Duration,
 }
 
 impl Node {
-    /// A node on the bus that gives the keys of one route to `actor`.
+    /// Starts a node that gives the keys of one route to `actor`.
     pub(crate) async fn start(url: &str, actor: PublicKey) -> Self {
         let key = |seed| SigningKey::from_seed(&[seed; 32]).unwrap();
         let client = async_nats::connect(url).await.unwrap();
@@ -119,7 +119,7 @@ impl Node {
         }
     }
 
-    /// The layers up to dispatch, by `actor`.
+    /// Builds the layers up to dispatch for `actor`.
     pub(crate) fn layers(&self, wanted: Wanted, actor: PublicKey) -> (Chain, bytes::Bytes) {
         let now = now();
         let id: [u8; 16] = random();
@@ -148,7 +148,7 @@ impl Node {
         (chain, BusRequest::payload([&origin, &admit, &dispatch]))
     }
 
-    /// Sends a request, and gives what comes back; `None` where nothing listens.
+    /// Sends a request and returns the reply, or `None` if there are no responders.
     pub(crate) async fn send(&self, envelope: &Envelope) -> Option<Message> {
         self.send_bytes(SUBJECT, envelope.to_bytes()).await
     }
@@ -161,7 +161,7 @@ impl Node {
         }
     }
 
-    /// Whether somebody listens; a request that is on its way while a service leaves may be lost.
+    /// Returns whether a service is listening. A request in flight during its shutdown may be lost.
     pub(crate) async fn is_served(&self, envelope: &Envelope) -> bool {
         let request = Request::new().payload(envelope.to_bytes());
         let request = request.timeout(Some(Duration::from_millis(200)));
@@ -188,7 +188,7 @@ impl Node {
         answer.into_inner().into_layer()
     }
 
-    /// Sends a request that is to be answered by a layer.
+    /// Sends a request and expects a layer in reply.
     pub(crate) async fn call(&self, wanted: Wanted, actor: PublicKey) -> Layer {
         let sent = self.request(wanted);
         let bytes = sent.envelope.to_bytes();
@@ -213,7 +213,7 @@ async fn give_keys(client: &Client, root: &SigningKey, actor: PublicKey, message
     client.publish(reply, sealed.sign(&asked, root).to_bytes()).await.unwrap();
 }
 
-/// Number and text of the NATS micro error that a reply is.
+/// Returns the code and text if the reply is a NATS micro error.
 pub(crate) fn error_of(reply: &Message) -> Option<(String, String)> {
     let headers = reply.headers.as_ref()?;
     let header = |name: &str| headers.get(name).map(ToString::to_string);

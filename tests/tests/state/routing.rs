@@ -1,4 +1,4 @@
-//! Writes that were meant for a service must not end in State, nor the reverse.
+//! Writes meant for a service must not reach State, and vice versa.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! What a service and an issuer are told of who calls, and what they tell.
+//! Caller identity as exchanged with services and identity providers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,7 +43,8 @@ impl Samples {
         self.0.path().join(name)
     }
 
-    /// What services in each language that know this node's DID make of their requests.
+    /// Runs the sample in each language on the services' requests, trusting this node's DID, and
+    /// returns the results.
     fn ask(&self, node: &str, services: &[Vec<Value>]) -> Vec<Vec<String>> {
         let asked = json!({ "node": node, "services": services }).to_string();
         let peer = |name: &str| root().join("tests/peer").join(name);
@@ -86,7 +87,7 @@ fn the_samples_for_services_agree_with_the_vectors() {
 }
 
 #[test]
-fn the_example_that_speaks_http_agrees_with_the_vectors() {
+fn http_example_agrees_with_the_vectors() {
     // [HTP-7] cmtp-spec/vectors/http-signature.json
     let text = fs::read_to_string(root().join("cmtp-spec/vectors/http-signature.json")).unwrap();
     let mut peer = python();
@@ -101,7 +102,7 @@ fn the_example_that_speaks_http_agrees_with_the_vectors() {
     assert!(said.len() > 20 && wrong.is_empty(), "{wrong:?}");
 }
 
-/// A node, a caller, and a service that keeps what it gets.
+/// A node, a caller, and a service that records its requests.
 struct Scene {
     _server: NatsServer,
     node: Node,
@@ -140,7 +141,7 @@ impl Scene {
         Self { _server: server, node, home, token, requests, client }
     }
 
-    /// Calls, and gives what the service got.
+    /// Calls `target` and returns the message that the service received.
     async fn call(&mut self, target: &str, more: &[&str]) -> Message {
         let mut command = self.home.command();
         command.args(["call", &self.node.url(target), "--token", &self.token]).args(more);
@@ -167,14 +168,14 @@ fn headers(message: &Message) -> BTreeMap<String, String> {
     all.map(|(name, values)| (name.to_string(), one(values))).collect()
 }
 
-/// A request as a service got it.
+/// Converts a request that a service received to JSON.
 fn asked(message: &Message) -> Value {
     let (subject, payload) = (message.subject.as_str(), HEXLOWER.encode(&message.payload));
     json!({ "subject": subject, "headers": headers(message), "payload": payload })
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plain_service_is_told_who_calls() {
+async fn plain_service_receives_the_caller_identity() {
     // [NAT-23]
     let mut scene = Scene::new().await;
     let (node, caller) = (scene.node.did.clone(), scene.home.did.clone());
@@ -190,7 +191,7 @@ async fn a_plain_service_is_told_who_calls() {
         assert_eq!(told[name], value, "{name}");
     }
     assert_eq!(told["cmtp-message-id"].len(), 32);
-    // A name is told as what it stands for; arguments are the payload.
+    // The service sees the resolved target, not the name. The arguments are the payload.
     let named = scene.call("orders.mcom", &["tea"]).await;
     let told = headers(&named);
     assert_eq!(
@@ -198,7 +199,7 @@ async fn a_plain_service_is_told_who_calls() {
         ("0xS:orders:list", "read")
     );
     assert_eq!(named.payload, r#"["tea"]"#);
-    // [NAT-3] What a caller sets by such a name stays where it is, in whatever spelling.
+    // [NAT-3] Headers with these names from the caller are not forwarded, in any spelling.
     let forged =
         ["cmtp-caller: x", "Cmtp-Caller: x", "cmtp_caller: x", "CMTP-KEYS: x", "x-trace: 1"];
     let fields: Vec<&str> = forged.iter().flat_map(|field| ["-H", field]).collect();
@@ -206,7 +207,7 @@ async fn a_plain_service_is_told_who_calls() {
     let told = headers(&forging);
     assert_eq!((told["cmtp-caller"].as_str(), told["x-trace"].as_str()), (caller.as_str(), "1"));
     assert_eq!(told.len(), 9, "{told:?}");
-    // A service that checks it, in two languages.
+    // Verify the signature with the samples in both languages.
     let services = [&message, &named, &forging].map(|message| vec![asked(message)]);
     let samples = Samples::new();
     assert_eq!(samples.ask(&node, &services), vec![vec![caller.clone()]; 3]);
@@ -226,12 +227,12 @@ async fn a_plain_service_is_told_who_calls() {
         assert_eq!(said, ["refused: not signed by the node, or not for this subject and body"]);
     }
     assert_eq!(samples.ask(&other, &[vec![asked(&message)]]), [["refused: from another node"]]);
-    // Once its time is over.
+    // An expired request.
     let mut late = asked(&message);
     late["at"] = headers(&message)["cmtp-deadline"].parse::<u64>().unwrap().into();
     let said = samples.ask(&node, &[vec![late]]);
     assert!(said[0][0].starts_with("refused: too late"), "{said:?}");
-    // A route may go without the signature.
+    // A route may omit the signature.
     let bare = scene.call("0xS:bare", &[]).await;
     let told = headers(&bare);
     assert_eq!((told["cmtp-caller"].as_str(), told.len()), (caller.as_str(), 6), "{told:?}");
@@ -240,7 +241,7 @@ async fn a_plain_service_is_told_who_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_follows_a_node_that_replaces_its_keys() {
+async fn service_follows_node_key_rotation() {
     // [NKY-10] [NAT-23]
     let mut scene = Scene::new().await;
     let before = asked(&scene.call("0xS:orders:list", &[]).await);
@@ -252,7 +253,7 @@ async fn a_service_follows_a_node_that_replaces_its_keys() {
             break after;
         }
     };
-    // The old key ends soon, for who has seen the new list.
+    // The old key soon expires for a service that has seen the new list.
     let in_a_while = |request: &Value| {
         let mut request = request.clone();
         request["at"] = (now() + (limits::KEYS_OVERLAP + 1) * 1_000_000).into();
@@ -268,7 +269,7 @@ async fn a_service_follows_a_node_that_replaces_its_keys() {
     assert!(said[0][2].starts_with("refused: not signed by the node"), "{said:?}");
 }
 
-/// Dropped, it is gone.
+/// A running greeter service, which is killed when dropped.
 struct Greeter(Child);
 
 impl Drop for Greeter {
@@ -279,7 +280,7 @@ impl Drop for Greeter {
 }
 
 #[test]
-fn the_service_of_the_page_greets_by_who_calls() {
+fn documented_service_greets_the_caller() {
     let (server, samples) = (NatsServer::start(), Samples::new());
     let config = format!(
         "bus = \"nats={}\"\n[[route]]\ntarget = \"0xS:greet\"\nto = \"nats:greeter.hello\"",
@@ -296,7 +297,7 @@ fn the_service_of_the_page_greets_by_who_calls() {
     let token = node.grant(&home.did, &["--scope", "0xS:greet"]);
     let output = home.cmtp(["call", &node.url("0xS:greet"), "--token", &token, "--data", "x"]);
     assert_eq!(text(&output), format!("Hello, {}!", home.did));
-    // Somebody else on the bus, in the same caller's name.
+    // Another NATS client impersonates the caller.
     let script = "import asyncio, nats, sys\nasync def main():\n  bus = await nats.connect(sys.argv[1])\n  answer = await bus.request('greeter.hello', b'x', headers={'cmtp-node': sys.argv[2], 'cmtp-caller': sys.argv[3]})\n  print(answer.headers['Nats-Service-Error-Code'])\nasyncio.run(main())";
     let output = python().args(["-c", script, &server.url, &node.did, &home.did]).output().unwrap();
     assert_eq!(text(&output).trim(), "403");

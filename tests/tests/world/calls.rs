@@ -1,4 +1,4 @@
-//! What a person reads who calls, writes or follows, when it does not go as meant.
+//! Messages that users see when a call, write or stream goes wrong.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -12,7 +12,7 @@ use cmtp_spec::{FieldIndex, JournalMode, Status};
 use cmtp_tests::wire::{Forge, Wire, signed};
 use cmtp_tests::{Home, Node};
 
-/// A caller with a token for all of State and all names, at a node of its own.
+/// A node, and a caller with a token for all of State and all names.
 struct Scene {
     node: Node,
     home: Home,
@@ -24,7 +24,7 @@ impl Scene {
         let (node, home) = (Node::start(config), Home::new());
         let scope = ["--scope", "0xS:**", "--scope", "0xR:**", "--write", "0xS:**"];
         let token = node.grant(&home.did, &scope);
-        // Known from here on, so that nothing is said of it.
+        // Make the node known, so that later calls print no first-contact notice.
         assert_eq!(run(&home, &["call", &node.url("0xS:echo"), "--token", &token]).0, 0);
         Self { node, home, token }
     }
@@ -39,7 +39,7 @@ impl Scene {
         run(&self.home, &self.arguments(&url, more))
     }
 
-    /// The same in the background, with what it writes in pipes.
+    /// Starts a call in the background, with its output piped.
     fn begin(&self, target: &str, more: &[&str]) -> Child {
         let url = self.node.url(target);
         let mut command = self.home.command();
@@ -61,7 +61,7 @@ fn nothing(exit: i32) -> (i32, String, String) {
     (exit, String::new(), String::new())
 }
 
-/// Waits for the first line of what a command writes.
+/// Waits for the first line of a command's output.
 fn first_line(command: &mut Child) -> BufReader<std::process::ChildStdout> {
     let mut out = BufReader::new(command.stdout.take().unwrap());
     let mut line = String::new();
@@ -71,11 +71,11 @@ fn first_line(command: &mut Child) -> BufReader<std::process::ChildStdout> {
 }
 
 #[test]
-fn nothing_is_removed_by_a_write_that_lacks_its_value() {
+fn write_without_a_value_deletes_nothing() {
     let scene = Scene::new("");
     let (write, read) = ("0xSW:0x001:color", "0xS:0x001:color");
     assert_eq!(scene.call(write, &["--data", "blue"]), nothing(0));
-    // A word where --data belongs, a forgotten --data.
+    // A value passed as an argument, and a missing --data.
     let (exit, _, said) = scene.call(write, &["red"]);
     assert!(
         exit == 1 && said.contains("400 bad-request") && said.contains("--data VALUE"),
@@ -92,7 +92,7 @@ fn nothing_is_removed_by_a_write_that_lacks_its_value() {
         assert!(exit == 1 && said.contains("nothing was changed"), "{said}");
     }
     assert_eq!(scene.call(read, &[]).1, "blue");
-    // A read with a value is no write.
+    // A read with a value does not write.
     let (exit, out, said) = scene.call(read, &["--data", "red"]);
     assert_eq!((exit, out.as_str()), (0, "blue"));
     assert!(said.contains("nothing was written") && said.contains(write), "{said}");
@@ -101,17 +101,17 @@ fn nothing_is_removed_by_a_write_that_lacks_its_value() {
 
     assert_eq!(scene.call(write, &["--delete"]), nothing(0));
     assert_eq!(scene.call(read, &[]).0, 1);
-    // An empty value is one.
+    // An empty value is a valid value.
     assert_eq!(scene.call(write, &["--data", ""]).0, 0);
     assert_eq!(scene.call(read, &[]), nothing(0));
-    // Who names a version knows what is there.
+    // A version condition shows that the caller knows the current value.
     let (exit, _, said) = scene.call(write, &["-H", "if-state-version: 3"]);
     assert_eq!((exit, said.as_str()), (0, ""));
     assert_eq!(scene.call(read, &[]).0, 1);
 }
 
 #[tokio::test]
-async fn a_program_removes_as_it_always_did() {
+async fn library_delete_needs_no_confirmation() {
     let node = Node::start("");
     let caller = cmtp_tests::load::Caller::new(&node);
     let connection = caller.connect().await;
@@ -120,7 +120,7 @@ async fn a_program_removes_as_it_always_did() {
     assert_eq!(call(write().body("blue")).await, Status::CREATED);
     assert_eq!(call(write()).await, Status::OK);
     assert_eq!(call(write()).await, Status::NOT_FOUND);
-    // A condition that State does not know is not passed over.
+    // State does not ignore unknown conditions.
     for name in ["if_state_version", "if-match", "if-none-match"] {
         let request = write().body("red").field(Field::new(name, "99").unwrap());
         assert_eq!(call(request).await, Status::BAD_REQUEST, "{name}");
@@ -128,7 +128,7 @@ async fn a_program_removes_as_it_always_did() {
 }
 
 #[test]
-fn a_write_does_not_land_beside_its_service() {
+fn write_meant_for_a_service_is_not_stored() {
     let scene = Scene::new(
         "[[route]]\ntarget = \"0xSW:orders:*\"\nto = \"local:hello\"\n\
          [[route]]\ntarget = \"0xS:prices:*\"\nto = \"local:hello\"\n\
@@ -147,10 +147,10 @@ fn a_write_does_not_land_beside_its_service() {
     assert!(exit == 1 && said.contains("did you mean 0xSW:orders:create?"), "{said}");
     let (exit, _, said) = scene.call("0xSW:prices:list", &data);
     assert!(exit == 1 && said.contains("the service at 0xS:prices:list takes no writes"), "{said}");
-    // What the configuration gives to State, and State's own way, are what was meant.
+    // Writes that are routed to State or address it directly are intentional.
     assert_eq!(scene.call("0xSW:price:desk", &data).0, 0);
     assert_eq!(scene.call("0xSW:0x001:order", &data), nothing(0));
-    // A word of one's own is taken; that it is no service's is said once.
+    // An unrouted prefix is accepted, with a one-time notice that no service owns it.
     let (exit, _, said) = scene.call("0xSW:boxes:one", &data);
     assert!(exit == 0 && said.contains("no service has a route for 0xSW:boxes:one"), "{said}");
     assert_eq!(scene.call("0xSW:boxes:one", &data), nothing(0));
@@ -159,7 +159,7 @@ fn a_write_does_not_land_beside_its_service() {
 }
 
 #[test]
-fn a_stream_that_was_cut_says_so() {
+fn cut_stream_is_reported() {
     // [QUI-26]
     let mut scene = Scene::new("");
     let short = scene.node.grant(&scene.home.did, &["--scope", "0xS:**", "--ttl", "10s"]);
@@ -184,7 +184,7 @@ fn a_stream_that_was_cut_says_so() {
 }
 
 #[test]
-fn a_saved_stream_tells_that_it_was_cut() {
+fn saved_stream_records_that_it_was_cut() {
     let scene = Scene::new("");
     let saved = scene.home.file("cut.cmtp").to_str().unwrap().to_owned();
     let arguments = ["1000000", "20", "--timeout", "30", "--save", &saved];
@@ -207,7 +207,7 @@ fn a_stream_lasts_as_long_as_its_session() {
 }
 
 #[test]
-fn a_stream_on_which_nothing_comes_lasts_as_long() {
+fn idle_stream_lasts_as_long_as_its_session() {
     // [QUI-26]
     let (data, home) = (tempfile::tempdir().unwrap(), Home::new());
     fs::create_dir(data.path().join("policies")).unwrap();
@@ -219,7 +219,7 @@ fn a_stream_on_which_nothing_comes_lasts_as_long() {
     let mut command = home.command();
     command.args(["call", &node.url("0xE:audit")]).stdout(Stdio::piped());
     let mut call = command.spawn().unwrap();
-    // Nobody else is there: what comes are the renewals of its own session.
+    // There are no other callers, so the only events are this session's renewals.
     let lines = BufReader::new(call.stdout.take().unwrap()).lines();
     assert_eq!(lines.take(8).filter(Result::is_ok).count(), 8);
     call.kill().unwrap();
@@ -227,7 +227,7 @@ fn a_stream_on_which_nothing_comes_lasts_as_long() {
 }
 
 #[tokio::test]
-async fn a_program_learns_that_its_stream_was_cut() {
+async fn library_reports_a_cut_stream() {
     let node = Node::start(SHORT_TOKENS);
     let connect = async |config| -> (Client, Connection) {
         let client = Client::new(config).unwrap();
@@ -248,7 +248,7 @@ async fn a_program_learns_that_its_stream_was_cut() {
     let ending = connection.open(ticks(120)).await.unwrap().finish().await.unwrap();
     assert_eq!((ending.status(), ending.is_cut(), ending.cut_because()), (Status::OK, false, None));
 
-    // A token that nobody renews.
+    // A token that is not renewed.
     let session = sessions.find(&node.did.parse().unwrap()).unwrap().unwrap();
     let renewed = connection.renew(&session).await.unwrap();
     let (_client, connection) = connect(ClientConfig::new(identity)).await;
@@ -259,8 +259,9 @@ async fn a_program_learns_that_its_stream_was_cut() {
 }
 
 #[test]
-fn a_call_ends_with_its_answer_and_leaves_its_place() {
-    // Each needs the place of the one before, which a node keeps for half a minute where it is not told.
+fn call_frees_its_connection_slot_on_exit() {
+    // Each call needs the previous call's slot. Without an explicit close, the node holds a slot
+    // for 30 seconds.
     let scene = Scene::new("[limits]\nconnections-per-address-max = 2\n");
     for _ in 0..6 {
         assert_eq!(scene.call("0xS:echo", &["--data", "hi"]).1, "hi");
@@ -285,14 +286,14 @@ fn a_call_ends_with_its_answer_and_leaves_its_place() {
 }
 
 #[test]
-fn who_writes_too_much_reads_which_limit_it_is() {
-    // A service that takes what is written to it, and does not answer.
+fn write_limit_error_names_the_limit() {
+    // A service that accepts requests and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = format!("http://{}", silent.local_addr().unwrap());
     let route = format!("[[route]]\ntarget = \"0xSW:silent:*\"\nto = \"{to}\"\n");
     let scene = Scene::new(&format!("{route}[limits]\nwrites-max = 1\n"));
     let write = |number: u32| scene.call(&format!("0xSW:0x001:{number}"), &["--data", "x"]);
-    // What is recorded is not under way any more.
+    // Recorded writes no longer count as in flight.
     assert!((0..8).all(|number| write(number).0 == 0));
     let mut held = scene.begin("0xSW:silent:order", &["--data", "x"]);
     let _taken = silent.accept().unwrap();
@@ -303,7 +304,7 @@ fn who_writes_too_much_reads_which_limit_it_is() {
 }
 
 #[test]
-fn nobody_is_waited_for_longer_than_was_said() {
+fn call_honours_its_timeout() {
     let scene = Scene::new("");
     scene.node.signal("STOP");
     let (exit, _, said) = scene.call("0xS:echo", &["--timeout", "1"]);
@@ -318,7 +319,7 @@ fn a_text_may_begin_with_a_dash() {
         assert_eq!(scene.call("0xS:echo", &["--data", text]).1, text);
     }
     assert_eq!(scene.call("0xS:echo", &["--data=--json"]).1, "--json");
-    // The text was forgotten.
+    // The value is missing.
     for option in ["--json", "--delete", "-v", "--token"] {
         let (exit, _, said) = scene.call("0xS:echo", &["--data", option]);
         assert!(exit == 2 && said.contains(&format!("write --data={option}")), "{said}");
@@ -326,16 +327,16 @@ fn a_text_may_begin_with_a_dash() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_ends_the_call() {
+fn closed_output_pipe_stops_the_call() {
     let scene = Scene::new("");
     let mut call = scene.begin("0xS:time:ticks", &["1000000", "20"]);
     drop(first_line(&mut call));
     assert_eq!(call.wait().unwrap().code(), Some(0));
-    // An answer that is there has its exit code all the same.
+    // A response that has arrived still determines the exit code.
     let mut call = scene.begin("0xS:nothere:x", &[]);
     drop(call.stdout.take());
     assert_eq!(call.wait().unwrap().code(), Some(1));
-    // Nor does it matter to the exit code that nobody reads what is said beside.
+    // A closed standard error does not affect the exit code either.
     let url = scene.node.url("0xS:echo");
     let verbose = scene.arguments(&url, &["-v", "--data", "hi"]);
     let rows =
@@ -350,7 +351,7 @@ fn a_reader_that_has_seen_enough_ends_the_call() {
 }
 
 #[tokio::test]
-async fn what_asks_for_an_unknown_journal_mode_is_journalled_as_all_else() {
+async fn request_for_an_unknown_journal_mode_is_journalled_normally() {
     // [RCP-3] [JRN-3]
     let node = Node::start("");
     let (wire, key) = (Wire::connect(&node).await, SigningKey::from_seed(&[1; 32]).unwrap());
@@ -363,7 +364,7 @@ async fn what_asks_for_an_unknown_journal_mode_is_journalled_as_all_else() {
 }
 
 #[test]
-fn what_may_be_misspelt_is_said_where_nothing_is_found_or_permitted() {
+fn not_found_and_forbidden_errors_suggest_spellings() {
     let scene = Scene::new("[names]\n\"HelloWorld.mcom\" = \"0xS:echo\"\n");
     let (exit, _, said) = scene.call("helloworld.mcom", &[]);
     let meant = "did you mean 0xR:HelloWorld.mcom?";
@@ -372,7 +373,7 @@ fn what_may_be_misspelt_is_said_where_nothing_is_found_or_permitted() {
     let (exit, _, said) = scene.call("0xS:0x001:color/", &[]);
     assert!(exit == 1 && said.contains("404") && said.contains("a trailing slash"), "{said}");
 
-    // [POL-1] What is not there is said to be missing, with what is near.
+    // [POL-1] A missing target is reported as missing, with a similar target as a suggestion.
     let home = Home::new();
     assert_eq!(run(&home, &["login", &format!("cmtp://{}", scene.node.address), "--yes"]).0, 0);
     let (exit, _, said) = run(&home, &["call", &scene.node.url("echo")]);
@@ -382,5 +383,6 @@ fn what_may_be_misspelt_is_said_where_nothing_is_found_or_permitted() {
     assert!(!said.contains("cmtpd grant"), "{said}");
 }
 
-/// Shorter than a stream of 120 ticks. A client renews after half of it, which leaves a busy machine five seconds.
+/// Tokens that expire before a stream of 120 ticks finishes. Clients renew at half the lifetime,
+/// which leaves a busy machine five seconds.
 const SHORT_TOKENS: &str = "[session]\ntoken-seconds = 10\n";

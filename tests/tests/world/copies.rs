@@ -1,4 +1,4 @@
-//! Nodes that are backed up, restored and moved, and what their callers and auditors see of it.
+//! Backing up, restoring and moving nodes, and the effects on callers and auditors.
 
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ use cmtp_tests::load::{Caller, Load, check};
 use cmtp_tests::witness::{Site, Witness, http, until};
 use cmtp_tests::{Home, Node, Volume, copy};
 
-/// Logs are small, so that some are moved and others begun while a copy is made.
+/// Small logs, so that some are moved and others started during a backup.
 const CONFIG: &str = "[journal]\nsegment-bytes = 1048576\n[log]\ninterval-ms = 20\n";
 const FOLLOW: [&str; 4] = ["sh", "-c", "exec \"$@\" --follow-log", "sh"];
 
@@ -30,7 +30,7 @@ fn stop(node: &mut Node) {
     assert!(node.wait().success());
 }
 
-/// Copies a node's data to a new folder.
+/// Copies a node's data to a new directory.
 fn backup(node: &Node, to: &Path) -> String {
     let output = node.cmtpd(&["backup", arg(to)]);
     assert!(output.status.success(), "{}", said(&output));
@@ -50,7 +50,7 @@ impl Person {
         Self { token: node.grant(&home.did, &grant), home }
     }
 
-    /// Exit code, and what was said.
+    /// Returns the exit code and output of a call.
     fn call(&self, node: &Node, target: &str, more: &[&str]) -> (Option<i32>, String) {
         let url = node.url(target);
         let call = ["call", &url, "--pin", &node.did, "--token", &self.token];
@@ -58,7 +58,7 @@ impl Person {
         (output.status.code(), said(&output))
     }
 
-    /// Calls until what the node shows first has all that was answered before.
+    /// Calls until the node's initial checkpoint covers all earlier responses.
     fn knows_all(&self, node: &Node) {
         let (code, text) = self.call(node, "0xS:echo", &["--data", "x", "--receipt", "proof"]);
         assert_eq!(code, Some(0), "{text}");
@@ -66,7 +66,7 @@ impl Person {
         assert_eq!(code, Some(0), "{text}");
     }
 
-    /// Audits a folder; exit code and what was said.
+    /// Audits a directory and returns the exit code and output.
     fn audit(&self, folder: &Path, node: &Node) -> (Option<i32>, String) {
         let output = self.home.cmtp(["audit", "verify", arg(folder), "--pin", &node.did]);
         (output.status.code(), said(&output))
@@ -74,7 +74,7 @@ impl Person {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_node_under_load_is_whole_and_starts() {
+async fn backup_under_load_is_complete_and_starts() {
     let node = Node::start(CONFIG);
     let (load, caller) = (Arc::new(Load::default()), Arc::new(Caller::new(&node)));
     let writers: Vec<_> = (0..8)
@@ -90,7 +90,7 @@ async fn a_copy_of_a_node_under_load_is_whole_and_starts() {
         let received = load.received();
         let to = folder.path().join(round.to_string());
         backup(&node, &to);
-        // An auditor who never saw the node finds nothing, and all that was answered before is there.
+        // A first-time auditor has no findings, and the backup contains every earlier response.
         let output = Home::empty().cmtp(["audit", "verify", arg(&to), "--pin", &node.did]);
         assert!(output.status.success(), "round {round}: {}", said(&output));
         check(&Node::stopped(&to), &received, round);
@@ -110,12 +110,12 @@ async fn a_copy_of_a_node_under_load_is_whole_and_starts() {
 }
 
 #[test]
-fn a_copy_holds_what_the_folder_holds_and_is_for_its_owner() {
+fn backup_matches_the_directory_and_is_private() {
     let mut node = Node::start(CONFIG);
     let data = node.data().to_owned();
     fs::write(data.join("notes.txt"), "the operator's own").unwrap();
     fs::set_permissions(data.join("notes.txt"), Permissions::from_mode(0o640)).unwrap();
-    // As Kubernetes has it: the name is a link, and what it leads to has another.
+    // As in Kubernetes, the file is a symlink to a file with another name.
     fs::create_dir(data.join("policies/..data")).unwrap();
     fs::write(
         data.join("policies/..data/own.cedar"),
@@ -144,7 +144,7 @@ fn a_copy_holds_what_the_folder_holds_and_is_for_its_owner() {
     for gone in ["address", "journal/lock", "a.sock", "unfinished"] {
         assert!(!to.join(gone).exists(), "{gone}");
     }
-    // The same of a node that does not run: nothing can have come since, and it goes on as it was.
+    // A stopped node cannot have added anything since the backup, so the copy resumes as it was.
     stop(&mut node);
     let moved = folder.path().join("moved");
     let text = backup(&node, &moved);
@@ -156,7 +156,7 @@ fn a_copy_holds_what_the_folder_holds_and_is_for_its_owner() {
 }
 
 #[test]
-fn a_copy_replaces_nothing_and_is_whole_or_not_there() {
+fn backup_is_atomic_and_overwrites_nothing() {
     let node = Node::start(CONFIG);
     let folder = tempfile::tempdir().unwrap();
     let refused = |to: &Path, part: &str| {
@@ -171,7 +171,7 @@ fn a_copy_replaces_nothing_and_is_whole_or_not_there() {
     let cut = folder.path().join("cut");
     fs::create_dir_all(cut.join("unfinished")).unwrap();
     refused(&cut, "was interrupted");
-    // An empty folder will do, and the disk's own is nobody's.
+    // An empty directory is accepted, and `lost+found` is ignored.
     let empty = folder.path().join("empty");
     fs::create_dir_all(empty.join("lost+found")).unwrap();
     backup(&node, &empty);
@@ -180,7 +180,7 @@ fn a_copy_replaces_nothing_and_is_whole_or_not_there() {
 }
 
 #[test]
-fn what_is_erased_while_it_is_copied_is_erased_in_the_copy() {
+fn erasure_during_a_backup_applies_to_the_backup() {
     // [ERA-2] [AUD-8]
     let node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -211,7 +211,7 @@ fn what_is_erased_while_it_is_copied_is_erased_in_the_copy() {
 }
 
 #[test]
-fn a_copy_that_root_makes_belongs_to_the_node() {
+fn backup_made_by_root_belongs_to_the_nodes_user() {
     let mut node = Node::start(CONFIG);
     stop(&mut node);
     let owned = Command::new("chown").args(["-R", "65534:65534", arg(node.data())]).status();
@@ -224,7 +224,7 @@ fn a_copy_that_root_makes_belongs_to_the_node() {
 }
 
 #[test]
-fn a_full_disk_leaves_nothing_that_looks_like_a_copy() {
+fn full_disk_leaves_no_partial_backup() {
     let node = Node::start(CONFIG);
     let person = Person::new(&node);
     let large = person.home.file("large");
@@ -247,7 +247,7 @@ fn a_full_disk_leaves_nothing_that_looks_like_a_copy() {
 }
 
 #[test]
-fn a_restored_copy_says_so_once_and_does_no_write_twice() {
+fn restored_backup_is_announced_once_and_repeats_no_write() {
     // [LOG-19]
     let mut node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -268,20 +268,20 @@ fn a_restored_copy_says_so_once_and_does_no_write_twice() {
     let (code, text) = person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("minutes more"), "{text}");
-    // What can't be done twice with harm does not wait: sessions are opened and ended.
+    // Writes that are safe to repeat need not wait: sessions can be opened and revoked.
     let url = restored.url("");
     let login = person.home.cmtp(["login", &url, "--yes"]);
     assert!(login.status.success(), "{}", said(&login));
     let hangup = restored.cmtpd(&["hangup", &person.home.did]);
     assert!(hangup.status.success(), "{}", said(&hangup));
-    // The same copy again, in the same night, is another log: callers are not shown two stories of one.
-    // It is known by the second in which it is begun.
+    // Restoring the same backup again starts a different log, so callers see no split view. A log
+    // is identified by the second in which it starts.
     std::thread::sleep(std::time::Duration::from_secs(1));
     let again = Node::start_in(&untouched, CONFIG, &[]);
     let (code, text) = person.call(&again, "0xS:0x001:color", &[]);
     assert_eq!((code, text.contains("restored from a backup")), (Some(0), true), "{text}");
     drop(again);
-    // From the next start on it is a node like any other, and still waits.
+    // After a restart it behaves like any other node, and still waits.
     let logs = || fs::read_dir(folder.path().join("copy/log")).unwrap().count();
     let before = logs();
     stop(&mut restored);
@@ -289,13 +289,13 @@ fn a_restored_copy_says_so_once_and_does_no_write_twice() {
     let person = Person::new(&restored);
     assert_eq!(person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]).0, Some(1));
     assert_eq!(logs(), before);
-    // An auditor who knew what is lost is told, and finds nothing.
+    // An auditor who had seen the lost entries is notified, but has no findings.
     let (code, text) = person.audit(restored.data(), &restored);
     assert_eq!(code, Some(0), "{text}");
 }
 
 #[test]
-fn what_is_lost_of_a_log_is_said_and_what_is_left_of_it_is_sound() {
+fn log_loss_is_reported_and_the_remainder_verifies() {
     // [AUD-9]
     let mut node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -307,7 +307,8 @@ fn what_is_lost_of_a_log_is_said_and_what_is_left_of_it_is_sound() {
     (0..5).for_each(|_| person.knows_all(&node));
     assert_eq!(person.audit(node.data(), &node).0, Some(0));
     stop(&mut node);
-    // Journal and log are equally old, so that the node finds nothing missing: the operator's word counts.
+    // Journal and log are equally old, so the node detects no loss and relies on the operator's
+    // declaration.
     let mut restored = Node::start_in(folder.path(), CONFIG, &FOLLOW);
     let (code, text) = person.call(&restored, "0xS:echo", &["--data", "x"]);
     assert_eq!(code, Some(0), "{text}");
@@ -321,7 +322,7 @@ fn what_is_lost_of_a_log_is_said_and_what_is_left_of_it_is_sound() {
 }
 
 #[test]
-fn a_caller_accepts_a_log_that_was_set_back() {
+fn caller_accepts_a_rolled_back_log() {
     // [LOG-7]
     let mut node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -332,7 +333,7 @@ fn a_caller_accepts_a_log_that_was_set_back() {
     node.restart();
     (0..3).for_each(|_| person.knows_all(&node));
     stop(&mut node);
-    // The operator forgot to say it.
+    // The operator forgot to declare the restore.
     let restored = Node::start_in(folder.path(), CONFIG, &[]);
     let call = || person.call(&restored, "0xS:echo", &["--data", "x"]);
     let (code, text) = call();
@@ -357,7 +358,7 @@ fn a_caller_accepts_a_log_that_was_set_back() {
 }
 
 #[test]
-fn an_archive_of_yesterday_is_one() {
+fn older_archive_is_recognized_as_older() {
     // [AUD-9]
     let node = Node::start(CONFIG);
     let person = Person::new(&node);
@@ -374,7 +375,7 @@ fn an_archive_of_yesterday_is_one() {
     let (code, text) = person.audit(&archive, &node);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("an older copy") && !text.contains("private keys"), "{text}");
-    // It is no measure for the node, which has to have all that it had.
+    // The older archive does not lower the stored checkpoint that the node must satisfy.
     let kept = fs::read_to_string(person.home.file("audited").join(&node.did["did:key:".len()..]));
     let size: u64 = kept.unwrap().lines().nth(1).unwrap().parse().unwrap();
     let exported = fs::read_to_string(archive.join("log/0/checkpoint")).unwrap();
@@ -382,7 +383,7 @@ fn an_archive_of_yesterday_is_one() {
 }
 
 #[test]
-fn a_folder_that_was_copied_file_by_file_is_told_apart() {
+fn file_by_file_copy_is_detected() {
     let node = Node::start(CONFIG);
     let person = Person::new(&node);
     let folder = tempfile::tempdir().unwrap();
@@ -409,7 +410,7 @@ fn a_folder_that_was_copied_file_by_file_is_told_apart() {
 }
 
 #[test]
-fn a_copy_with_holes_gets_its_room_back() {
+fn sparse_copy_gets_its_reserved_space_back() {
     // [JRN-20]
     let mut node = Node::start(CONFIG);
     stop(&mut node);
@@ -460,7 +461,8 @@ fn a_web_server_can_read_the_log_and_nothing_else() {
     }
 }
 
-/// Passes on what is sent to a witness, and shows nothing of what it has: its reads are served elsewhere.
+/// Proxies submissions to a witness but serves no reads, like a witness whose reads are served
+/// elsewhere.
 fn without_reads(witness: &Witness) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (listen, behind) = (listener.local_addr().unwrap().to_string(), witness.listen.clone());
@@ -513,10 +515,10 @@ fn pass_on(stream: &mut TcpStream, behind: &str) {
 }
 
 #[test]
-fn a_witness_that_shows_nothing_is_asked_how_much_it_knows() {
+fn witness_without_reads_is_queried_for_its_size() {
     // [LOG-23]
     let site = Site::new();
-    // One line for the node's logs is enough, as other tools want it.
+    // One line, in the format of other tools, covers all of the node's logs.
     let mut witness = Witness::start(&format!("log {}", site.log_key(0)));
     let front = without_reads(&witness);
     let config = site.config(&[&witness]).replace(&witness.listen, &front);

@@ -1,4 +1,4 @@
-//! The programs in the environments that shells and service managers give them.
+//! Behaviour in the environments that shells and service managers provide.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -36,7 +36,7 @@ fn an_empty_variable_counts_as_unset() {
 }
 
 #[test]
-fn a_command_ends_on_sighup_unless_it_runs_under_nohup() {
+fn command_exits_on_sighup_unless_it_runs_under_nohup() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:**", "--scope", "0xE:**"]);
     for (trap, code) in [("--default-signal=HUP", 129), ("--ignore-signal=HUP", 143)] {
@@ -55,7 +55,7 @@ fn a_command_ends_on_sighup_unless_it_runs_under_nohup() {
 }
 
 #[tokio::test]
-async fn sigterm_ends_a_command_that_is_blocked_on_a_full_pipe() {
+async fn sigterm_stops_a_command_that_is_blocked_on_a_full_pipe() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xE:**", "--write", "0xE:**"]);
     let event = home.file("event");

@@ -1,4 +1,4 @@
-//! Services that speak HTTP, as they are, behind a node.
+//! Unmodified HTTP services as upstreams of a node.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,12 +14,12 @@ use cmtp_tests::http::{Service, get, routes};
 use cmtp_tests::load::Caller;
 use cmtp_tests::{Home, Node, reserve_port, root, until};
 
-/// A program of Node.js that is told where to listen.
+/// Starts the Node.js echo service. `arguments` say where it listens.
 fn echo(arguments: &[&str]) -> Service {
     Service::start(Command::new("node").args(["-e", ECHO, "--"]).args(arguments))
 }
 
-/// A service with an API key of its own, which tells what it was asked.
+/// A service that has its own API key and echoes each request.
 const ECHO: &str = r#"
 const [place, key, cert] = process.argv.slice(1);
 const fs = require("fs");
@@ -61,7 +61,7 @@ impl Scene {
     }
 }
 
-/// The text of a field of an answer.
+/// Returns the text of a response field.
 fn field(answer: &Answer, name: &str) -> Option<String> {
     let found = answer.fields().find(|field| field.name.as_str() == name)?;
     Some(text(&found.value))
@@ -108,7 +108,7 @@ fn files_are_served_by_pythons_own_server() {
     assert!(scene.home.cmtp(["verify", file.to_str().unwrap()]).status.success());
     let output = scene.call("0xS:files:a%20b.txt", &["-X", "HEAD"]);
     assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
-    // The service's own page comes with its refusal.
+    // The error response includes the service's own error page.
     let output = scene.call("0xS:files:none", &[]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("File not found"), "{output:?}");
@@ -118,14 +118,14 @@ fn files_are_served_by_pythons_own_server() {
         let output = scene.call(climbing, &[]);
         assert!(text(&output.stderr).contains("is no part of a path"), "{output:?}");
     }
-    // [HTP-10] It takes no POST, and whether it did something the node can't know.
+    // [HTP-10] The service rejects POST, and the node cannot know whether the write had an effect.
     let output = scene.call("0xSW:files:a%20b.txt", &["--data", "x"]);
     assert!(text(&output.stderr).contains("501"), "{output:?}");
     assert!(text(&output.stderr).contains("may or may not have taken effect"), "{output:?}");
 }
 
 #[test]
-fn a_service_with_a_key_of_its_own_is_asked_by_every_method() {
+fn service_with_an_api_key_is_called_with_every_method() {
     // [HTP-1] [HTP-2] [HTP-4] [HTP-5] [HTP-6]
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("key");
@@ -170,7 +170,7 @@ fn a_service_with_a_key_of_its_own_is_asked_by_every_method() {
         );
         assert!(headers["x-other"].is_null(), "{headers}");
         assert_eq!(headers["idempotency-key"].is_null(), method == "GET");
-        // The key is in no layer, nor is what only browsers keep.
+        // No layer contains the key or the headers that only browsers store.
         let saved = text(&fs::read(&file).unwrap());
         assert!(saved.contains("x-method") && !saved.contains("a=b"));
         assert!(!saved.contains("7c1f"));
@@ -181,14 +181,14 @@ fn a_service_with_a_key_of_its_own_is_asked_by_every_method() {
     assert!(text(&output.stderr).contains("no service that speaks HTTP"), "{output:?}");
     let output = scene.call("0xS:orders:7", &["word"]);
     assert!(text(&output.stderr).contains("takes no arguments"), "{output:?}");
-    // Nor does the journal know it, with the configuration in it.
+    // The key is not in the journal either, although the configuration is.
     let listed = scene.node.cmtpd(&["journal", "list", "--json"]);
     assert!(listed.status.success() && !text(&listed.stdout).contains("7c1f"));
     let config = fs::read_to_string(scene.node.data().join("cmtpd.toml"));
     assert!(!config.unwrap_or_default().contains("7c1f"));
 }
 
-/// Answers a request as its path says, by hand.
+/// Writes the raw response that the request's path selects.
 fn misbehave(mut stream: TcpStream) {
     let mut head = Vec::new();
     let mut byte = [0];
@@ -246,12 +246,12 @@ fn misbehave(mut stream: TcpStream) {
         Some((status, rest)) => format!("HTTP/1.1 {status}\r\nconnection: close\r\n{rest}"),
         None => answer.to_owned(),
     };
-    // The node may have had enough.
+    // The node may have closed the connection already.
     let _gone = stream.write_all(answer.as_bytes());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_failure_is_named_and_says_what_came_of_a_write() {
+async fn each_failure_reports_its_cause_and_write_outcome() {
     // [HTP-8] [HTP-10]
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -294,7 +294,7 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
         assert_eq!((answer.status().0, outcome(&answer)), (status, came), "{target}: {detail}");
         assert!(detail.contains(says) && !detail.contains("127.0.0.1"), "{target}: {detail}");
         let read = ask(&connection, "GET", &format!("0xS:{target}")).await;
-        // A read can be asked again.
+        // A read can be retried.
         let status = if target == "odd:reset" { 503 } else { status };
         assert_eq!((read.status().0, outcome(&read)), (status, "said"), "{target}: {read:?}");
     }
@@ -304,7 +304,7 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
     assert_eq!(ask(&connection, "GET", "0xS:odd:broken").await.retry_after(), Some(9));
     let answer = ask(&connection, "POST", "0xSW:odd:below").await;
     assert_eq!(field(&answer, "location").as_deref(), Some("/odd/8"));
-    // What has no end is streamed, byte for byte.
+    // An unbounded response is streamed byte for byte.
     let answer = ask(&connection, "GET", "0xS:odd:events").await;
     assert_eq!(answer.body().as_deref(), Some(&b"data: 0\n\ndata: 1\n\ndata: 2\n\n"[..]));
     let segments = answer.replay().message.links.iter().filter(|link| link.step() == Step::SEGMENT);
@@ -314,7 +314,7 @@ async fn each_failure_is_named_and_says_what_came_of_a_write() {
 }
 
 #[test]
-fn who_calls_is_signed_by_a_secret_of_node_and_service() {
+fn caller_identity_is_signed_with_a_shared_secret() {
     // [HTP-6] [HTP-7]
     let folder = tempfile::tempdir().unwrap();
     let (secret, other) = (folder.path().join("secret"), folder.path().join("other"));
@@ -336,7 +336,7 @@ fn who_calls_is_signed_by_a_secret_of_node_and_service() {
 }
 
 #[test]
-fn a_route_works_as_people_write_and_save_it() {
+fn route_accepts_hand_written_configuration() {
     // The secret has a byte-order mark and is beside the configuration file, and the method is in lower case.
     let (data, home) = (tempfile::tempdir().unwrap(), Home::new());
     let secret = data.path().join("greeter.secret");
@@ -368,7 +368,7 @@ fn the_node_adds_itself_to_via() {
 }
 
 #[tokio::test]
-async fn who_calls_is_signed_by_a_key_that_services_look_up() {
+async fn caller_identity_is_signed_with_a_published_key() {
     // [HTP-7] [HTP-11]
     let (http, port) = (reserve_port(), reserve_port().to_string());
     let example = root().join("cmtp-client/examples/http_service.mjs");
@@ -381,7 +381,7 @@ async fn who_calls_is_signed_by_a_key_that_services_look_up() {
     let served = || text(&get(http, "/.well-known/jwks.json").unwrap().1);
     let before = served();
     assert_eq!(text(&scene.node.cmtpd(&["keys", "jwks"]).stdout).trim_end(), before);
-    // A key that may be in other hands is replaced, and the service finds the new one.
+    // After an emergency rotation, the service finds the new key.
     let rotated = scene.node.cmtpd(&["keys", "rotate", "--now"]);
     assert!(rotated.status.success(), "{rotated:?}");
     until("the node has a new key", async || served() != before).await;
@@ -400,7 +400,7 @@ async fn who_calls_is_signed_by_a_key_that_services_look_up() {
     }
 }
 
-/// By reads and writes, with a query and a body.
+/// Checks the greeting for reads and writes, with a query and a body.
 fn greets_callers(scene: &Scene) {
     for (target, more) in [("0xS:greeter?a=b", vec![]), ("0xSW:greeter", vec!["--data", "é"])] {
         let output = scene.call(target, &more);
@@ -431,14 +431,14 @@ async fn a_service_is_reached_by_tls_and_by_a_socket() {
     ];
     let data = tempfile::tempdir().unwrap();
     let trust = format!("SSL_CERT_FILE={}", path("cert"));
-    // A proxy of the environment is not for the node.
+    // The node ignores proxy environment variables.
     let wrapper =
         ["env", &trust, "http_proxy=http://127.0.0.1:1", "https_proxy=http://127.0.0.1:1"];
     let node = Node::start_in(data.path(), &config.concat(), &wrapper);
     let connection = Caller::new(&node).connect().await;
     for (target, status, auth) in [
         ("0xSW:tls", Status::OK, BusAuth::HTTPS),
-        // The certificate is not of this address.
+        // The certificate does not match this address.
         ("0xSW:other", Status::UNAVAILABLE, BusAuth::HTTPS),
         ("0xSW:socket:7", Status::OK, BusAuth::LOOPBACK),
     ] {

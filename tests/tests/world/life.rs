@@ -1,4 +1,4 @@
-//! A node from its first start to its stop: clocks, keys, signals, disks, and a log that nobody reads.
+//! A node from first start to shutdown: clocks, keys, signals, disks and unread log output.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -24,7 +24,7 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// What a call is answered with; nothing where there is no answer in time.
+/// Returns the status of a call, or `None` on timeout.
 async fn status(caller: &Caller, target: &str) -> Option<Status> {
     let call = async {
         let request = Request::new(Fqmn::parse(target).unwrap()).body("hello");
@@ -33,26 +33,26 @@ async fn status(caller: &Caller, target: &str) -> Option<Status> {
     tokio::time::timeout(PATIENCE, call).await.ok().flatten()
 }
 
-/// A pipe with a name, open to be read.
+/// Creates a named pipe and opens it for reading.
 fn pipe(path: &Path) -> File {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
-    // To read alone would wait for who writes.
+    // Opening it read-only would block until there is a writer.
     OpenOptions::new().read(true).write(true).open(path).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_nobody_reads_stops_nothing() {
+async fn unread_log_does_not_block_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("pipe");
     let reader = pipe(&log);
     let wrapper = ["sh", "-c", "exec 2>\"$0\"; RUST_LOG=trace exec \"$@\"", log.to_str().unwrap()];
     let mut node = Node::start_in(folder.path(), "", &wrapper);
     let caller = Caller::new(&node);
-    // Who reads stands still: a pipe holds 64 KiB, and the log of each call has some.
+    // The reader stalls. A pipe holds 64 KiB, and each call logs a few KiB.
     for _ in 0..20 {
         assert_eq!(status(&caller, "0xS:echo").await, Some(Status::OK));
     }
-    // And is gone.
+    // The reader closes the pipe.
     drop(reader);
     let policies = node.data().join("policies");
     fs::write(policies.join("none.cedar"), "forbid (principal, action, resource);").unwrap();
@@ -66,7 +66,7 @@ async fn a_log_that_nobody_reads_stops_nothing() {
 }
 
 #[tokio::test]
-async fn an_output_that_can_not_be_written_stops_nothing() {
+async fn unwritable_output_does_not_stop_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let full = || OpenOptions::new().write(true).open("/dev/full").unwrap();
     let mut serve = Command::new(binary("cmtpd"));
@@ -76,7 +76,7 @@ async fn an_output_that_can_not_be_written_stops_nothing() {
     let stopped = Command::new("kill").arg(serving.id().to_string()).status().unwrap();
     assert!(stopped.success());
     assert_eq!(serving.wait().unwrap().code(), Some(0));
-    // A command whose output is lost says so.
+    // A command reports that its output was lost.
     let mut did = Command::new(binary("cmtpd"));
     let output = did.args(["did", "--data"]).arg(folder.path()).stdout(full()).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
@@ -84,7 +84,7 @@ async fn an_output_that_can_not_be_written_stops_nothing() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_error() {
+fn closed_output_pipe_is_not_an_error() {
     let node = Node::start("");
     let did = node.did.clone();
     let folder = tempfile::tempdir().unwrap();
@@ -106,7 +106,7 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     for (arguments, code) in table {
         let mut command = Command::new(binary("cmtpd"));
         command.args(arguments).arg("--data").arg(node.data());
-        // Both, as `2>&1 | head` has it.
+        // Both streams, as with `2>&1 | head`.
         let (reader, writer) = io::pipe().unwrap();
         command.stdout(writer.try_clone().unwrap()).stderr(writer);
         let mut running = command.spawn().unwrap();
@@ -116,14 +116,14 @@ fn a_reader_that_has_seen_enough_is_no_error() {
 }
 
 #[test]
-fn the_log_has_no_colours_where_nobody_wants_them() {
+fn log_has_no_colours_when_disabled() {
     let on_a_terminal =
         "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
     let log = |variable: (&str, &str)| {
         let folder = tempfile::tempdir().unwrap();
         let mut command = python();
         command.args(["-c", on_a_terminal]).arg(binary("cmtpd"));
-        // It can't have this address, and ends.
+        // The node cannot bind this address, so it exits.
         command.args(["serve", "--listen", "192.0.2.1:1", "--data"]).arg(folder.path());
         command.env("TERM", "xterm").env_remove("NO_COLOR").env(variable.0, variable.1);
         said(&command.output().unwrap())
@@ -134,8 +134,8 @@ fn the_log_has_no_colours_where_nobody_wants_them() {
 }
 
 #[test]
-fn a_node_that_is_still_starting_stops_when_it_is_told_to() {
-    // It reads its keys for as long as somebody writes them.
+fn node_stops_on_a_signal_during_startup() {
+    // The node blocks reading its keys for as long as the pipe has a writer.
     let folder = tempfile::tempdir().unwrap();
     let keys = folder.path().join("online.keys");
     assert!(Command::new("mkfifo").arg(&keys).status().unwrap().success());
@@ -151,7 +151,7 @@ fn a_node_that_is_still_starting_stops_when_it_is_told_to() {
     while serving.try_wait().unwrap().is_none() && begun.elapsed() < PATIENCE {
         std::thread::sleep(Duration::from_millis(20));
     }
-    // By what it was told, and not by this.
+    // The node must have stopped because of the earlier signal, not this kill.
     serving.kill().unwrap();
     assert_eq!(serving.wait().unwrap().signal(), Some(15));
 }
@@ -161,7 +161,8 @@ fn stop(mut node: Node) {
     assert_eq!(node.wait().code(), Some(0));
 }
 
-/// What the auditor says of a journal: nothing is wrong with it, and how many messages have no time but their own.
+/// Asserts that the journal passes the audit, and returns the `clock-behind` count: messages that
+/// have only their own timestamp.
 fn clock_was_behind(data: &Path, did: &str) -> u64 {
     let folder = data.to_str().unwrap();
     let output = Home::new().cmtp(["audit", "verify", folder, "--pin", did, "--json"]);
@@ -170,7 +171,7 @@ fn clock_was_behind(data: &Path, did: &str) -> u64 {
     view["counts"]["clock-behind"].as_u64().unwrap()
 }
 
-/// Calls by the machine's clock, with a session, as a new person.
+/// Checks that a new user can open a session and call, using the machine's clock.
 fn is_served(clock: &Clock, node: &Node) {
     let home = Home::new();
     let output = clock.cmtp(&home, &["call", &node.url("0xS:echo"), "--login", "--data", "hello"]);
@@ -178,9 +179,10 @@ fn is_served(clock: &Clock, node: &Node) {
 }
 
 #[test]
-fn a_clock_that_was_off_keeps_nobody_from_anything() {
+fn previously_wrong_clock_locks_out_no_caller() {
     let clock = Clock::new();
-    // At the first start, and at the next: an hour ahead, a year, in 1970, and when the system was built.
+    // At the first start and at the next: an hour ahead, a year ahead, 1970, and a system build
+    // date.
     for wrong in ["+1h", "+365d", "@1970-01-01 00:01:00", "@2024-06-01 00:00:00"] {
         for is_first in [true, false] {
             let folder = tempfile::tempdir().unwrap();
@@ -203,7 +205,7 @@ fn a_clock_that_was_off_keeps_nobody_from_anything() {
 }
 
 #[tokio::test]
-async fn a_clock_behind_the_journal_is_named_and_audited_as_what_it_is() {
+async fn clock_behind_the_journal_is_reported_and_audited() {
     // [JRN-8] [RCP-15]
     let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
     let port = reserve_port();
@@ -230,7 +232,7 @@ async fn a_clock_behind_the_journal_is_named_and_audited_as_what_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_that_is_set_while_a_body_comes_is_named() {
+async fn clock_change_during_a_body_is_reported() {
     let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
     let node = clock.start(folder.path(), "").unwrap();
     let key = SigningKey::from_seed(&[2; 32]).unwrap();
@@ -245,7 +247,8 @@ async fn a_clock_that_is_set_while_a_body_comes_is_named() {
         let (mut send, recv) = wire.open().await;
         let (head, rest) = bytes.split_at(bytes.len() - 500);
         send.write_all(head).await.unwrap();
-        // The node has judged the head by then, most likely; where it has not, it has to say the same.
+        // The node has most likely verified the head by then. If not, the response must be the
+        // same.
         tokio::time::sleep(Duration::from_millis(300)).await;
         clock.set(wrong);
         send.write_all(rest).await.unwrap();
@@ -258,7 +261,7 @@ async fn a_clock_that_is_set_while_a_body_comes_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_is_executed_once_whatever_the_clock_was_meanwhile() {
+async fn write_is_executed_once_despite_clock_changes() {
     // [IDM-2] [IDM-3]
     let (clock, folder) = (Clock::new(), tempfile::tempdir().unwrap());
     let mut node = clock.start(folder.path(), "").unwrap();
@@ -295,7 +298,7 @@ fn a_start_after_a_restore_says_that_erased_values_are_back() {
     assert!(log.contains("values erased and sessions revoked after the backup are back"), "{log}");
 }
 
-/// Has the node's list begin later, as lists did that were made under a clock that was ahead.
+/// Postdates the node's key list, like lists created while the clock was ahead.
 fn begin_later(data: &Path, from: u64) {
     let read = |name: &str| fs::read_to_string(data.join(name)).unwrap();
     let seed = read("node.key");
@@ -312,7 +315,7 @@ fn begin_later(data: &Path, from: u64) {
 }
 
 #[test]
-fn keys_that_are_not_valid_yet_are_called_so() {
+fn keys_that_are_not_yet_valid_are_reported() {
     // [NKY-14]
     let folder = tempfile::tempdir().unwrap();
     let made = Node::stopped(folder.path()).cmtpd(&["did"]);
@@ -333,7 +336,7 @@ fn keys_that_are_not_valid_yet_are_called_so() {
         assert!(refused.contains(part), "{refused}");
     }
     assert!(!refused.contains("may be intercepted"), "{refused}");
-    // The way out that it names.
+    // Apply the fix that the message suggests.
     let rotated = node.cmtpd(&["keys", "rotate"]);
     assert!(rotated.status.success(), "{}", said(&rotated));
     let home = Home::new();
@@ -343,7 +346,7 @@ fn keys_that_are_not_valid_yet_are_called_so() {
     }
 }
 
-/// A data directory of a user of its own, and a node that runs as that user.
+/// A data directory owned by a dedicated user, and a node that runs as that user.
 struct Service {
     folder: tempfile::TempDir,
 }
@@ -366,7 +369,7 @@ impl Service {
         Node::start_in(self.folder.path(), config, &wrapper)
     }
 
-    /// Files that are not the user's, but for the test's own.
+    /// Returns the files that the user does not own, except the test's own.
     fn foreign(&self) -> Vec<PathBuf> {
         let (mut foreign, mut folders) = (Vec::new(), vec![self.folder.path().to_owned()]);
         while let Some(folder) = folders.pop() {
@@ -384,9 +387,9 @@ impl Service {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_root_does_to_a_node_of_another_user_is_that_users() {
+async fn files_written_by_root_belong_to_the_nodes_user() {
     let service = Service::new();
-    // Before there is a node, and while it runs.
+    // Both before the node starts and while it runs.
     let data = Node::stopped(service.folder.path());
     assert!(data.cmtpd(&["did"]).status.success());
     assert_eq!(service.foreign(), [] as [PathBuf; 0]);
@@ -398,7 +401,7 @@ async fn what_root_does_to_a_node_of_another_user_is_that_users() {
     for arguments in [&["keys", "rotate"][..], &["keys", "rotate", "--now"]] {
         let rotated = node.cmtpd(arguments);
         assert!(rotated.status.success(), "{}", said(&rotated));
-        // What comes next is signed with the new keys, which the node has to have.
+        // The next request is signed with the new keys, so the node must have loaded them.
         let persona = Home::new().did;
         let ended = node.cmtpd(&["hangup", &persona]);
         assert!(ended.status.success(), "{}", said(&ended));
@@ -407,7 +410,7 @@ async fn what_root_does_to_a_node_of_another_user_is_that_users() {
     stop(node);
     let erased = data.cmtpd(&["erase", "--forget", &seal, "--yes"]);
     assert!(erased.status.success(), "{}", said(&erased));
-    // What stands there of root's from before is handed over, too.
+    // Existing files owned by root are handed over too.
     chown(service.folder.path().join("online.keys"), Some(0), Some(0)).unwrap();
     assert!(data.cmtpd(&["keys", "list"]).status.success());
     assert_eq!(service.foreign(), [] as [PathBuf; 0]);
@@ -426,12 +429,12 @@ fn a_witness_of_another_user_keeps_its_key() {
 }
 
 #[tokio::test]
-async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
+async fn unreadable_keys_are_loaded_once_readable() {
     let service = Service::new();
     let port = reserve_port();
     let node = service.start_with(&format!("[http]\nlisten = \"127.0.0.1:{port}\"\n"));
     let health = || String::from_utf8(get(port, "/healthz").unwrap().1).unwrap();
-    // As a root's copy would leave them.
+    // Leave the files as a copy made by root would.
     let copy = tempfile::tempdir().unwrap();
     for file in ["node.key", "online.keys"] {
         fs::copy(node.data().join(file), copy.path().join(file)).unwrap();
@@ -444,7 +447,8 @@ async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
     fs::rename(node.data().join("new"), &file).unwrap();
     let whose = format!("the file belongs to user 0, and cmtpd runs as user {USER}");
     until("the cause is said", async || health().contains(&whose)).await;
-    // The new keys are at hand there, and the node's address: what they sign is refused, and why is said.
+    // The copy has the new keys and the node's address. Requests signed with them are rejected with
+    // an explanation.
     fs::copy(node.data().join("address"), copy.path().join("address")).unwrap();
     let persona = Home::new().did;
     let refused = said(&elsewhere.cmtpd(&["hangup", &persona]));
@@ -457,7 +461,7 @@ async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
         .unwrap();
     let granted = elsewhere.cmtpd(&["grant", "--to", &persona, "--scope", "0xS:echo"]);
     assert!(said(&granted).contains("the running node has key list 1, but"), "{}", said(&granted));
-    // Nothing of the file itself changes, but whose it is.
+    // Only the file's owner changes.
     chown(&file, Some(USER), Some(USER)).unwrap();
     until("the node takes them over", async || health() == "ok\n").await;
     let ended = node.cmtpd(&["hangup", &persona]);
@@ -465,8 +469,8 @@ async fn keys_that_could_not_be_read_are_taken_over_once_they_can() {
 }
 
 #[test]
-fn a_volume_is_taken_as_it_comes() {
-    // A new one has a folder that only root may read.
+fn volume_is_accepted_as_provisioned() {
+    // A new volume has a directory that only root may read.
     let service = Service::new();
     let lost = service.folder.path().join("lost+found");
     fs::create_dir(&lost).unwrap();
@@ -481,7 +485,7 @@ fn a_volume_is_taken_as_it_comes() {
     assert!(opened.unwrap().success());
     stop(service.start());
     clock_was_behind(service.folder.path(), &did);
-    // And mounts secrets so that it can read them.
+    // It also mounts secrets as group-readable.
     let home = Home::new();
     fs::set_permissions(home.file("identity"), fs::Permissions::from_mode(0o440)).unwrap();
     let shown = home.cmtp(["id", "show"]);
@@ -490,7 +494,7 @@ fn a_volume_is_taken_as_it_comes() {
 
 #[test]
 fn a_container_needs_nothing_but_a_volume() {
-    // A user without a name, an environment without a word.
+    // A user without a name, and an empty environment.
     let user = 1_000_680_000;
     let folder = tempfile::tempdir().unwrap();
     chown(folder.path(), Some(user), Some(0)).expect("this test needs root");
@@ -506,8 +510,8 @@ fn a_container_needs_nothing_but_a_volume() {
 }
 
 #[test]
-fn a_machine_without_ipv6_is_none_the_worse() {
-    // Where localhost has both addresses all the same.
+fn node_works_without_ipv6() {
+    // localhost still resolves to both addresses.
     let code = r#"
 import fcntl, socket, struct, subprocess, sys
 cmtpd, cmtp, data = sys.argv[1:]
@@ -537,7 +541,7 @@ with subprocess.Popen(serve, stdout=subprocess.PIPE, text=True) as node:
 }
 
 #[test]
-fn a_node_that_was_killed_is_in_nobodys_way() {
+fn killed_node_blocks_no_later_command() {
     let mut node = Node::start("");
     let did = node.did.clone();
     node.kill();
@@ -555,7 +559,7 @@ fn a_node_that_was_killed_is_in_nobodys_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn larger_bodies_are_taken_where_the_operator_says_so() {
+async fn operator_can_raise_the_body_limit() {
     // [LIM-11]
     let node = Node::start("[limits]\nbody-max = 33554432\n");
     let caller = Caller::new(&node);
@@ -575,7 +579,7 @@ async fn larger_bodies_are_taken_where_the_operator_says_so() {
     let file = folder.path().join("cmtpd.toml");
     fs::write(&file, "body-max = 100000000\n").unwrap();
     let check = Command::new(binary("cmtpd")).arg("check-config").arg(&file).output().unwrap();
-    // One that was started with it goes on.
+    // A node that already uses this configuration keeps working.
     assert_eq!(check.status.code(), Some(0));
     for part in ["capped at 16777216", "raise limits.body-max to match (at most 134217728)"] {
         assert!(said(&check).contains(part), "{}", said(&check));
@@ -583,7 +587,7 @@ async fn larger_bodies_are_taken_where_the_operator_says_so() {
 }
 
 #[test]
-fn a_caller_who_finds_no_place_is_told_of_the_limit() {
+fn caller_is_told_of_the_connection_limit() {
     // [LIM-6]
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("stderr");
@@ -602,13 +606,13 @@ fn a_caller_who_finds_no_place_is_told_of_the_limit() {
     assert!(refused.contains("connections-per-address-max under [limits]"), "{refused}");
     first.kill().unwrap();
     first.wait().unwrap();
-    // All of the log is there once the node has ended.
+    // The log is complete once the node has exited.
     node.signal("TERM");
     node.wait();
     let log = fs::read_to_string(log).unwrap();
     assert!(log.contains("limits.connections-per-address-max is reached"), "{log}");
 }
 
-/// Nobody's, on most systems.
+/// The uid of `nobody` on most systems.
 const USER: u32 = 65_534;
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -1,4 +1,5 @@
-//! Files and texts as people have them: each reads as its clean twin does, or a message names what is wrong.
+//! Files and text as users produce them: each is read like its clean equivalent, or an error names
+//! the problem.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,7 +16,7 @@ fn said(output: &Output) -> String {
     format!("{out}{err}")
 }
 
-/// What a command prints that has to succeed.
+/// Returns the output of a command that must succeed.
 fn printed(output: &Output) -> String {
     assert!(output.status.success(), "{}", said(output));
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -25,7 +26,7 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// A text as Notepad, an old Mac, an editor and a hurried copy leave it.
+/// Returns variants of `text` as left by Notepad, an old Mac, an editor and a careless copy.
 fn as_saved(text: &str) -> Vec<String> {
     vec![
         format!("\u{feff}{text}"),
@@ -49,7 +50,7 @@ fn path(path: &Path) -> &str {
 }
 
 #[test]
-fn what_a_passphrase_closed_it_opens_however_it_is_spelled() {
+fn passphrase_unlocks_in_any_equivalent_spelling() {
     let new = |passphrase: &[u8]| {
         let home = Home::empty();
         let mut command = home.command();
@@ -67,7 +68,7 @@ fn what_a_passphrase_closed_it_opens_however_it_is_spelled() {
         printed(&show(same));
     }
     assert!(said(&show("cafe noir")).contains("wrong passphrase"));
-    // One that nobody can read is not none.
+    // An undecodable passphrase is not treated as absent.
     let (home, made) = new(b"caf\xe9 noir");
     assert_eq!(made.status.code(), Some(2), "{}", said(&made));
     assert!(said(&made).contains("CMTP_PASSPHRASE is not valid UTF-8"), "{}", said(&made));
@@ -75,7 +76,7 @@ fn what_a_passphrase_closed_it_opens_however_it_is_spelled() {
 }
 
 #[test]
-fn a_token_is_taken_as_it_was_copied() {
+fn token_is_accepted_as_pasted() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let file = home.file("token");
@@ -103,7 +104,7 @@ fn a_token_is_taken_as_it_was_copied() {
 }
 
 #[test]
-fn the_words_of_a_root_are_taken_as_people_write_them_down() {
+fn root_words_are_accepted_as_written_down() {
     let home = Home::new();
     let words = printed(&home.cmtp(["id", "backup", "--plain"]));
     let words: Vec<_> = words.split_whitespace().collect();
@@ -134,7 +135,7 @@ fn the_words_of_a_root_are_taken_as_people_write_them_down() {
 }
 
 #[test]
-fn files_of_an_operator_are_read_as_they_were_saved() {
+fn operator_files_are_read_as_saved() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let keys = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"a","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
@@ -161,7 +162,7 @@ fn files_of_an_operator_are_read_as_they_were_saved() {
 }
 
 #[test]
-fn a_policy_that_would_do_nothing_is_refused_or_said() {
+fn ineffective_policy_is_rejected_or_reported() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let check = || cmtpd(&["policy", "check", path(folder.path())]);
@@ -180,7 +181,7 @@ fn a_policy_that_would_do_nothing_is_refused_or_said() {
     assert_eq!(refused.status.code(), Some(1));
     let names = ["b.cedar, line 2, policy b#0", "write Fqmn::\"0xS:0x001:color\""];
     assert!(names.iter().all(|name| said(&refused).contains(name)), "{}", said(&refused));
-    // `in` on a text is an error when it is judged, not before: cedar-policy.
+    // cedar-policy reports `in` on a string as an error only at evaluation.
     fs::write(
         at("b.cedar"),
         "permit (principal, action, resource);\nforbid (principal, action, resource) when { context.granted in [\"operator\"] };",
@@ -190,7 +191,7 @@ fn a_policy_that_would_do_nothing_is_refused_or_said() {
 }
 
 #[test]
-fn a_condition_that_nobody_reads_is_not_sent() {
+fn misspelled_condition_is_not_sent() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:**", "--write", "0xS:**"]);
     let write = |value: &str, field: &str| {
@@ -206,7 +207,7 @@ fn a_condition_that_nobody_reads_is_not_sent() {
 }
 
 #[test]
-fn known_nodes_that_can_not_be_read_are_not_none() {
+fn unreadable_known_nodes_are_not_treated_as_empty() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let (answer, known) = (home.file("a.cmtp"), home.file("known_nodes"));
@@ -235,7 +236,7 @@ fn known_nodes_that_can_not_be_read_are_not_none() {
 }
 
 #[test]
-fn no_folder_is_ever_called_like_the_sign_for_home() {
+fn no_directory_named_tilde_is_created() {
     let (folder, user) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let run = |program: &str, arguments: &[&str], variable: &str| {
         let mut command = Command::new(binary(program));
@@ -258,7 +259,7 @@ fn no_folder_is_ever_called_like_the_sign_for_home() {
     let refused = run("cmtpd", &["did", "--data=~ann/node"], "X");
     assert!(said(&refused).contains("~ann/node: ~user is not expanded"), "{}", said(&refused));
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "there is a folder more");
-    // What another variable names counts where nothing was kept before.
+    // The other variable applies only if nothing was stored before.
     fs::create_dir(user.path().join("xdg")).unwrap();
     let show = |xdg: &str| {
         let mut command = Command::new(binary("cmtp"));
@@ -275,7 +276,7 @@ fn no_folder_is_ever_called_like_the_sign_for_home() {
 }
 
 #[test]
-fn a_node_says_what_it_does_not_do() {
+fn node_warns_about_ineffective_configuration() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     fs::create_dir(at("policies")).unwrap();
@@ -293,7 +294,7 @@ fn a_node_says_what_it_does_not_do() {
 }
 
 #[test]
-fn what_a_person_names_is_written_to_and_stays_what_it_is() {
+fn output_path_is_written_to_and_keeps_its_file_type() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let (pipe, link, file) = (home.file("pipe"), home.file("link"), home.file("a.cmtp"));
@@ -303,7 +304,7 @@ fn what_a_person_names_is_written_to_and_stays_what_it_is() {
     };
     assert_eq!(printed(&save(&file)), "hello");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    // A reader whom nobody writes to would wait for ever.
+    // Without a writer, the reader would block indefinitely.
     let mut reader = Command::new("timeout");
     let reader = reader.args(["20", "cat"]).arg(&pipe).stdout(Stdio::piped()).spawn().unwrap();
     printed(&save(&pipe));
@@ -314,14 +315,14 @@ fn what_a_person_names_is_written_to_and_stays_what_it_is() {
     printed(&save(&link));
     assert!(link.is_symlink());
     printed(&home.cmtp(["verify", path(&file)]));
-    // Into the same file as the answer itself: neither takes the other's place.
+    // Write to the same file as the response. Neither overwrites the other.
     let mut command = home.command();
     command.args(["call", &node.url("0xS:echo"), "--data", "hello", "--token", &token]);
     command.args(["--save", "/dev/stdout"]).stdout(fs::File::create(home.file("out")).unwrap());
     assert!(command.status().unwrap().success());
     let both = fs::read(home.file("out")).unwrap();
     assert!(both.starts_with(b"hello") && both.len() > 500, "{} bytes", both.len());
-    // A file that is mounted by itself, as into a container, can't be replaced.
+    // A bind-mounted file, as in a container, cannot be replaced.
     let mount = "mount --bind \"$0\" \"$0\" && exec \"$@\"";
     fs::write(&file, "").unwrap();
     let mut command = Command::new("unshare");
@@ -336,7 +337,7 @@ fn what_a_person_names_is_written_to_and_stays_what_it_is() {
 }
 
 #[test]
-fn a_secret_that_is_mounted_for_the_group_is_taken() {
+fn group_readable_mounted_secret_is_accepted() {
     let home = Home::new();
     let identity = home.file("identity");
     let show = |mode: u32| {
@@ -350,14 +351,14 @@ fn a_secret_that_is_mounted_for_the_group_is_taken() {
         let refused = said(&show(mode));
         assert!(refused.contains("chmod 600") && refused.contains("defaultMode"), "{refused}");
     }
-    // Of a group that the process is not in.
+    // The file belongs to a group that the process is not in.
     if std::os::unix::fs::chown(&identity, None, Some(54_321)).is_ok() {
         assert!(said(&show(0o440)).contains("accessible to other users"));
     }
 }
 
 #[test]
-fn a_home_that_is_mounted_read_only_keeps_nobody_from_calling() {
+fn read_only_home_does_not_prevent_calls() {
     let (node, home) = (Node::start(""), Home::new());
     let token = node.grant(&home.did, &["--scope", "0xS:echo"]);
     let folder = home.file("");
