@@ -64,7 +64,7 @@ fn first_response_takes_three_commands() {
     let (code, said) = run(&home, &["call", &node.url("0xSW:a:b"), "--data", "x"]);
     assert!(code == 1 && said.contains("403 forbidden: no policy of this node permits"), "{said}");
 
-    // A new login replaces the previous session and leaves no trace of it.
+    // A new login replaces the previous session, so only one remains.
     good(&home, &["login", &url, "--yes"]);
     let there = good(&home, &["sessions", &url, "--json"]);
     assert_eq!(there.lines().count(), 1, "{there}");
@@ -88,7 +88,7 @@ fn first_response_takes_three_commands() {
 }
 
 #[test]
-fn session_is_not_reopened_wider_or_just_to_revoke_one() {
+fn reopened_session_is_no_wider_and_logout_opens_none() {
     // [SES-19] [SES-8] [SES-18]
     let node = Node::start("[session]\nrequire-recovery = true\n");
     let home = Home::empty();

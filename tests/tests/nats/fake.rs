@@ -19,7 +19,7 @@ pub(crate) enum Act {
     End(&'static [u8]),
     /// Rejects new connections with these bytes.
     Refuse(&'static [u8]),
-    /// Sends this for each subscription to an inbox; `%` stands for its subject.
+    /// Sends this for each subscription to an inbox; `%` expands to its subject.
     Unheard(&'static str),
     /// Replies with these header lines.
     Headers(&'static [u8]),

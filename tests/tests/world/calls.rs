@@ -111,7 +111,7 @@ fn write_without_a_value_deletes_nothing() {
 }
 
 #[tokio::test]
-async fn library_delete_needs_no_confirmation() {
+async fn library_write_without_a_body_deletes() {
     let node = Node::start("");
     let caller = cmtp_tests::load::Caller::new(&node);
     let connection = caller.connect().await;

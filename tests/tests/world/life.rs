@@ -48,7 +48,7 @@ async fn unread_log_does_not_block_the_node() {
     let wrapper = ["sh", "-c", "exec 2>\"$0\"; RUST_LOG=trace exec \"$@\"", log.to_str().unwrap()];
     let mut node = Node::start_in(folder.path(), "", &wrapper);
     let caller = Caller::new(&node);
-    // The reader stalls. A pipe holds 64 KiB, and each call logs a few KiB.
+    // The reader stalls. A pipe holds 64 KiB, and each call adds to the log.
     for _ in 0..20 {
         assert_eq!(status(&caller, "0xS:echo").await, Some(Status::OK));
     }
