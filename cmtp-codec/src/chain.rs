@@ -237,13 +237,13 @@ impl Chain {
 #[non_exhaustive]
 pub enum LinkError {
     /// The `signed` flag is set, but the signature is missing.
-    #[error("the layer says that it is signed and carries no signature")]
+    #[error("the layer is flagged as signed but has no signature")]
     Unsigned,
     /// The signature is invalid.
     #[error("the layer's signature: {0}")]
     Signature(#[from] SignatureError),
     /// The core of a withheld layer belongs to another position or chain.
-    #[error("the core names another number or another previous layer")]
+    #[error("the core has the wrong layer number or previous layer")]
     ForeignCore,
     /// The core of a withheld layer is malformed.
     #[error("the core: {0}")]

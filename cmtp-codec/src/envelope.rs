@@ -303,7 +303,7 @@ impl Unverified<Envelope> {
 #[non_exhaustive]
 pub enum EnvelopeError {
     /// The scheme is not the one that the receiver requires.
-    #[error("an envelope of another scheme than agreed: {0}")]
+    #[error("unexpected envelope scheme: {0}")]
     Scheme(BusAuth),
     /// The MAC is invalid.
     #[error("the envelope's tag is wrong")]

@@ -289,9 +289,7 @@ pub enum FqmnErrorKind {
     #[error("more than {} opcodes", cmtp_spec::limits::TARGET_DEPTH_MAX)]
     TooDeep,
     /// Two opcodes of the same family are followed by the same segment (FQN-6).
-    #[error(
-        "the same kind of opcode and segment stand twice, which goes round in a circle; take one away"
-    )]
+    #[error("the same kind of opcode and segment appear twice, which forms a cycle; remove one")]
     Cycle,
     /// The arguments are not an array, or have leading or trailing text (FQN-7).
     #[error("arguments are a JSON array with nothing before or after it, such as [\"Dexter\"]")]
@@ -306,7 +304,7 @@ pub enum FqmnErrorKind {
     #[error("arguments nested more than {} levels deep", cmtp_spec::limits::ARGS_DEPTH_MAX)]
     ArgsTooDeep,
     /// Arguments appear where only a target is allowed (FQN-8).
-    #[error("arguments stand in the target; they travel in the private field args")]
+    #[error("the target contains arguments; send them in the private field args")]
     ArgsInTarget,
     /// The target does not start with a registered opcode (FQN-9).
     #[error(

@@ -188,16 +188,16 @@ impl fmt::Debug for SigningKey {
 #[non_exhaustive]
 pub enum SignatureError {
     /// The key has small order, so anyone can forge its signatures.
-    #[error("the key is a point of small order, for which anybody can sign")]
+    #[error("the key is a point of small order, so its signatures can be forged")]
     SmallOrder,
     /// The key's encoding is not canonical.
     #[error("the key is not in its canonical encoding")]
     NonCanonicalKey,
     /// The key is not a point on the curve.
-    #[error("the key is no point of the curve, so that nobody can sign for it")]
+    #[error("the key is not a point on the curve")]
     NoPoint,
     /// The signature does not match the key and message.
-    #[error("the signature is not by this key over these bytes")]
+    #[error("the signature does not match the key and the signed bytes")]
     Mismatch,
 }
 

@@ -142,13 +142,13 @@ pub enum Deviation {
     #[error(transparent)]
     Steps(ProcessError),
     /// A node layer is older than an earlier layer of the same node (PRC-7).
-    #[error("layer {layer}: the node's clock went back")]
+    #[error("layer {layer}: the node's clock went backwards")]
     Time {
         /// The layer's number.
         layer: usize,
     },
     /// A resolve layer has no valid target in `resolved` (PRC-8).
-    #[error("layer {layer}: it does not say what the name stands for")]
+    #[error("layer {layer}: `resolved` is missing or is not a valid target")]
     Unresolved {
         /// The layer's number.
         layer: usize,
@@ -218,25 +218,25 @@ pub enum Place {
 #[non_exhaustive]
 pub enum Fault {
     /// The message has no layers.
-    #[error("there is no layer under it")]
+    #[error("the message has no layers")]
     Empty,
     /// A layer's signature or core is invalid.
     #[error(transparent)]
     Link(LinkError),
     /// The layer's hash is not the one in `heads`.
-    #[error("the layer was changed: its hash is not the one that was recorded")]
+    #[error("the layer was changed: its hash does not match the recorded hash")]
     OtherHead,
     /// The seal hash does not match the layers.
     #[error("the seal hash does not match the layers")]
     OtherSeal,
     /// An interim seal covers layers that do not exist.
-    #[error("the interim seal covers layers that are not there")]
+    #[error("the interim seal covers layers that do not exist")]
     InterimPlace,
     /// R0's opcode or message ID differs from the origin's.
-    #[error("R0 is for another request than the origin's")]
+    #[error("R0 does not match the origin's opcode or message id")]
     OtherRequest,
     /// An interim seal's R0 is not for a segment, or the final seal's R0 is.
-    #[error("R0 is for another kind of entry than this seal's")]
+    #[error("R0 has the wrong entry type for this seal")]
     EntryType,
     /// R0 is invalid.
     #[error(transparent)]
@@ -245,25 +245,25 @@ pub enum Fault {
     #[error("the key list: {0}")]
     KeyList(SignatureError),
     /// The key list belongs to another node.
-    #[error("the key list is of another node than the one trusted")]
+    #[error("the key list does not belong to the trusted node")]
     OtherNode,
     /// There is no key list to tie R0 to the trusted node.
-    #[error("there is no key list that ties the seal to the trusted node")]
+    #[error("no key list ties the seal to the trusted node")]
     NoKeyList,
     /// The sealing key is not one of the trusted node's.
-    #[error("the sealing key is not a layer key of the trusted node at that time")]
+    #[error("the sealing key was not a layer key of the trusted node at that time")]
     ForeignKey,
     /// The origin is addressed to another node.
-    #[error("the origin was made for another node than the one trusted")]
+    #[error("the origin is not addressed to the trusted node")]
     OtherAudience,
     /// The seal is `unlogged`, but this response requires R0 (RCP-10).
-    #[error("without R0, and no refusal that may come without")]
+    #[error("the seal has no R0, but this response requires one")]
     Unlogged,
     /// The inclusion proof (R1) is invalid.
-    #[error("the proof of its entry: {0}")]
+    #[error("the inclusion proof: {0}")]
     Proof(LogProofError),
     /// R1's log or index differs from R0's, or R0 is missing.
-    #[error("the proof is not of the entry that R0 promises")]
+    #[error("the inclusion proof is not for the entry that R0 attests")]
     OtherProof,
 }
 

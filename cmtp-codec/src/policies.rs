@@ -159,7 +159,8 @@ impl PolicyName {
 pub enum PolicyFilesError {
     /// A file name is invalid.
     #[error(
-        "{name:?}: a policy file has a name of {} bytes at most, of letters, digits and . _ -, which ends in .cedar; rename it",
+        "{name:?}: a policy file name must end in .cedar and have at most {} bytes of letters, \
+         digits and . _ -; rename it",
         limits::POLICY_FILE_NAME_MAX
     )]
     Name {
@@ -167,13 +168,13 @@ pub enum PolicyFilesError {
         name: String,
     },
     /// The set has too many files.
-    #[error("more than {} policy files; put some together", limits::POLICY_FILES_MAX)]
+    #[error("more than {} policy files; merge some of them", limits::POLICY_FILES_MAX)]
     Files,
     /// The files are too large in total.
-    #[error("more than {} bytes of policies; make them fewer or shorter", limits::POLICY_BYTES_MAX)]
+    #[error("more than {} bytes of policies; remove or shorten some", limits::POLICY_BYTES_MAX)]
     Bytes,
     /// The listing is malformed, or a file name is repeated.
-    #[error("no listing of policy files")]
+    #[error("malformed list of policy files")]
     Listing,
 }
 

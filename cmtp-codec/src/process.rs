@@ -127,11 +127,12 @@ pub fn check_resolved(origin: Opcode, resolved: &Fqmn) -> Result<(), BecameWrite
 pub enum ProcessError {
     /// The opcode has no process (PRC-3).
     #[error(
-        "opcode {0} has no process; a target without a known opcode is refused by admit, and nothing follows"
+        "opcode {0} has no process; a target without a known opcode must end with a rejection at \
+         admit"
     )]
     UnknownOpcode(Opcode),
     /// The grammar does not allow this step here (PRC-1).
-    #[error("layer {layer} is {step}, where {expected} could stand")]
+    #[error("layer {layer} is {step}, but expected {expected}")]
     Unexpected {
         /// The first layer that does not match.
         layer: usize,
@@ -142,7 +143,7 @@ pub enum ProcessError {
     },
     /// The process is incomplete, and the last layer is not an error (PRC-1).
     #[error(
-        "layer {layer} is missing: {expected} could stand there, or a refusal in the layer before"
+        "layer {layer} is missing: expected {expected}, or an error status in the previous layer"
     )]
     EndsEarly {
         /// The number of the missing layer, which equals the number of layers.
@@ -151,7 +152,10 @@ pub enum ProcessError {
         expected: Expected,
     },
     /// A required signature is missing (PRC-1, PRC-2).
-    #[error("layer {layer} ({step}) is not signed, which is allowed only where admit refused")]
+    #[error(
+        "layer {layer} ({step}) is not signed, which is allowed only if admit rejected the \
+         request"
+    )]
     Unsigned {
         /// The layer without a signature.
         layer: usize,
@@ -165,14 +169,15 @@ pub enum ProcessError {
         layer: usize,
     },
     /// A segment ends the stream but is not the last (PRC-5).
-    #[error("layer {layer} carries `complete` or `cut` and is not the last segment")]
+    #[error("layer {layer} carries `complete` or `cut` but is not the last segment")]
     EndBeforeEnd {
         /// The segment that claims to be the last.
         layer: usize,
     },
     /// A write failed after dispatch and does not report its effect (PRC-6).
     #[error(
-        "layer {layer} ends a write after its dispatch and carries neither `outcome-unknown` nor `no-effect`"
+        "layer {layer} ends a dispatched write but carries neither `outcome-unknown` nor \
+         `no-effect`"
     )]
     EffectUnsaid {
         /// The last layer.
@@ -186,7 +191,8 @@ pub enum ProcessError {
     },
     /// A layer reports an effect but does not end a write that could have had one (PRC-6).
     #[error(
-        "layer {layer} carries `outcome-unknown` or `no-effect`, and ends no write that may have had an effect"
+        "layer {layer} carries `outcome-unknown` or `no-effect` but does not end a write that \
+         could have had an effect"
     )]
     EffectMisplaced {
         /// The layer that carries it.
@@ -511,65 +517,65 @@ mod tests {
         let work = "resolve or dispatch or serve or assemble";
         let table = [
             // [PRC-1]
-            (Opcode::S, "", "layer 0 is missing: origin could stand there, or a refusal in the layer before".into()),
-            (Opcode::S, "admit", "layer 0 is admit, where origin could stand".into()),
-            (Opcode::S, "origin serve", "layer 1 is serve, where admit could stand".into()),
-            (Opcode::SW, "origin+ serve commit", "layer 1 is serve, where admit could stand".into()),
-            (Opcode::S, "origin admit commit", format!("layer 2 is commit, where {work} could stand")),
+            (Opcode::S, "", "layer 0 is missing: expected origin, or an error status in the previous layer".into()),
+            (Opcode::S, "admit", "layer 0 is admit, but expected origin".into()),
+            (Opcode::S, "origin serve", "layer 1 is serve, but expected admit".into()),
+            (Opcode::SW, "origin+ serve commit", "layer 1 is serve, but expected admit".into()),
+            (Opcode::S, "origin admit commit", format!("layer 2 is commit, but expected {work}")),
             (
                 Opcode::S,
                 "origin admit:399",
-                format!("layer 2 is missing: {work} could stand there, or a refusal in the layer before"),
+                format!("layer 2 is missing: expected {work}, or an error status in the previous layer"),
             ),
-            (Opcode::S, "origin admit serve commit", "layer 3 is commit, where segment could stand".into()),
-            (Opcode::A, "origin admit assemble serve", "layer 3 is serve, where nothing could stand".into()),
+            (Opcode::S, "origin admit serve commit", "layer 3 is commit, but expected segment".into()),
+            (Opcode::A, "origin admit assemble serve", "layer 3 is serve, but expected nothing".into()),
             // [PRC-10]
             (
                 Opcode::S,
                 "origin admit:403 serve",
-                "layer 2 is serve, where nothing could stand".into(),
+                "layer 2 is serve, but expected nothing".into(),
             ),
             (
                 Opcode::SW,
                 "origin+ admit serve:200",
-                "layer 3 is missing: commit or segment could stand there, or a refusal in the layer before".into(),
+                "layer 3 is missing: expected commit or segment, or an error status in the previous layer".into(),
             ),
             (
                 Opcode::SW,
                 "origin+ admit resolve serve segment commit resolve",
-                "layer 6 is resolve, where nothing could stand".into(),
+                "layer 6 is resolve, but expected nothing".into(),
             ),
-            (Opcode::P, "origin+ admit serve", "layer 2 is serve, where resolve or forward could stand".into()),
+            (Opcode::P, "origin+ admit serve", "layer 2 is serve, but expected resolve or forward".into()),
             (
                 Opcode::P,
                 "origin+ admit forward admit serve:200 forward",
-                "layer 5 is forward, where commit or check or segment could stand".into(),
+                "layer 5 is forward, but expected commit or check or segment".into(),
             ),
             (
                 Opcode::P,
                 "origin+ admit forward admit forward admit forward admit forward",
-                format!("layer 8 is forward, where {work} could stand"),
+                format!("layer 8 is forward, but expected {work}"),
             ),
             (
                 Opcode::P,
                 "origin+ admit forward admit:403 check check",
-                "layer 5 is check, where nothing could stand".into(),
+                "layer 5 is check, but expected nothing".into(),
             ),
             // [PRC-1] [PRC-2]
             (
                 Opcode::SW,
                 "origin admit serve commit",
-                "layer 0 (origin) is not signed, which is allowed only where admit refused".into(),
+                "layer 0 (origin) is not signed, which is allowed only if admit rejected the request".into(),
             ),
             (
                 Opcode::SW,
                 "origin admit serve:500",
-                "layer 0 (origin) is not signed, which is allowed only where admit refused".into(),
+                "layer 0 (origin) is not signed, which is allowed only if admit rejected the request".into(),
             ),
             (
                 Opcode::SW,
                 "origin admit:200",
-                "layer 0 (origin) is not signed, which is allowed only where admit refused".into(),
+                "layer 0 (origin) is not signed, which is allowed only if admit rejected the request".into(),
             ),
             // [PRC-5]
             (
@@ -580,11 +586,11 @@ mod tests {
             (
                 Opcode::S,
                 "origin admit serve segment/complete segment/complete",
-                "layer 3 carries `complete` or `cut` and is not the last segment".into(),
+                "layer 3 carries `complete` or `cut` but is not the last segment".into(),
             ),
-            (Opcode::S, "origin admit segment/complete", format!("layer 2 is segment, where {work} could stand")),
+            (Opcode::S, "origin admit segment/complete", format!("layer 2 is segment, but expected {work}")),
             // [PRC-3]
-            (Opcode(0x7777), "origin admit serve", "opcode 0x7777 has no process; a target without a known opcode is refused by admit, and nothing follows".into()),
+            (Opcode(0x7777), "origin admit serve", "opcode 0x7777 has no process; a target without a known opcode must end with a rejection at admit".into()),
         ];
         for (opcode, words, message) in table {
             let error = check(opcode, words).unwrap_err();

@@ -374,7 +374,10 @@ pub enum ReceiptError {
     #[error("R0: {0}")]
     Signature(#[from] SignatureError),
     /// The signed root does not cover this message's entry.
-    #[error("R0 is for another entry: its path does not lead from this message to the signed root")]
+    #[error(
+        "R0 is for another entry: its inclusion path for this message does not match the signed \
+         root"
+    )]
     OtherEntry,
 }
 

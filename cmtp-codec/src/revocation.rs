@@ -116,13 +116,13 @@ impl Revocation {
 #[non_exhaustive]
 pub enum RevocationError {
     /// The text exceeds `revocation-max` bytes.
-    #[error("more than {} bytes: that is no revocation statement", limits::REVOCATION_MAX)]
+    #[error("not a revocation statement: longer than {} bytes", limits::REVOCATION_MAX)]
     TooLong,
     /// The text is not the JSON of a statement.
-    #[error("no revocation statement: {0}")]
+    #[error("not a revocation statement: {0}")]
     Text(String),
     /// The time is too large for all JSON parsers to represent exactly.
-    #[error("the time is not below 2^53 microseconds")]
+    #[error("the time is 2^53 microseconds or more")]
     Time,
     /// The persona's DID is invalid.
     #[error("did: {0}")]
@@ -134,7 +134,7 @@ pub enum RevocationError {
     #[error("the signature is not 64 bytes in base64url without padding")]
     Encoding,
     /// The persona committed to another recovery key.
-    #[error("the persona committed to another recovery key than the statement's")]
+    #[error("the statement's recovery key is not the one that the persona committed to")]
     OtherKey,
     /// The recovery key's signature is invalid.
     #[error("recovery key: {0}")]

@@ -86,13 +86,13 @@ pub enum SubjectError {
     #[error(transparent)]
     TooLong(#[from] SubjectTooLong),
     /// The subject is reserved for NATS (NAT-2).
-    #[error("subjects that begin with $ or _INBOX belong to NATS itself; choose another")]
+    #[error("subjects that start with $ or _INBOX are reserved by NATS; choose another")]
     Internal,
     /// A token is empty (NAT-2).
-    #[error("an empty token; take the dot away or write something")]
+    #[error("empty token; remove the dot or add a token")]
     EmptyToken,
     /// The subject contains a wildcard, whitespace or a control character (NAT-2).
-    #[error("byte {offset}: {character:?} can't stand in a subject that is published to")]
+    #[error("byte {offset}: {character:?} is not allowed in a publish subject")]
     Character {
         /// The invalid character.
         character: char,

@@ -215,16 +215,16 @@ pub enum Refused {
     #[error("{0}")]
     Malformed(#[from] GrowthError),
     /// The note would be too long with another signature.
-    #[error("there is no room for another signature: {0}")]
+    #[error("the checkpoint would be too long with another signature: {0}")]
     TooLong(#[from] CheckpointError),
     /// The log is not in the policy.
-    #[error("this witness does not know the log")]
+    #[error("the log is not in this witness's policy")]
     UnknownLog,
     /// The checkpoint was not signed by the log.
     #[error("{0}")]
     NotTrusted(CheckpointError),
     /// The proof starts from a size larger than the checkpoint's.
-    #[error("the proof is from {old} entries, and the checkpoint has {size}")]
+    #[error("the proof starts at size {old}, which exceeds the checkpoint's size {size}")]
     OldBeyond {
         /// The size that the proof starts from.
         old: u64,
@@ -232,7 +232,7 @@ pub enum Refused {
         size: u64,
     },
     /// The proof does not start from the last cosigned size.
-    #[error("{known} entries are known here")]
+    #[error("the proof must start at size {known}, the last size that this witness cosigned")]
     OtherSize {
         /// The last cosigned size.
         known: u64,
@@ -241,7 +241,7 @@ pub enum Refused {
     #[error("{0}")]
     Inconsistent(GrowthError),
     /// The checkpoint cannot be stored, so it is not cosigned.
-    #[error("the witness can't remember it: {0}")]
+    #[error("the witness cannot store the checkpoint: {0}")]
     Io(#[from] io::Error),
 }
 

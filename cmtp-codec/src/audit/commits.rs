@@ -19,7 +19,7 @@ impl Auditor {
         if commit.first != self.next {
             self.findings.push(Finding::at(
                 self.next,
-                What::Files("a commit does not continue the one before"),
+                What::Files("a commit does not follow the previous one"),
             ));
         }
         let first = self.next;

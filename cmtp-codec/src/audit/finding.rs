@@ -43,45 +43,46 @@ impl fmt::Display for Finding {
 
 /// The kind of a [`Finding`].
 ///
-/// The `Display` texts appear in JSON output, so they are stable.
+/// The `Display` texts are for people and may change. Programs should match on [`What::kind`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum What {
     /// The journal files are damaged or inconsistent.
-    #[error("the journal's files: {0}")]
+    #[error("journal files: {0}")]
     Files(&'static str),
     /// The bytes do not decode as an entry.
-    #[error("its bytes are no entry")]
+    #[error("the entry is malformed")]
     NoEntry,
     /// The entry is older than the previous entry.
-    #[error("its time is before that of the entry before it")]
+    #[error("the entry is older than the previous entry")]
     TimeWentBack,
     /// The entry's time differs from its commit's.
-    #[error("its time is not that of its commit")]
+    #[error("the entry's time differs from its commit's")]
     OtherTime,
     /// The entry's `async` flag contradicts its commit's mode.
-    #[error("its flag `async` and the mode of its commit disagree")]
+    #[error("the entry's `async` flag contradicts its commit's mode")]
     OtherMode,
     /// The entry does not match its leaf in the log's tile.
-    #[error("it is not the leaf that the log holds there")]
+    #[error("the entry does not match its leaf in the log")]
     OtherLeaf,
     /// The log has more entries than the journal.
     #[error(
-        "the log goes on to {size} entries, and the journal ends before this one: entries were removed, or the folder was copied \
-         while the node wrote to it, of which `cmtpd backup` makes a whole copy"
+        "the log has size {size}, but the journal ends before this entry: entries were removed, \
+         or the directory was copied while the node was writing; use `cmtpd backup` for a \
+         complete copy"
     )]
     Missing {
         /// Number of entries that the checkpoint covers.
         size: u64,
     },
     /// A tile is missing or has the wrong size.
-    #[error("the log's tile {0} is missing or not of its size")]
+    #[error("the log's tile {0} is missing or has the wrong size")]
     NoTile(TileName),
     /// A tile above the leaves does not match the tiles below it.
-    #[error("the log's tile {0} is not what the tiles below it make")]
+    #[error("the log's tile {0} does not match the tiles below it")]
     OtherTile(TileName),
     /// The computed tree hash does not match a checkpoint.
-    #[error("the tree of {size} entries has another root than the {by}")]
+    #[error("the root of the tree of size {size} does not match the {by}")]
     OtherRoot {
         /// Number of entries in the tree.
         size: u64,
@@ -89,12 +90,10 @@ pub enum What {
         by: RootOf,
     },
     /// The entries match the signed root, but the tiles do not.
-    #[error(
-        "the checkpoint is over the entries as the journal has them: a tile was changed, no entry"
-    )]
+    #[error("the checkpoint matches the journal's entries: a tile was changed, not an entry")]
     TileAtFault,
     /// The log has fewer entries than a previously seen checkpoint.
-    #[error("the log has {size} entries and had {kept} when this auditor looked last")]
+    #[error("the log shrank from size {kept} to {size} since the last audit")]
     Shrunk {
         /// Current number of entries.
         size: u64,
@@ -102,37 +101,34 @@ pub enum What {
         kept: u64,
     },
     /// The commit's signature is invalid.
-    #[error("R0 of its commit: {0}")]
+    #[error("the commit's R0: {0}")]
     Statement(SignatureError),
     /// The node had no valid layer key at the commit's time.
-    #[error("R0 of its commit is by none of the node's layer keys at its time")]
+    #[error("the commit's R0 is not signed by a layer key that was valid at its time")]
     ForeignKey,
     /// Entries are missing from the end of a commit.
-    #[error(
-        "its commit was signed with more entries, of which the first that is missing is this one"
-    )]
+    #[error("the commit was signed with more entries; this is the first missing one")]
     CutCommit,
     /// The `opened` entry of a log is missing or invalid.
     #[error(
-        "no entry `opened` that begins this log, or one without a higher number than the log before it"
+        "the log does not start with an `opened` entry whose number is higher than the previous \
+         log's"
     )]
     NotOpened,
     /// A note's content does not hash to its F.
-    #[error("its content is not what its F is the digest of")]
+    #[error("the note's content does not hash to its F")]
     OtherNote,
     /// A note's encryption key is destroyed.
-    #[error(
-        "the key of what the node noted here is destroyed: nothing of its own notes may be erased"
-    )]
+    #[error("the note's key is destroyed, but the node's own notes must not be erased")]
     NoteGone,
     /// A key list is invalid or belongs to another node.
-    #[error("the key list that it notes is not one of this node")]
+    #[error("the recorded key list is invalid or belongs to another node")]
     BadKeyList,
     /// The supplied key list differs from the last one recorded in the log.
-    #[error("the node's latest key list, noted here, is not the one that was given")]
+    #[error("the supplied key list differs from the node's latest, which this entry records")]
     OtherKeyList,
     /// A record does not decrypt with its keys.
-    #[error("its record is not what its keys hide")]
+    #[error("the record does not decrypt with its keys")]
     OtherRecord,
     /// A record's content is invalid.
     #[error("{0}")]
@@ -144,44 +140,45 @@ pub enum What {
     #[error("{0}: {1}")]
     Message(Place, Fault),
     /// A message deviates from its opcode's process.
-    #[error("the process: {0}")]
+    #[error("process violation: {0}")]
     Process(Deviation),
     /// The time of a node layer is too far from its entry's.
-    #[error("the node's layer is {seconds} seconds away from its entry")]
+    #[error("the time of the node's layer differs from its entry's by {seconds} s")]
     Skew {
         /// The time difference.
         seconds: u64,
     },
     /// A record refers to a first entry at which no open message starts.
-    #[error("its message does not begin where it says")]
+    #[error("the entry refers to a first entry at which no open message starts")]
     NoBeginning,
     /// A record's message ID or opcode differs from that of the message's first entry.
-    #[error("its message began with another id or opcode")]
+    #[error("the message id or opcode differs from that of the message's first entry")]
     OtherBeginning,
     /// An intent has no outcome within `id-window`.
-    #[error("an intent without an outcome, and the log goes on")]
+    #[error("the intent has no outcome, although the log continues")]
     NoOutcome,
     /// An outcome ends a message that has no intent, or an intent ends with another entry type.
-    #[error("its message began with an intent and does not end with an outcome, or the reverse")]
+    #[error("the message has an intent without an outcome, or an outcome without an intent")]
     NoIntent,
     /// Content was erased without a note.
-    #[error("its content was erased, and no entry says so")]
+    #[error("the content was erased, but no erasure is recorded")]
     ErasedSilently,
     /// Cores were erased without a note.
-    #[error("its cores were erased, and no entry says so")]
+    #[error("the cores were erased, but no erasure is recorded")]
     ForgottenSilently,
     /// An erasure note refers to a message that was not erased.
-    #[error("it says that a message was erased, and none with this F was")]
+    #[error("the entry records an erasure, but no message with this F was erased")]
     NotErased,
     /// An erasure note has the wrong message ID or opcode.
-    #[error("the message that it says was erased has another id or opcode")]
+    #[error("the erased message has a different id or opcode than this entry records")]
     OtherErased,
     /// An `expired` entry is malformed.
-    #[error("it says that messages expired, and does not name entries before it")]
+    #[error("the expiry note is malformed or does not refer to earlier entries")]
     BadExpiry,
     /// A receipt attests a different entry at this index, which proves a split view.
     #[error(
-        "{receipt}: the node promised another entry at this index: the log and this receipt prove that it told two stories"
+        "{receipt}: the node attested a different entry at this index; the log and this receipt \
+         prove a split view"
     )]
     OtherPromised {
         /// Name of the receipt.
@@ -189,7 +186,8 @@ pub enum What {
     },
     /// A receipt attests an entry that is missing from the log.
     #[error(
-        "{receipt}: the node promised this entry, its time is past, and it is not there: an omission, which this receipt proves"
+        "{receipt}: the node attested this entry, but it is overdue and missing from the log; \
+         this receipt proves the omission"
     )]
     Omitted {
         /// Name of the receipt.
@@ -197,7 +195,8 @@ pub enum What {
     },
     /// Two receipts attest different entries at the same index, which proves a split view.
     #[error(
-        "{first} and {second} are promises of different entries at this index: together they prove that the node told two stories"
+        "{first} and {second} attest different entries at this index; together they prove a split \
+         view"
     )]
     Equivocation {
         /// Name of the first receipt.
@@ -206,7 +205,7 @@ pub enum What {
         second: String,
     },
     /// A receipt belongs to another log.
-    #[error("{receipt}: it is a receipt of the log {origin}")]
+    #[error("{receipt}: the receipt belongs to another log, {origin}")]
     OtherLog {
         /// Name of the receipt.
         receipt: String,
@@ -214,7 +213,10 @@ pub enum What {
         origin: String,
     },
     /// The node's access decision differs from the result of its policies.
-    #[error("the node says {recorded:?} of who asked, and its policies say {judged:?}")]
+    #[error(
+        "the node recorded the access decision {recorded:?}, but its policies evaluate to \
+         {judged:?}"
+    )]
     OtherDecision {
         /// The decision that the node recorded.
         recorded: String,
@@ -222,7 +224,7 @@ pub enum What {
         judged: String,
     },
     /// The node resolved a name to a target that its policies deny.
-    #[error("the node let a name stand for {target}, and its policies say {judged:?} of it")]
+    #[error("the node resolved a name to {target}, for which its policies evaluate to {judged:?}")]
     DeniedName {
         /// The target that the name resolved to.
         target: String,
@@ -230,9 +232,7 @@ pub enum What {
         judged: String,
     },
     /// The result of a write does not follow from the earlier writes.
-    #[error(
-        "the node says {recorded:?} of a write, and by the writes before it that is {decided:?}"
-    )]
+    #[error("the node recorded {recorded:?} for a write, but the earlier writes imply {decided:?}")]
     OtherWrite {
         /// The result that the node recorded.
         recorded: String,
@@ -240,7 +240,9 @@ pub enum What {
         decided: String,
     },
     /// A request reached a batch key, contract method or contract read that the policies deny.
-    #[error("the node let the request reach {target:?}, and its policies say {judged:?} of that")]
+    #[error(
+        "the node let the request reach {target:?}, for which its policies evaluate to {judged:?}"
+    )]
     DeniedTarget {
         /// The target that the request reached.
         target: String,
@@ -248,28 +250,34 @@ pub enum What {
         judged: String,
     },
     /// A `changes` entry that belongs to no call.
-    #[error("it changes contracts, but the next entry of its commit is not the call that did so")]
+    #[error(
+        "the entry changes contracts, but the next entry of its commit is not the call that made \
+         the changes"
+    )]
     ChangesWithoutCall,
     /// A completed contract write without its `changes` entry.
-    #[error("it is a contract call, but the entry before it does not hold the call's changes")]
+    #[error("the entry is a contract call, but the previous entry does not contain its changes")]
     CallWithoutChanges,
     /// A contract write whose execution gives another result. The text describes the first
     /// difference.
     #[error("{0}")]
     OtherExecution(String),
     /// A signed contract call that the node applied twice.
-    #[error("it repeats the signed call of entry {first}")]
+    #[error("the entry repeats the signed call of entry {first}")]
     RepeatedCall {
         /// Index of the call's first outcome.
         first: u64,
     },
     /// A decision refers to a policy set that is neither in the journal nor supplied.
     #[error(
-        "it was decided by policies that neither the journal notes nor the auditor was given: {0}"
+        "the decision used policies that are neither in the journal nor supplied to the auditor: \
+         {0}"
     )]
     UnknownPolicies(Digest),
     /// The node decided by scope alone, although the journal records policies.
-    #[error("the node says that the scope alone decided, and the journal notes policies before it")]
+    #[error(
+        "the node decided by scope alone, although the journal records policies before this entry"
+    )]
     NoPolicies,
     /// The checkpoint is invalid.
     #[error("the checkpoint: {0}")]
@@ -361,7 +369,7 @@ impl fmt::Display for RootOf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Checkpoint => "checkpoint",
-            Self::Kept => "checkpoint that this auditor kept",
+            Self::Kept => "checkpoint that this auditor stored",
         })
     }
 }

@@ -166,7 +166,7 @@ pub enum RecordError {
     #[error("the content was erased")]
     Erased,
     /// A key or its ciphertext was altered.
-    #[error("a key does not fit what it hides")]
+    #[error("a key does not decrypt its data")]
     OtherKey,
     /// A frame is malformed.
     #[error("the recorded frames: {0}")]
@@ -178,6 +178,6 @@ pub enum RecordError {
     #[error("the recorded layers: {0}")]
     Link(#[from] LinkError),
     /// The layers, their cores or their count do not match the entry.
-    #[error("the recorded layers are not those that were sealed")]
+    #[error("the recorded layers do not match the seal")]
     OtherSeal,
 }

@@ -91,13 +91,13 @@ pub struct Damage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
     /// The header has the wrong magic, first index or node.
-    #[error("the header is not that of this node's journal")]
+    #[error("the header does not match this node's journal")]
     Header,
     /// A commit has a wrong CRC-32, length or format.
-    #[error("a commit that was durable is damaged")]
+    #[error("a durable commit is damaged")]
     Commit,
     /// A commit does not decode, or its first index does not follow the previous commit.
-    #[error("a commit does not continue the one before")]
+    #[error("a commit does not follow the previous one")]
     Order,
 }
 

@@ -252,7 +252,7 @@ pub enum CheckpointError {
     #[error("not a checkpoint (a signed note of origin, size and root)")]
     Malformed,
     /// The checkpoint belongs to another log.
-    #[error("the checkpoint is of another log")]
+    #[error("the checkpoint belongs to another log")]
     OtherOrigin,
     /// The log's signature is missing.
     #[error("the checkpoint is not signed by the log's key")]

@@ -108,13 +108,13 @@ impl fmt::Display for Growth {
 #[non_exhaustive]
 pub enum GrowthError {
     /// The text is not an `old` line followed by hashes and a checkpoint.
-    #[error("not a consistency proof and a checkpoint")]
+    #[error("expected a consistency proof followed by a checkpoint")]
     Malformed,
     /// The checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The proof does not start at the known size.
-    #[error("the proof is from {old} entries, and {known} are known")]
+    #[error("the proof starts at size {old}, but the known size is {known}")]
     OtherSize {
         /// The known size.
         known: u64,
@@ -123,7 +123,7 @@ pub enum GrowthError {
     },
     /// The log lost entries.
     #[error(
-        "the log has {size} entries and once had {known}: it was cut, or restored from a backup"
+        "the log shrank from size {known} to {size}: it was truncated or restored from a backup"
     )]
     Smaller {
         /// The known size.
@@ -133,7 +133,8 @@ pub enum GrowthError {
     },
     /// The log was rewritten or presents a split view.
     #[error(
-        "the log's first {known} of {size} entries are not those that it had: it was rewritten, or it shows others another log"
+        "the log of size {size} is inconsistent with its earlier checkpoint of size {known}: it \
+         was rewritten, or it presents a split view"
     )]
     Forked {
         /// The known size.

@@ -216,13 +216,13 @@ pub enum VerifierKeyError {
     #[error("not a verifier key (expected NAME+8 hexadecimal digits+base64)")]
     Form,
     /// The name is invalid.
-    #[error("a key's name is 1 to {NAME_MAX} bytes without blanks and plus signs")]
+    #[error("invalid key name; expected 1 to {NAME_MAX} bytes without spaces or plus signs")]
     Name,
     /// The signature type is unsupported.
-    #[error("a key of type {0:#04x}; known are 0x01 (Ed25519) and 0x04 (cosignature/v1)")]
+    #[error("unsupported key type {0:#04x}; expected 0x01 (Ed25519) or 0x04 (cosignature/v1)")]
     Kind(u8),
     /// The ID does not match the name and key.
-    #[error("the id is not that of this name and key; a digit may be missing")]
+    #[error("the key ID does not match the name and key; a digit may be missing")]
     Id,
     /// The key fails [`PublicKey::check`].
     #[error(transparent)]

@@ -79,13 +79,13 @@ impl fmt::Display for LogProof {
 #[non_exhaustive]
 pub enum LogProofError {
     /// The text is not a tlog-proof.
-    #[error("not a tlog-proof of index, path and checkpoint")]
+    #[error("malformed tlog-proof; expected an index, a path and a checkpoint")]
     Malformed,
     /// The checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The path belongs to another entry, index or tree.
-    #[error("the path does not lead from this entry at index {index} to the checkpoint's root")]
+    #[error("the inclusion proof for index {index} does not match the checkpoint's root")]
     OtherEntry {
         /// The index in the proof.
         index: u64,

@@ -48,7 +48,7 @@ pub trait Message: Serialize + DeserializeOwned {
 #[non_exhaustive]
 pub enum MessageError {
     /// The message exceeds `session-message-max`.
-    #[error("{length} bytes, and a message has {} at most", limits::SESSION_MESSAGE_MAX)]
+    #[error("the message has {length} bytes, but the limit is {}", limits::SESSION_MESSAGE_MAX)]
     TooLong {
         /// The message's size in bytes.
         length: usize,
@@ -400,7 +400,7 @@ fn unique_keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, St
             let mut read = BTreeMap::new();
             while let Some((name, value)) = map.next_entry()? {
                 if read.insert(name, value).is_some() {
-                    return Err(A::Error::custom("a name stands twice"));
+                    return Err(A::Error::custom("duplicate name"));
                 }
             }
             Ok(read)

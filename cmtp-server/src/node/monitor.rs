@@ -66,7 +66,8 @@ impl Monitor {
     /// Returns the reason why the node cannot serve requests, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let is_draining = || self.pipeline.traffic.is_draining();
-        self.journal_trouble().or_else(|| is_draining().then(|| "the node stops".to_owned()))
+        self.journal_trouble()
+            .or_else(|| is_draining().then(|| "the node is shutting down".to_owned()))
     }
 
     /// Returns the reason why the journal cannot accept entries, if any.
@@ -77,7 +78,7 @@ impl Monitor {
         }
         let condition = journal.condition();
         if let Some(stall) = condition.stall() {
-            return Some(format!("the journal's disk has taken nothing for {} s", stall.as_secs()));
+            return Some(format!("the journal's disk has been stalled for {} s", stall.as_secs()));
         }
         condition.shortage().map(|shortage| shortage.to_string())
     }

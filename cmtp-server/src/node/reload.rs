@@ -132,7 +132,7 @@ impl Node {
                 // Permissions can change without changing the file's stamp, so retry at the next
                 // poll.
                 Err(error) => {
-                    let warning = format!("the keys of before stay in use: {error}");
+                    let warning = format!("the previous keys stay in use: {error}");
                     self.set_warning(WarningSubject::Keys, Some(warning));
                 }
             }

@@ -30,7 +30,7 @@ pub(crate) enum WarningSubject {
 impl Node {
     /// Sets the warning that the node has no session of its own, with the cause. `None` clears it.
     pub fn warn_of_own_session(&self, why: Option<&dyn std::error::Error>) {
-        let warning = |why| format!("the node has no session of its own for now: {why}");
+        let warning = |why| format!("the node cannot open its own session: {why}");
         self.set_warning(WarningSubject::OwnSession, why.map(warning));
     }
 
@@ -38,7 +38,7 @@ impl Node {
     /// clears it.
     pub fn warn_of_configuration(&self, why: Option<&str>) {
         let warning =
-            |why| format!("the old configuration stays in force, and a start would fail: {why}");
+            |why| format!("the old configuration stays in force, and a restart would fail: {why}");
         self.monitor.warnings.set(WarningSubject::Configuration, why.map(warning));
     }
 
@@ -78,8 +78,9 @@ impl Warnings {
 /// microseconds since 1970.
 pub(crate) fn clock_behind(now: u64, last: u64) -> String {
     format!(
-        "this machine's clock says {}, and the journal's last entry is of {}: set the clock; if it is right it was ahead before, and \
-         entries keep that time until it is reached",
+        "the system clock ({}) is earlier than the journal's last entry ({}); correct the clock. \
+         If it is correct, it was ahead earlier, and new entries use the last entry's time until \
+         the clock catches up",
         time(now),
         time(last)
     )
@@ -98,5 +99,5 @@ pub(super) fn warn_late_keys(ended: u64, last: u64) {
 /// Formats a time for a message.
 fn time(micros: u64) -> String {
     on_calendar(micros)
-        .map_or_else(|| "a time that no clock has".to_owned(), |time| format!("{time:.0}"))
+        .map_or_else(|| "an out-of-range time".to_owned(), |time| format!("{time:.0}"))
 }

@@ -14,14 +14,15 @@ fn advice(path: &Path, error: &io::Error, usual: &str) -> String {
     let foreign = path.metadata().ok().map(|file| file.uid()).filter(|&owner| owner != own);
     match foreign.filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
         Some(owner) => format!(
-            "the file belongs to user {owner}, and cmtpd runs as user {own}; give it to who runs the node: chown {own} {}",
+            "the file belongs to user {owner}, but cmtpd runs as user {own}; change its owner: \
+             chown {own} {}",
             path.display()
         ),
         None => usual.to_owned(),
     }
 }
 
-const DATA: &str = "the data directory (--data) has to be one that cmtpd can write";
+const DATA: &str = "the data directory (--data) must be writable by cmtpd";
 const DATA_OR_ELSEWHERE: &str = "the data directory (--data) must be writable by cmtpd, and a file outside it must be \
     readable or not exist yet";
 
@@ -41,7 +42,7 @@ pub enum NodeKeysError {
         source: io::Error,
     },
     /// The file does not contain valid online keys.
-    #[error("node keys {}: not the online keys of a node; restore the file from a backup", path.display())]
+    #[error("node keys {}: not a valid online key file; restore the file from a backup", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -53,19 +54,21 @@ pub enum NodeKeysError {
         path: PathBuf,
     },
     /// The online keys and the root key belong to different nodes.
-    #[error("node keys {}: they are of another node than node.key beside it; restore both from one backup", path.display())]
+    #[error("node keys {}: the keys and node.key belong to different nodes; restore both from the \
+         same backup", path.display())]
     OtherRoot {
         /// The file.
         path: PathBuf,
     },
     /// The online keys are missing, and the root key is offline.
-    #[error("node keys {}: the file is gone, and without the root key no others can be made; restore it from a backup", path.display())]
+    #[error("node keys {}: the file is missing, and new keys cannot be created without the root key; \
+         restore it from a backup", path.display())]
     Lost {
         /// The file.
         path: PathBuf,
     },
     /// The system provides no random numbers.
-    #[error("no random numbers from the system")]
+    #[error("the system's random number generator failed")]
     NoEntropy,
     /// The crypto library failed.
     #[error("node keys: {0}")]
@@ -124,7 +127,7 @@ pub enum RootKeyError {
     #[error("no passphrase for the root key: {0}; set CMTP_PASSPHRASE")]
     NoPassphrase(#[source] io::Error),
     /// The system provides no random numbers.
-    #[error("no random numbers from the system")]
+    #[error("the system's random number generator failed")]
     NoEntropy,
     /// The crypto library failed.
     #[error("root key: {0}")]

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clock;
 use crate::refusal::Refusal;
-use crate::services::order::batch::{Batch, SlotMessage};
+use crate::services::order::batch::{CommitBatch, SlotMessage};
 pub(crate) use crate::services::order::decode::{key, successful_write};
 pub(crate) use crate::services::order::setbacks::Setbacks;
 pub(crate) use crate::services::order::view::{View, prefix_end, unreadable};
@@ -181,7 +181,7 @@ async fn decide(
         // Let all tasks that are ready queue their writes first, so that they join this batch.
         tokio::task::yield_now().await;
         let Some(journal) = journal.upgrade() else { return };
-        let mut batch = Batch::default();
+        let mut batch = CommitBatch::default();
         let (mut next, mut bytes, mut stale) = (Some(first), 0, Vec::new());
         while let Some(QueuedWrite { command, recheck, size, time: requested, decided }) = next {
             bytes += size;

@@ -294,13 +294,16 @@ type SubmitResult = Result<(Receipt, Option<u64>), JournalError>;
 pub(crate) enum JournalError {
     #[error("the journal's disk is full")]
     Full,
-    #[error("the node has too many files open for its journal to go on; raise their limit")]
+    #[error(
+        "the journal cannot open a file because the node has too many open; raise the open file \
+         limit"
+    )]
     NoDescriptor,
     #[error("the journal failed")]
     Failed,
-    #[error("it is sealed by a key that was replaced")]
+    #[error("the entry is sealed with a key that was replaced")]
     OtherKey,
-    #[error("a write that it was to be journalled with was given up")]
+    #[error("a write in the same commit was abandoned")]
     GivenUp,
 }
 

@@ -102,13 +102,14 @@ impl Ledger {
     pub(crate) fn wait(&self, now: u64) -> Option<String> {
         if let Some(seconds) = writes::wait(self.writes.forgotten(), now, now) {
             return Some(format!(
-                "writes are rejected for {} more minutes, because the node dropped write ids under a later clock time; if the clock is \
-                 right now and this lasts, stop the node, delete the file index in its data directory, and start it again",
-                seconds.div_ceil(60)
+                "writes are rejected for {}, because the node dropped write ids while the clock \
+                 was ahead; if the clock is correct now and this persists, stop the node, delete \
+                 the file `index` in its data directory, and restart it",
+                more_minutes(seconds)
             ));
         }
-        let minutes = writes::wait(self.no_writes_until?, now, now)?.div_ceil(60);
-        Some(format!("the data were restored: no writes are taken for {minutes} minutes more"))
+        let remaining = more_minutes(writes::wait(self.no_writes_until?, now, now)?);
+        Some(format!("the data was restored from a backup: writes are rejected for {remaining}"))
     }
 
     /// [JRN-21] Returns the error for this payer if one of its networks has used up its journal
@@ -277,14 +278,14 @@ pub enum RebuildError {
     #[error(transparent)]
     Open(#[from] JournalOpenError),
     /// The index cannot be read.
-    #[error("the index: {0}")]
+    #[error("index: {0}")]
     Index(#[from] io::Error),
     /// A message cannot be read.
-    #[error("a message in the journal: {0}")]
+    #[error("invalid message in the journal: {0}")]
     #[expect(private_interfaces, reason = "the source is only displayed")]
     Read(#[from] ReadError),
     /// An entry cannot be written.
-    #[error("{0}; make room in the data directory")]
+    #[error("{0}; free some space in the data directory")]
     #[expect(private_interfaces, reason = "the source is only displayed")]
     Journal(#[from] JournalError),
     /// A revocation cannot be read.
@@ -296,6 +297,14 @@ pub enum RebuildError {
     #[error(transparent)]
     Randomness(#[from] entropy::NoEntropy),
     /// Encryption failed.
-    #[error("the crypto library can't encrypt")]
+    #[error("the crypto library failed to encrypt")]
     Encryption(#[from] aws_lc_rs::error::Unspecified),
+}
+
+/// Formats a remaining time, rounded up to whole minutes.
+fn more_minutes(seconds: u64) -> String {
+    match seconds.div_ceil(60) {
+        1 => "1 more minute".to_owned(),
+        minutes => format!("{minutes} more minutes"),
+    }
 }

@@ -65,8 +65,7 @@ impl Quota {
             }
         }?;
         let address = payer.address;
-        *lock(&self.last_rejection) =
-            Some((Instant::now(), format!("callers from {address}: {detail}")));
+        *lock(&self.last_rejection) = Some((Instant::now(), format!("{address}: {detail}")));
         Some(Refusal::new(Status::TOO_MANY_REQUESTS, detail).after(seconds))
     }
 
@@ -94,7 +93,8 @@ impl Quota {
     pub(crate) fn warning(&self) -> Option<String> {
         let last_rejection = lock(&self.last_rejection);
         let (at, why) = last_rejection.as_ref()?;
-        (at.elapsed() < WARNING_DURATION).then(|| format!("refused in the last minute, {why}"))
+        (at.elapsed() < WARNING_DURATION)
+            .then(|| format!("rejected requests in the last minute from {why}"))
     }
 
     /// Charges journalled bytes to a payer.
@@ -177,7 +177,7 @@ mod tests {
         assert!(may("198.51.100.1", 0), "another network");
         let refusal = quota.check(&ip("192.0.2.1"), SECOND).unwrap();
         assert_eq!(refusal.retry_after, Some(NO_SPACE_RETRY));
-        assert!(quota.warning().unwrap().contains("callers from 192.0.2.1: this network added"));
+        assert!(quota.warning().unwrap().contains("from 192.0.2.1: this network added"));
         assert!(may("192.0.2.1", DAY));
         // A full disk is not blamed on one network. The journal rejects all of them.
         free.store(0, Ordering::Relaxed);

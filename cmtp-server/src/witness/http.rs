@@ -83,9 +83,8 @@ async fn checkpoint(State(witness): State<Arc<Witness>>, Path(log): Path<String>
             let headers = [(header::CONTENT_TYPE, TEXT), (header::CACHE_CONTROL, "no-cache")];
             (headers, note).into_response()
         }
-        None => {
-            (StatusCode::NOT_FOUND, "no checkpoint of this log was cosigned here\n").into_response()
-        }
+        None => (StatusCode::NOT_FOUND, "this witness has not cosigned a checkpoint of this log\n")
+            .into_response(),
     }
 }
 

@@ -41,8 +41,8 @@ use crate::output::Output;
 #[command(verbatim_doc_comment)]
 pub(crate) struct Bench {
     /// Journal mode.
-    #[arg(long, value_enum, default_value_t = Journal::Wal)]
-    journal: Journal,
+    #[arg(long, value_enum, default_value_t = BenchJournalMode::Wal)]
+    journal: BenchJournalMode,
     /// URL of a NATS server for the echo service, or `local` to use the one in the node.
     ///
     /// Other users of this machine can see the command line. Put a URL with a password in
@@ -81,7 +81,7 @@ pub(crate) struct Bench {
 
 /// The journal mode of the temporary node.
 #[derive(Clone, Copy, ValueEnum)]
-enum Journal {
+enum BenchJournalMode {
     /// Make each entry durable before the response is sent.
     Wal,
     /// Make each entry durable shortly after the response; receipts state this.
@@ -143,8 +143,8 @@ impl Bench {
 
     fn config(&self, bus: &Bus) -> String {
         let mode = match self.journal {
-            Journal::Wal => "wal",
-            Journal::Async => "async",
+            BenchJournalMode::Wal => "wal",
+            BenchJournalMode::Async => "async",
         };
         let journal = format!("[journal]\nmode = \"{mode}\"\n");
         match bus {

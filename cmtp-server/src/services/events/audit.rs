@@ -34,7 +34,7 @@ impl Audit {
             let detail = format!("entry {from} is not there: the next is {durable}");
             return Err(Refusal::new(Status::NOT_FOUND, detail));
         }
-        let tail = Tail {
+        let tail = AuditTail {
             follower: self.0.clone(),
             next: from,
             due: from,
@@ -42,7 +42,7 @@ impl Audit {
             // The first poll does not wait.
             polled_at: Instant::now().checked_sub(INTERVAL).unwrap_or_else(Instant::now),
         };
-        Ok(futures::stream::unfold(tail, Tail::lines).boxed())
+        Ok(futures::stream::unfold(tail, AuditTail::lines).boxed())
     }
 }
 
@@ -62,7 +62,7 @@ impl Service for Audit {
 }
 
 /// The position of a stream, with `next` ≤ `due` ≤ `seen`.
-struct Tail {
+struct AuditTail {
     follower: Follower,
     /// The entry that is sent next.
     next: u64,
@@ -74,7 +74,7 @@ struct Tail {
     polled_at: Instant,
 }
 
-impl Tail {
+impl AuditTail {
     /// Returns the next lines, or `None` once the journal is closed.
     async fn lines(mut self) -> Option<(Result<Bytes, Refusal>, Self)> {
         while self.next >= self.due {

@@ -42,7 +42,7 @@ struct Publish {
 }
 
 /// A follower's position in a channel.
-struct Tail {
+struct ChannelTail {
     store: EventStore,
     channel: String,
     next: u64,
@@ -111,13 +111,13 @@ impl Channels {
         let history = EventHistory { journal: self.store.journal(), last, times: &times };
         let start = history.start(call.origin, next)?;
         let (signal, account) = (self.store.watch(&channel), Arc::clone(budget.account()));
-        let tail = Tail { store: self.store.clone(), channel, next, signal, account };
-        let lines = self.store.lines().send(stream::try_unfold(tail, Tail::events), budget);
+        let tail = ChannelTail { store: self.store.clone(), channel, next, signal, account };
+        let lines = self.store.lines().send(stream::try_unfold(tail, ChannelTail::events), budget);
         Ok(start.reply(lines))
     }
 }
 
-impl Tail {
+impl ChannelTail {
     /// [EVT-2] Waits for the next events. The index contains only durable ones.
     async fn events(mut self) -> Result<Option<(Vec<Event>, Self)>, Refusal> {
         loop {

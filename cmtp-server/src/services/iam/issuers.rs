@@ -121,8 +121,8 @@ impl Issuers {
         let trouble = |issuer: &Issuer| {
             let (name, trouble) = (&issuer.settings.name, issuer.source.trouble()?);
             let consequence = match issuer.source.keys() {
-                Some(_keys) => "the keys of before stay in force",
-                None => "nobody can log in with its tokens",
+                Some(_keys) => "the previous keys stay in use",
+                None => "logins with its tokens will fail",
             };
             Some(format!("issuer {name:?}: {trouble}; {consequence}"))
         };
@@ -165,7 +165,7 @@ impl Issuers {
         let token = OutsideToken::read(token)?;
         // [ISS-4] A node MUST reject tokens from any other issuer.
         let issuer = self.0.iter().find(|issuer| token.is_issued_by(&issuer.settings.iss));
-        let issuer = issuer.ok_or_else(|| token.wrong_issuer("one that the node trusts"))?;
+        let issuer = issuer.ok_or_else(|| token.wrong_issuer("a trusted issuer"))?;
         let verified = issuer.source.keys().ok_or(IssuerError::NoKeys.into()).and_then(|keys| {
             claims::verify(&token, &issuer.settings, &keys, Some(persona), now / 1_000_000)
         });

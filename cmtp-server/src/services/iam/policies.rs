@@ -146,7 +146,7 @@ impl ActivePolicies {
     /// Returns an operator warning if the set in the directory was rejected.
     pub(crate) fn trouble(&self) -> Option<String> {
         let load_error = lock(&self.load_error).clone()?;
-        Some(format!("the old policies stay in force, and a start would fail: {load_error}"))
+        Some(format!("the old policies stay in force, and a restart would fail: {load_error}"))
     }
 
     /// Subscribes to the active set.

@@ -14,7 +14,7 @@ pub(crate) enum SlotMessage {
 }
 
 /// Decided writes, in sequence order.
-pub(crate) struct Batch {
+pub(crate) struct CommitBatch {
     writes: Vec<BatchedWrite>,
     changes: PendingRows,
     sender: mpsc::UnboundedSender<(usize, SlotMessage)>,
@@ -34,14 +34,14 @@ impl BatchedWrite {
     }
 }
 
-impl Default for Batch {
+impl Default for CommitBatch {
     fn default() -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         Self { writes: Vec::new(), changes: PendingRows::new(), sender, receiver }
     }
 }
 
-impl Batch {
+impl CommitBatch {
     pub(crate) const fn len(&self) -> usize {
         self.writes.len()
     }

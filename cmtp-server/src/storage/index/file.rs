@@ -284,7 +284,8 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T
         Ok(Err(error)) => Err(io::Error::other(error)),
         Err(_panic) => Err(io::Error::new(
             ErrorKind::InvalidData,
-            "the index is damaged; delete it while the node is stopped, and the next start makes it anew",
+            "the index is damaged; stop the node and delete the index, and the next start will \
+             rebuild it",
         )),
     }
 }

@@ -9,8 +9,7 @@ use cmtp_codec::journal::{ALIGN, PREFIX, body_length, framed};
 
 /// Reads the body of the commit at byte `at`. Also returns the offset of the next commit.
 pub(crate) fn read_body(file: &File, at: u64) -> io::Result<(Bytes, u64)> {
-    let damaged =
-        || io::Error::new(io::ErrorKind::InvalidData, "a commit of the journal is damaged");
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a journal commit is damaged");
     let mut prefix = [0; PREFIX];
     file.read_exact_at(&mut prefix, at)?;
     let length = body_length(&prefix).ok_or_else(damaged)?;

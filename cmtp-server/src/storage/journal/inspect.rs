@@ -50,22 +50,22 @@ pub enum JournalFaultKind {
     #[error(transparent)]
     Receipt(#[from] ReceiptError),
     /// The node's key list has no layer key for the entry's time.
-    #[error("no layer key of the node was valid at its time")]
+    #[error("the node had no valid layer key at the entry's time")]
     NoKey,
     /// The record is invalid.
     #[error("{0}")]
     Record(#[from] RecordError),
     /// Keys were destroyed without an erasure note.
-    #[error("its keys are destroyed, and no entry says that it was erased")]
+    #[error("the entry's keys are destroyed, but no erasure is recorded")]
     Destroyed,
     /// An erasure note refers to a message that does not exist.
-    #[error("it tells of the erasure of a message that is not there")]
+    #[error("the erasure note refers to a message that does not exist")]
     NoMessage,
     /// One of the node's own notes is unreadable.
-    #[error("what the node noted can't be read")]
+    #[error("the node's note is unreadable")]
     Note,
     /// The first entry of the message is missing.
-    #[error("its message does not begin where it says")]
+    #[error("the entry refers to a first entry at which no message starts")]
     NoBeginning,
 }
 

@@ -72,7 +72,8 @@ enum CommitLocation {
 /// Reads the commit at byte `at` of a WAL file.
 fn read_wal(log: &File, at: u64) -> io::Result<Commit> {
     let (body, _) = read_body(log, at)?;
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the journal's log is damaged");
+    let damaged =
+        || io::Error::new(io::ErrorKind::InvalidData, "the journal's write-ahead log is damaged");
     Commit::decode(body).ok_or_else(damaged)
 }
 

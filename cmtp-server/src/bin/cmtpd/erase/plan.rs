@@ -10,7 +10,7 @@ use cmtp_spec::EntryType;
 use serde_json::{Value, json};
 
 use crate::erase::subject::Subject;
-use crate::erase::targets::{Contracts, Exchange, Stored};
+use crate::erase::targets::{Contracts, RecordedExchange, Stored};
 
 /// The messages to erase, and the data that is lost with them.
 pub(super) struct Plan<'a> {
@@ -57,7 +57,7 @@ impl<'a> Plan<'a> {
                 entry.entry.entry_type == EntryType::CHANGES && subject.persona().is_some();
             let is_left = entry.erased.is_none_or(|erased| erased < degree);
             let Some(message) = entry.message.as_ref().filter(|_| is_left) else { return };
-            let exchange = Exchange::new(message);
+            let exchange = RecordedExchange::new(message);
             contracts.learn(&exchange);
             let is_owned = subject.owns(&exchange, &contracts);
             let is_listed = is_owned || subject.is_mentioned(&exchange);
@@ -141,7 +141,7 @@ impl<'a> Plan<'a> {
 
     /// Records the data that a write stored. A later write that is not erased removes its keys from
     /// the plan.
-    fn track(&mut self, exchange: &Exchange<'_>, is_erased: bool) {
+    fn track(&mut self, exchange: &RecordedExchange<'_>, is_erased: bool) {
         if !is_erased && self.values.is_empty() {
             return;
         }
@@ -165,7 +165,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the owner of data: the subject, if it covers the target or is the writer.
-    fn owner(&self, target: &str, write: &Exchange<'_>) -> Owner {
+    fn owner(&self, target: &str, write: &RecordedExchange<'_>) -> Owner {
         let writer = write.message.origin().map(|origin| origin.actor);
         let is_writer = self.subject.persona().is_some_and(|persona| writer == Some(persona));
         if is_writer || self.subject.covers(target) { Owner::Subject } else { Owner::Other }

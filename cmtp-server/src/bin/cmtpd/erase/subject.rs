@@ -7,7 +7,7 @@ use cmtp_spec::{FieldIndex, Step};
 use memchr::memmem;
 use serde_json::Value;
 
-use crate::erase::targets::{Contracts, Exchange, is_within, name_form, read_form};
+use crate::erase::targets::{Contracts, RecordedExchange, is_within, name_form, read_form};
 
 /// A person, or a target with everything below it.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl Subject {
     }
 
     /// [ERA-10] Returns whether the message belongs to the subject by its structure.
-    pub(super) fn owns(&self, exchange: &Exchange<'_>, contracts: &Contracts) -> bool {
+    pub(super) fn owns(&self, exchange: &RecordedExchange<'_>, contracts: &Contracts) -> bool {
         let is_party = match &self.kind {
             Kind::Person(persona, dids) => is_party(exchange, persona, dids),
             Kind::Target(_) => false,
@@ -59,7 +59,7 @@ impl Subject {
     }
 
     /// Returns whether a body or a field of the message contains the subject as text.
-    pub(super) fn is_mentioned(&self, exchange: &Exchange<'_>) -> bool {
+    pub(super) fn is_mentioned(&self, exchange: &RecordedExchange<'_>) -> bool {
         let mentions = |text: &[u8]| self.words.iter().any(|word| has_word(text, word.as_bytes()));
         // A word may span two segments of a stream.
         let (request, response): (Vec<_>, Vec<_>) =
@@ -109,7 +109,7 @@ impl FromStr for Subject {
 ///
 /// Values of State, events and the bodies of services are opaque, so a DID in them is only a
 /// mention.
-fn is_party(exchange: &Exchange<'_>, persona: &PublicKey, dids: &[String]) -> bool {
+fn is_party(exchange: &RecordedExchange<'_>, persona: &PublicKey, dids: &[String]) -> bool {
     // A redacted layer still names its actor.
     if exchange.message.links.iter().any(|link| link.actor() == *persona) {
         return true;

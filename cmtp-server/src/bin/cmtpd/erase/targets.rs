@@ -10,7 +10,7 @@ use cmtp_spec::{FieldIndex, Opcode, Step, binding};
 use serde_json::Value;
 
 /// A view of a message for selecting it for erasure.
-pub(super) struct Exchange<'a> {
+pub(super) struct RecordedExchange<'a> {
     pub(super) message: &'a Message,
     /// The request's target. Empty if the request is already redacted.
     pub(super) target: String,
@@ -30,7 +30,7 @@ pub(super) enum Stored {
 #[derive(Default)]
 pub(super) struct Contracts(HashMap<String, String>);
 
-impl<'a> Exchange<'a> {
+impl<'a> RecordedExchange<'a> {
     pub(super) fn new(message: &'a Message) -> Self {
         let target = message.origin().and_then(|it| it.text(FieldIndex::TARGET));
         let target = target.unwrap_or_default();
@@ -149,7 +149,7 @@ impl<'a> Exchange<'a> {
 
 impl Contracts {
     /// Learns a contract's address from a response that contains its record.
-    pub(super) fn learn(&mut self, exchange: &Exchange<'_>) {
+    pub(super) fn learn(&mut self, exchange: &RecordedExchange<'_>) {
         if !exchange.target.starts_with("0xA:code:") {
             return;
         }
@@ -238,7 +238,8 @@ mod tests {
         });
         let links = vec![Link::Layer(origin), Link::Layer(response)];
         let seal = Seal::new(PublicKey([0; 32]), Digest::ZERO);
-        Exchange::new(&Message { links, interims: Vec::new(), seal }).targets(&Contracts::default())
+        RecordedExchange::new(&Message { links, interims: Vec::new(), seal })
+            .targets(&Contracts::default())
     }
 
     fn layer(step: Step) -> Layer {

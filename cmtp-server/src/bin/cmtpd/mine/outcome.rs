@@ -159,12 +159,13 @@ impl Miner {
         let (name, is_write) = (target.to_string(), target.is_write());
         // A wide --write covers this channel too, and the event would pass for one of the miner's.
         if target.target() == self.outcomes.published.target() {
-            let detail = "a line cannot publish on the channel of outcomes";
+            let detail = "a request cannot publish to the outcomes channel";
             let event = json!({"request": name, "status": Status::FORBIDDEN.0, "detail": detail});
             return Ok(event);
         }
         if is_late && is_write && started.is_replay {
-            let detail = "the miner stood still for so long that nobody knows whether this was done; look first";
+            let detail = "the miner was stopped too long to retry this write safely; check whether it took \
+                 effect before sending it again";
             let event = json!({"request": name, "outcome_unknown": true, "detail": detail});
             return Ok(event);
         }

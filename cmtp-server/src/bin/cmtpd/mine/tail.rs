@@ -36,7 +36,7 @@ pub(super) struct FileState {
     header: Option<String>,
 }
 
-struct Tail<'a> {
+struct FileTail<'a> {
     path: &'a Path,
     plan: &'a Plan,
     inputs: &'a Inputs,
@@ -63,7 +63,7 @@ enum Poll {
 }
 
 /// Records that were read and are not yet delivered.
-struct Batch {
+struct RecordBatch {
     records: Vec<Record>,
     to: QueuePosition,
     end: End,
@@ -75,7 +75,7 @@ struct Batch {
 
 /// Delivers the records of unfinished spans, and then those that were never read.
 pub(super) fn read(path: &Path, plan: &Plan, inputs: &Inputs) -> io::Result<()> {
-    let mut tail = retry(|| Tail::start(path, plan, inputs))?;
+    let mut tail = retry(|| FileTail::start(path, plan, inputs))?;
     for span in &plan.unfinished {
         let records = match plan.from {
             Some(_) => None,
@@ -128,7 +128,7 @@ pub(super) fn is_finished(file: &File) -> io::Result<bool> {
     Ok(age(Stamp::of(file)?) >= ABANDONED && !has_writer(file))
 }
 
-impl<'a> Tail<'a> {
+impl<'a> FileTail<'a> {
     fn start(path: &'a Path, plan: &'a Plan, inputs: &'a Inputs) -> io::Result<Self> {
         let mut tail = Self {
             path,
@@ -207,7 +207,7 @@ impl<'a> Tail<'a> {
     }
 
     /// Reads the next records, up to the length in `stamp`.
-    fn read(&self, file: &File, stamp: Stamp, end: End) -> io::Result<Batch> {
+    fn read(&self, file: &File, stamp: Stamp, end: End) -> io::Result<RecordBatch> {
         let from = self.position;
         // If these bytes are the same afterwards, the file was not rewritten during the read.
         let around = || read_range(file, from.at.saturating_sub(TAIL), from.at + TAIL);
@@ -215,7 +215,7 @@ impl<'a> Tail<'a> {
         if from.at > 0 && !self.fingerprint.has_tail(file)? {
             return Err(changed());
         }
-        let mut batch = Batch {
+        let mut batch = RecordBatch {
             records: Vec::new(),
             to: from,
             end,
@@ -249,7 +249,7 @@ impl<'a> Tail<'a> {
     }
 
     /// Moves the position past a batch and hands its records to the miner.
-    fn deliver(&mut self, batch: Batch) -> io::Result<()> {
+    fn deliver(&mut self, batch: RecordBatch) -> io::Result<()> {
         self.state.samples.add(&batch.records);
         self.state.header = batch.header;
         let (from, before) = (self.position, self.fingerprint.tail.clone());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::amounts::{bytes, latency, span, time};
+use crate::amounts::{bytes, count, latency, span, time};
 use crate::status::snapshot::{Bus, Disk, KeyStatus, LogStatus, Requests, Snapshot};
 
 /// Formats a snapshot as rows of a name and a value. Long values wrap within their column.
@@ -20,9 +20,13 @@ pub(crate) fn text(snapshot: &Snapshot) -> String {
     rows.extend(requests(&snapshot.requests));
     rows.push((
         "journal",
-        format!("{} entries, {} with room set aside", journal.entries, bytes(journal.size)),
+        format!(
+            "{}, {} including preallocated space",
+            count(journal.entries, "entry", "entries"),
+            bytes(journal.size)
+        ),
     ));
-    rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "does not answer".to_owned(), disk)));
+    rows.push(("disk", snapshot.disk.as_ref().map_or_else(|| "not responding".to_owned(), disk)));
     rows.extend(log(&snapshot.log));
     rows.push(("keys", keys(&snapshot.keys, *now)));
     rows.push(("bus", snapshot.bus.as_ref().map_or_else(|| "none".to_owned(), bus)));
@@ -41,7 +45,7 @@ fn requests(requests: &Requests) -> Vec<(&'static str, String)> {
         (
             "requests",
             format!(
-                "{total}, {per_second:.1} a second; {per_second_now:.1} now, {in_flight} in flight"
+                "{total}, {per_second:.1}/s on average; {per_second_now:.1}/s now, {in_flight} in flight"
             ),
         ),
         ("by status", by_status.join(", ")),
@@ -59,14 +63,15 @@ fn disk(disk: &Disk) -> String {
 }
 
 fn log(log: &LogStatus) -> Vec<(&'static str, String)> {
-    let mut rows = vec![("log", format!("{} entries, {} behind", log.entries, log.behind))];
+    let entries = count(log.entries, "entry", "entries");
+    let mut rows = vec![("log", format!("{entries}, {} behind", log.behind))];
     if !log.witnesses.is_empty() {
         let missing = log.witnesses.iter().filter(|(_, cosigned)| !**cosigned);
         let missing: Vec<_> = missing.map(|(name, _)| name.as_str()).collect();
         let (all, cosigned) = (log.witnesses.len(), log.witnesses.len() - missing.len());
         let missing = match missing.as_slice() {
             [] => String::new(),
-            missing => format!("; not by {}", missing.join(", ")),
+            missing => format!("; missing: {}", missing.join(", ")),
         };
         rows.push(("witnesses", format!("{cosigned} of {all} cosigned{missing}")));
     }
@@ -80,7 +85,11 @@ fn keys(keys: &KeyStatus, now: u64) -> String {
 
 fn bus(bus: &Bus) -> String {
     let Bus { connections, connected } = bus;
-    if *connected { format!("connected, {connections} connections") } else { "away".to_owned() }
+    if *connected {
+        format!("connected, {}", count(connections, "connection", "connections"))
+    } else {
+        "disconnected".to_owned()
+    }
 }
 
 /// Wraps text to the width of the value column, breaking words that are too long.

@@ -27,7 +27,7 @@ pub(crate) struct Snapshot {
     pub(crate) now: u64,
     pub(crate) connections: u64,
     pub(crate) requests: Requests,
-    pub(crate) journal: Journal,
+    pub(crate) journal: JournalStatus,
     /// `None` if the disk does not respond.
     pub(crate) disk: Option<Disk>,
     pub(crate) log: LogStatus,
@@ -51,7 +51,7 @@ pub(crate) struct Requests {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Journal {
+pub(crate) struct JournalStatus {
     pub(crate) entries: u64,
     /// Total size of its files, including preallocated space.
     pub(crate) size: u64,
@@ -110,7 +110,7 @@ impl Snapshot {
             // Exclude this command's own connection.
             connections: count("cmtpd_connections").saturating_sub(1),
             requests: Requests::new(&samples, before, elapsed, now.saturating_sub(started)),
-            journal: Journal {
+            journal: JournalStatus {
                 entries: count("cmtpd_journal_length"),
                 size: size(&data.join(JOURNAL)),
             },

@@ -30,7 +30,7 @@ impl GroupCommand {
     ) -> Result<Self, Refusal> {
         let bad = |detail: &str| Refusal::new(Status::BAD_REQUEST, detail.to_owned());
         let group = GroupId::of(groups.store.rows(), call.target)
-            .ok_or_else(|| bad("a group stands behind its channel: 0xEW:CHANNEL:GROUP"))?;
+            .ok_or_else(|| bad("the group must follow its channel: 0xEW:CHANNEL:GROUP"))?;
         let events = || {
             let events = text(call.origin, EVENTS)?.and_then(numbers);
             events.ok_or_else(|| {

@@ -78,10 +78,9 @@ fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<()
     for (name, time) in [("iat", Some(iat)), ("nbf", nbf)] {
         if let Some(ahead) = time.and_then(|time| time.checked_sub(now)).filter(|it| *it > leeway) {
             // Times are in seconds (RFC 7519), but some issuers send milliseconds.
-            let hint = if ahead / 500 > now { ", as if it were in milliseconds" } else { "" };
-            return Err(
-                IssuerError::NotYet.with_detail(format_args!("{name} lies {ahead} s ahead{hint}"))
-            );
+            let hint = if ahead / 500 > now { "; it may be in milliseconds" } else { "" };
+            return Err(IssuerError::NotYet
+                .with_detail(format_args!("{name} is {ahead} s in the future{hint}")));
         }
     }
     if now >= exp.saturating_add(leeway) {
@@ -90,7 +89,7 @@ fn check_times(claims: &Map<String, Value>, max_age: u64, now: u64) -> Result<()
     }
     let age = now.saturating_sub(iat);
     if age > max_age.saturating_add(leeway) {
-        let detail = format_args!("{age} s ago, {max_age} s are allowed");
+        let detail = format_args!("issued {age} s ago, but the limit is {max_age} s");
         return Err(IssuerError::TooOld.with_detail(detail));
     }
     Ok(())
@@ -128,13 +127,16 @@ fn subject(
 pub(super) fn check_size(subject: &Subject) -> Result<(), IssuerRefusal> {
     let (count, max) = (subject.groups.len(), limits::GROUPS_MAX);
     if count as u64 > max {
-        return Err(IssuerError::Excess.with_detail(format_args!("{count} groups, {max} at most")));
+        return Err(
+            IssuerError::Excess.with_detail(format_args!("{count} groups, but the limit is {max}"))
+        );
     }
     let attributes = subject.attributes.iter().flat_map(|(name, value)| [name, value]);
     let size: usize = subject.groups.iter().chain(attributes).map(String::len).sum();
     if size as u64 > SUBJECT_MAX {
         let detail = format_args!(
-            "{size} bytes in all, {SUBJECT_MAX} at most; have the issuer send shorter names or fewer"
+            "{size} bytes in total, but the limit is {SUBJECT_MAX}; configure the issuer to send \
+             fewer or shorter names"
         );
         return Err(IssuerError::Excess.with_detail(detail));
     }
@@ -160,7 +162,8 @@ fn check_complete(claims: &Map<String, Value>, path: &str) -> Result<(), IssuerR
         _ => return Ok(()),
     };
     Err(IssuerError::Excess.with_detail(format_args!(
-        "the issuer left {path} out ({marker}), as it does where there are too many; have it send those alone that this node needs"
+        "the issuer omitted {path} ({marker}) because there are too many; configure it to send \
+         only those that this node needs"
     )))
 }
 
@@ -173,7 +176,8 @@ fn groups<'a>(claims: &'a Map<String, Value>, path: &str) -> Result<Vec<&'a str>
             Some(words.split(' ').filter(|word| !word.is_empty()).collect())
         }
         Some(Value::String(text)) if is_list(text) => {
-            let detail = "looks like several groups in one text; have the issuer send a list";
+            let detail =
+                "looks like several groups in one string; configure the issuer to send a list";
             return Err(
                 IssuerError::Groups.with_detail(format_args!("{path} is {text:?}, which {detail}"))
             );
@@ -224,7 +228,8 @@ fn check_length(text: String) -> Result<String, IssuerRefusal> {
         return Ok(text);
     }
     let (length, max) = (text.len(), limits::ATTRIBUTE_MAX);
-    Err(IssuerError::Excess.with_detail(format_args!("{text:?} has {length} bytes, {max} at most")))
+    Err(IssuerError::Excess
+        .with_detail(format_args!("{text:?} has {length} bytes, but the limit is {max}")))
 }
 
 /// Maximum total bytes of groups and attributes. The rest of the handshake cookie is left for the

@@ -13,43 +13,43 @@ pub enum IssuerError {
     #[error("not three parts of canonical base64url")]
     Encoding,
     /// The header or claims are not a JSON object, or have a duplicate member.
-    #[error("header or claims are no JSON object, or have a member twice")]
+    #[error("the header or claims are not a JSON object, or have a duplicate member")]
     Json,
     /// The header has a member that would supply a key or change what is signed.
-    #[error("the header has a member that is never taken")]
+    #[error("the header has a forbidden member")]
     Header,
     /// `typ` names another kind of JWT.
     #[error("typ is neither JWT nor at+jwt")]
     Type,
     /// `iss` is not a trusted issuer.
-    #[error("from another issuer")]
+    #[error("issued by another issuer")]
     Issuer,
     /// `alg` is not allowed for this issuer.
     #[error("alg is not one of the issuer's algorithms")]
     Algorithm,
     /// The issuer's keys have not been fetched yet.
-    #[error("the issuer's keys were not got yet")]
+    #[error("the issuer's keys have not been fetched yet")]
     NoKeys,
     /// `kid` matches no usable key.
     #[error("the issuer has no such key")]
     UnknownKey,
     /// The token has no `kid`, and the issuer has no usable key.
-    #[error("without kid, and the issuer has no key that can be used")]
+    #[error("the token has no kid, and the issuer has no usable key")]
     KeyNotNamed,
     /// The key is of another type, or for another algorithm.
-    #[error("the key that is named does not fit alg")]
+    #[error("the key named by kid does not match alg")]
     KeyMismatch,
     /// Too many keys match the token.
-    #[error("the issuer has too many keys that it could be by")]
+    #[error("too many of the issuer's keys match the token")]
     KeyAmbiguous,
     /// The signature is invalid.
-    #[error("signed by another key")]
+    #[error("the signature is invalid")]
     Signature,
     /// `aud` does not include the configured audience.
-    #[error("made for another audience")]
+    #[error("issued for another audience")]
     Audience,
     /// `iat` or `exp` is missing, or `iat`, `exp` or `nbf` is malformed.
-    #[error("times are missing, or no seconds since 1970")]
+    #[error("a time claim is missing or is not in seconds since 1970")]
     Times,
     /// `exp` has passed.
     #[error("expired")]
@@ -58,25 +58,25 @@ pub enum IssuerError {
     #[error("not valid yet; the clocks may differ")]
     NotYet,
     /// The token is older than `max-age`.
-    #[error("made too long ago")]
+    #[error("older than max-age")]
     TooOld,
     /// `nonce` does not match the persona.
-    #[error("its nonce is not that of the persona")]
+    #[error("the nonce does not match the persona")]
     Nonce,
     /// The groups claim is malformed.
-    #[error("the claim of groups is neither a plain text nor a list of such")]
+    #[error("the groups claim is neither a plain string nor a list of plain strings")]
     Groups,
     /// An attribute's claim is malformed.
-    #[error("the claim of an attribute is no plain text, whole number or boolean")]
+    #[error("an attribute claim is not a plain string, an integer or a boolean")]
     Attribute,
     /// The groups or attributes exceed the limits of a grant.
-    #[error("too many groups or attributes, or too long ones")]
+    #[error("groups or attributes are too many or too long")]
     Excess,
     /// Two tokens are from the same issuer.
-    #[error("the issuer has another token among those shown")]
+    #[error("more than one token from the same issuer")]
     Repeated,
     /// Two issuers disagree on an attribute.
-    #[error("two issuers differ in an attribute")]
+    #[error("two issuers disagree on an attribute")]
     Conflict,
 }
 

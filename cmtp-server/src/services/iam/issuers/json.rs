@@ -45,7 +45,7 @@ impl<'de> Visitor<'de> for UniqueValueVisitor {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
-        let number = Number::from_f64(value).ok_or_else(|| E::custom("a number out of range"))?;
+        let number = Number::from_f64(value).ok_or_else(|| E::custom("number out of range"))?;
         Ok(Value::Number(number))
     }
 
@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for UniqueValueVisitor {
         while let Some((name, UniqueValue(value))) = members.next_entry::<String, UniqueValue>()? {
             // [ISS-2] [ISS-8] A node MUST reject a duplicate member at any depth.
             if object.contains_key(&name) {
-                return Err(A::Error::custom(format_args!("member {name:?} stands twice")));
+                return Err(A::Error::custom(format_args!("duplicate member {name:?}")));
             }
             object.insert(name, value);
         }

@@ -159,7 +159,7 @@ impl KeySet {
                 let listed = self.listed.iter().find(|it| it.kid.as_deref() == Some(kid));
                 Err(match listed.and_then(|listed| listed.trouble) {
                     Some(trouble) => IssuerError::UnknownKey
-                        .with_detail(format_args!("kid {kid:?} is passed over: {trouble}")),
+                        .with_detail(format_args!("kid {kid:?} is ignored: {trouble}")),
                     None => IssuerError::UnknownKey.with_detail(format_args!("kid {kid:?}")),
                 })
             }
@@ -167,7 +167,7 @@ impl KeySet {
                 Err(IssuerError::KeyMismatch.with_detail(format_args!("{key:?}, {algorithm:?}")))
             }
             (_, count, _) if count > CANDIDATES_MAX => Err(IssuerError::KeyAmbiguous
-                .with_detail(format_args!("{count}, {CANDIDATES_MAX} at most"))),
+                .with_detail(format_args!("{count}, but the limit is {CANDIDATES_MAX}"))),
             _ => Ok(fitting),
         }
     }
@@ -234,17 +234,19 @@ fn json_text(bytes: &[u8]) -> Result<&[u8], KeySetError> {
         || text.starts_with(b"\xfe\xff")
         || text.iter().take(2).any(|it| *it == 0)
     {
-        return other("it is UTF-16, as some editors save text; save it as UTF-8");
+        return other("the file is UTF-16; save it as UTF-8");
     }
     let text = text.trim_ascii_start();
     if text.starts_with(b"-----BEGIN") {
         return other(
-            "it is PEM, a certificate or a bare key; expected a JWK Set, {\"keys\": […]}, which OpenID Connect providers have at jwks_uri",
+            "found a PEM certificate or key; expected a JWK Set, {\"keys\": […]}, which OpenID \
+             Connect providers publish at jwks_uri",
         );
     }
     if text.starts_with(b"<") {
         return other(
-            "it is a web page; expected a JWK Set, {\"keys\": […]}, which OpenID Connect providers have at jwks_uri",
+            "found a web page; expected a JWK Set, {\"keys\": […]}, which OpenID Connect \
+             providers publish at jwks_uri",
         );
     }
     Ok(text)
@@ -257,7 +259,7 @@ fn key_list(mut set: Map<String, Value>) -> Result<Vec<Value>, KeySetError> {
         None if set.contains_key("kty") => Ok(vec![Value::Object(set)]),
         None => match set.get("jwks_uri").and_then(Value::as_str) {
             Some(url) => {
-                let what = format!("it is the issuer's configuration; its keys are at {url}");
+                let what = format!("found the issuer's discovery document; its keys are at {url}");
                 Err(KeySetError::Other { what })
             }
             None => Err(KeySetError::NoList),
@@ -282,7 +284,7 @@ pub enum KeySetError {
     #[error("key set: {0}")]
     Http(#[from] ureq::Error),
     /// The server responded with a status other than 200.
-    #[error("key set: the server answers with HTTP status {status}{}", hint(*status))]
+    #[error("key set: the server responded with HTTP status {status}{}", hint(*status))]
     Status {
         /// The status.
         status: u16,
@@ -291,7 +293,7 @@ pub enum KeySetError {
     #[error("key set: longer than {} bytes", limits::JWKS_MAX)]
     TooLong,
     /// The key set has more than `jwks-keys-max` keys.
-    #[error("key set: {count} keys, and {} are taken at most", limits::JWKS_KEYS_MAX)]
+    #[error("key set: {count} keys, but the limit is {}", limits::JWKS_KEYS_MAX)]
     TooMany {
         /// The number of keys.
         count: usize,
@@ -307,17 +309,18 @@ pub enum KeySetError {
     },
     /// The object has no `keys` array.
     #[error(
-        "key set: no list `keys`; expected a JWK Set, {{\"keys\": […]}}, which OpenID Connect providers have at jwks_uri"
+        "key set: missing the list `keys`; expected a JWK Set, {{\"keys\": […]}}, which OpenID \
+         Connect providers publish at jwks_uri"
     )]
     NoList,
     /// The fetch thread could not be spawned.
-    #[error("no thread to ask for keys: {0}")]
+    #[error("cannot start a thread to fetch keys: {0}")]
     Thread(io::Error),
 }
 
 const fn hint(status: u16) -> &'static str {
     match status {
-        300..=399 => "; redirects are not followed: name the URL that it leads to",
+        300..=399 => "; redirects are not followed, so configure the final URL",
         404 => "; the URL is `jwks_uri` in the issuer's /.well-known/openid-configuration",
         _ => "",
     }
@@ -328,11 +331,12 @@ const fn hint(status: u16) -> &'static str {
 #[non_exhaustive]
 pub enum KeyTrouble {
     /// A member is missing or has the wrong type.
-    #[error("it is no JWK")]
+    #[error("not a valid JWK")]
     Malformed,
     /// The key includes its secret part, `d` or `k`.
     #[error(
-        "it holds its secret, which everybody who reads the set then has: publish public keys only, and make new ones"
+        "the key includes its secret, which is exposed to every reader of the set; replace the \
+         key, and publish only public keys"
     )]
     Secret,
     /// `use` is not `sig`.
@@ -342,28 +346,28 @@ pub enum KeyTrouble {
     #[error("key_ops lacks verify")]
     Operations,
     /// `alg` is not a signature algorithm for this key type.
-    #[error("its alg is none that such a key signs tokens with")]
+    #[error("alg is not a signature algorithm for this key type")]
     Algorithm,
     /// The key fits none of the configured `algorithms`.
-    #[error("none of the algorithms that the configuration allows this issuer uses it")]
+    #[error("the key fits none of the algorithms configured for this issuer")]
     NotAsked,
     /// `kty` or `crv` is not supported.
-    #[error("no such keys sign tokens here; RSA, EC P-256 and P-384, and OKP Ed25519 do")]
+    #[error("unsupported key type; expected RSA, EC P-256, EC P-384 or OKP Ed25519")]
     Kind,
     /// A number is not base64url, or has the wrong length.
-    #[error("a number in it is not base64url, or not of the length that it has to be")]
+    #[error("a key parameter is not base64url or has the wrong length")]
     Number,
     /// The RSA modulus is too small or too large.
-    #[error("an RSA key of {bits} bits; 2,048 to 8,192 are taken")]
+    #[error("the RSA key has {bits} bits; expected 2,048 to 8,192")]
     RsaSize {
         /// The size of the modulus in bits.
         bits: usize,
     },
     /// The RSA exponent is 1 or even. With 1, anyone could forge a signature.
-    #[error("its exponent is 1 or even")]
+    #[error("the RSA exponent is 1 or even")]
     Exponent,
     /// The EC point is not on its curve.
-    #[error("it is no point of its curve")]
+    #[error("the key is not a point on its curve")]
     Point,
     /// The Ed25519 key is invalid.
     #[error("{0}")]

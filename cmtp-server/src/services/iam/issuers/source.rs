@@ -304,7 +304,7 @@ fn read(path: &Path) -> Result<KeySet, KeySetError> {
     let file = File::open(path).map_err(io)?;
     // Reading anything but a regular file could block or never finish.
     if !file.metadata().map_err(io)?.is_file() {
-        return Err(io(io::Error::other("it is no file")));
+        return Err(io(io::Error::other("not a regular file")));
     }
     let mut bytes = Vec::new();
     // [ISS-8] A node MUST reject a key set of more than `jwks-max` bytes.

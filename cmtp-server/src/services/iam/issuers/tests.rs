@@ -574,13 +574,13 @@ fn accepts_or_explains_common_file_formats() {
     let pem = "-----BEGIN PUBLIC KEY-----\nMCow\n-----END PUBLIC KEY-----\n";
     let found = r#"{"issuer":"https://login.example","jwks_uri":"https://login.example/keys"}"#;
     for (bytes, fragment) in [
-        (utf_16(&format!("\u{feff}{set}"), u16::to_le_bytes), "it is UTF-16"),
-        (utf_16(&format!("\u{feff}{set}"), u16::to_be_bytes), "it is UTF-16"),
+        (utf_16(&format!("\u{feff}{set}"), u16::to_le_bytes), "the file is UTF-16"),
+        (utf_16(&format!("\u{feff}{set}"), u16::to_be_bytes), "the file is UTF-16"),
         (utf_16(&set, u16::to_le_bytes), "save it as UTF-8"),
         (utf_16(&set, u16::to_be_bytes), "save it as UTF-8"),
-        (pem.into(), "it is PEM, a certificate or a bare key; expected a JWK Set"),
-        (format!("\u{feff}\r\n{pem}").into(), "it is PEM"),
-        (b"<!DOCTYPE html><title>Log in</title>".into(), "it is a web page"),
+        (pem.into(), "found a PEM certificate or key; expected a JWK Set"),
+        (format!("\u{feff}\r\n{pem}").into(), "found a PEM"),
+        (b"<!DOCTYPE html><title>Log in</title>".into(), "found a web page"),
         (found.into(), "its keys are at https://login.example/keys"),
         (json!([key]).to_string().into(), "expected a JWK Set"),
     ] {
@@ -669,22 +669,31 @@ fn only_the_operator_sees_error_details() {
     // Without a persona, the nonce is not checked.
     assert!(check.judge(&plain().without("nonce").token(), None, now).is_ok());
     for (forge, fragment) in [
-        (plain().claim("iss", "x"), "from another issuer: iss is \"x\", not https://login.example"),
-        (plain().claim("aud", "x"), "made for another audience: aud is \"x\", not \"cmtp-node-1\""),
+        (
+            plain().claim("iss", "x"),
+            "issued by another issuer: iss is \"x\", not https://login.example",
+        ),
+        (
+            plain().claim("aud", "x"),
+            "issued for another audience: aud is \"x\", not \"cmtp-node-1\"",
+        ),
         (plain().claim("exp", NOW - 90), "expired: 90 s ago"),
-        (plain().claim("iat", NOW - 700), "made too long ago: 700 s ago, 600 s are allowed"),
-        (plain().claim("nbf", NOW + 90), "the clocks may differ: nbf lies 90 s ahead"),
+        (
+            plain().claim("iat", NOW - 700),
+            "older than max-age: issued 700 s ago, but the limit is 600 s",
+        ),
+        (plain().claim("nbf", NOW + 90), "the clocks may differ: nbf is 90 s in the future"),
         (
             plain().header("kid", "weak"),
-            "the issuer has no such key: kid \"weak\" is passed over: an RSA key of 1024 bits",
+            "the issuer has no such key: kid \"weak\" is ignored: the RSA key has 1024 bits",
         ),
         (
             plain().header("kid", "rs384"),
-            "does not fit alg: kid \"rs384\" (Rsa, for RS384 only), EdDSA",
+            "does not match alg: kid \"rs384\" (Rsa, for RS384 only), EdDSA",
         ),
         (plain().header("alg", "HS256"), "alg is not one of the issuer's algorithms: HS256"),
         (plain().header("jwk", 1), "never taken: jwk"),
-        (plain().claim("nonce", "x"), "not that of the persona: \"x\", not \""),
+        (plain().claim("nonce", "x"), "does not match the persona: \"x\", not \""),
         (plain().claim("dept", json!("x".repeat(9_000))), "xxx…"),
     ] {
         let message = check.judge(&forge.token(), Some(&persona()), now).unwrap_err().to_string();
@@ -734,7 +743,7 @@ fn reports_an_unusable_key_file_at_startup() {
     for (text, fragment) in [
         (None, "No such file"),
         (Some("<html>"), "expected a JWK Set"),
-        (Some("{}"), "no list `keys`"),
+        (Some("{}"), "missing the list `keys`"),
     ] {
         if let Some(text) = text {
             fs::write(&path, text).unwrap();
@@ -744,7 +753,7 @@ fn reports_an_unusable_key_file_at_startup() {
     }
     fs::remove_file(&path).unwrap();
     fs::create_dir(&path).unwrap();
-    assert!(open().contains("it is no file"), "{}", open());
+    assert!(open().contains("not a regular file"), "{}", open());
 }
 
 #[tokio::test]

@@ -24,16 +24,15 @@ impl<'a> OutsideToken<'a> {
         // [ISS-2] A node MUST reject a token longer than `outside-token-max`.
         if token.len() as u64 > limits::OUTSIDE_TOKEN_MAX {
             let (length, max) = (token.len(), limits::OUTSIDE_TOKEN_MAX);
-            return Err(
-                IssuerError::TooLong.with_detail(format_args!("{length} bytes, {max} at most"))
-            );
+            return Err(IssuerError::TooLong
+                .with_detail(format_args!("{length} bytes, but the limit is {max}")));
         }
         let parts: Vec<&str> = token.split('.').collect();
         let ([header, claims, signature], Some((signed, _))) =
             (parts.as_slice(), token.rsplit_once('.'))
         else {
             return Err(IssuerError::Encoding
-                .with_detail(format_args!("parts: {}, and not 3", parts.len())));
+                .with_detail(format_args!("expected 3 parts, found {}", parts.len())));
         };
         let header = decode("header", header)?;
         let claims = decode("claims", claims)?;

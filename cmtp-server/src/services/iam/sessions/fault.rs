@@ -116,7 +116,7 @@ impl SessionFault {
             Self::Malformed | Self::Scope | Self::Missing | Self::Origin => {
                 Refusal::new(Status::BAD_REQUEST, "the handshake's message is at fault")
             }
-            _ => Refusal::new(Status::TOKEN_INVALID, "no session; begin the handshake anew")
+            _ => Refusal::new(Status::TOKEN_INVALID, "no session; restart the handshake")
                 .with_remedy(remedies::CREATE_IDENTITY),
         }
     }

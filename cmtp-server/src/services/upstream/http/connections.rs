@@ -36,7 +36,7 @@ struct IdleConnection {
 }
 
 /// A response whose body has not been read yet, and its connection.
-pub(super) struct Exchange {
+pub(super) struct HttpExchange {
     pub(super) response: Response<Incoming>,
     pub(super) lease: Lease,
 }
@@ -60,13 +60,13 @@ impl Connections {
         mut request: Request<Full<Bytes>>,
         call: &Call<'_>,
         account: &Arc<Account>,
-    ) -> Result<Exchange, HttpFailure> {
+    ) -> Result<HttpExchange, HttpFailure> {
         let (is_write, started) = (call.target.is_write(), Instant::now());
         // [LIM-15] An address gets its share of the connections. Giving up early lets the caller know that nothing was sent.
         let permit = timeout(call.time_left / 2, self.slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
         let time_left = call.time_left.saturating_sub(started.elapsed());
-        let exchange = |response, sender| Exchange {
+        let exchange = |response, sender| HttpExchange {
             response,
             lease: Lease { sender, connections: Arc::clone(self), _permit: permit },
         };

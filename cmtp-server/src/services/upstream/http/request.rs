@@ -117,7 +117,7 @@ pub(crate) fn reject_query(origin: &Layer) -> Result<(), Refusal> {
     let has_query = origin.fields().any(|field| field.name.as_str() == binding::HTTP_QUERY);
     if has_query {
         return Err(bad(
-            "what stands behind ? is a query, and no service that speaks HTTP answers this target",
+            "the text after ? is a query, but this target is not routed to an HTTP service",
         ));
     }
     Ok(())
@@ -132,7 +132,8 @@ fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal
     let is_public = origin.public.iter().any(|field| has_name(&field));
     if fields.next().is_some() || is_public != (field.name.default_class() == FieldClass::Public) {
         return Err(bad(format!(
-            "{name} stands once, http-method among the public fields and http-query among the private ones"
+            "{name} must appear only once, http-method among the public fields and http-query \
+             among the private ones"
         )));
     }
     std::str::from_utf8(&field.value).map(Some).map_err(|_bytes| bad(format!("{name} is no text")))

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::refusal::{Refusal, ServiceResponse};
 use crate::services::service::{Reply, Segments};
-use crate::services::upstream::http::connections::{Exchange, Lease};
+use crate::services::upstream::http::connections::{HttpExchange, Lease};
 use crate::services::upstream::http::failure::HttpFailure;
 use crate::services::upstream::http::headers::HeaderFilter;
 use crate::share::pool::Portion;
@@ -41,7 +41,7 @@ impl ResponseReader {
     /// Reads a response to its end, or until it turns out to be a stream.
     pub(super) async fn read(
         &self,
-        Exchange { response, lease }: Exchange,
+        HttpExchange { response, lease }: HttpExchange,
         filter: &HeaderFilter,
         request: RequestInfo<'_>,
         budget: &mut Portion<'_>,

@@ -176,7 +176,7 @@ enum InvalidResponse {
     Forged(#[from] EnvelopeError),
     #[error("the service's answer is more than 5 minutes from this node's clock")]
     Time,
-    #[error("the service's answer says of a write's outcome what can't stand in its process")]
+    #[error("the service's response reports a write outcome that its process does not allow")]
     Outcome,
 }
 

@@ -9,7 +9,7 @@ use crate::mine::records::End;
 use crate::mine::rotation::{Rotated, RotationHistory, Stamp, has_writer};
 use crate::mine::source::{Input, QueuePosition, deliver};
 use crate::mine::tail::locate::Role;
-use crate::mine::tail::{ABANDONED, Poll, Tail, age};
+use crate::mine::tail::{ABANDONED, FileTail, Poll, age};
 
 /// The state of the files while the miner waits for a rotation or a rewrite to finish.
 pub(super) struct Leaving {
@@ -18,7 +18,7 @@ pub(super) struct Leaving {
     is_next_empty: bool,
 }
 
-impl Tail<'_> {
+impl FileTail<'_> {
     /// Leaves `current`, which has no more complete records, or is `None` because it was not found.
     pub(super) fn leave(&mut self, current: Option<(&File, Role)>) -> io::Result<Poll> {
         let (file, role) = current.unzip();

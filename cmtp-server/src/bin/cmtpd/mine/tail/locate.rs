@@ -6,7 +6,7 @@ use std::io;
 
 use crate::mine::cursor::{Fingerprint, Match};
 use crate::mine::rotation::{Rotated, Stamp};
-use crate::mine::tail::Tail;
+use crate::mine::tail::FileTail;
 
 /// The relation of the current file to the queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) enum Role {
     Removed,
 }
 
-impl Tail<'_> {
+impl FileTail<'_> {
     /// Returns the current file, or `None` if no file has the bytes before the position.
     pub(super) fn locate(&mut self) -> io::Result<Option<(File, Role)>> {
         let live = self.open_live()?;

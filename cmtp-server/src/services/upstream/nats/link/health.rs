@@ -30,7 +30,7 @@ impl LinkState {
                 self.mark_down("the connection was lost", is_unplanned && self.subject.is_empty());
             }
             Event::LameDuckMode => {
-                let text = "the bus's server is about to stop, and the connection to it with it";
+                let text = "the NATS server is shutting down and will close the connection";
                 if self.metrics.troubles.insert(TroubleKind::Shutdown, &self.subject, text) {
                     tracing::warn!("{text}");
                 }
@@ -55,7 +55,7 @@ impl LinkState {
         if client.connection_state() == State::Connected {
             self.metrics.losses.inc();
             self.is_loss_unlogged.store(true, Ordering::Relaxed);
-            self.mark_down("the client ended", self.subject.is_empty());
+            self.mark_down("the NATS client closed", self.subject.is_empty());
         } else {
             self.replies.fail_all();
         }
@@ -138,7 +138,7 @@ impl LinkState {
                 // Requests already sent will get no reply.
                 self.replies.fail_all();
                 let (inbox, _) = self.prefix.rsplit_once('.').unwrap_or_default();
-                self.report_denied_subscription(&format!("{inbox}.>"), "no service can answer");
+                self.report_denied_subscription(&format!("{inbox}.>"), "no service can respond");
                 self.changed.send_replace(());
             }
             // Only a problem if there are layered services, which `monitor` checks shortly.
@@ -149,7 +149,7 @@ impl LinkState {
             ServerFault::SubscriptionLimit => {
                 self.is_subscription_denied.store(true, Ordering::Relaxed);
                 let subject = "anything more (maximum subscriptions exceeded)";
-                self.report_denied_subscription(subject, "answers may be missing");
+                self.report_denied_subscription(subject, "responses may be lost");
             }
             ServerFault::ConnectionLimit | ServerFault::Other => {
                 let text = printable(text);
@@ -160,7 +160,8 @@ impl LinkState {
 
     fn report_denied_subscription(&self, subject: &str, consequence: &str) {
         let text = format!(
-            "the bus does not let the node subscribe to {subject} (permissions violation), so that {consequence}: allow it to the node's user"
+            "NATS does not let the node subscribe to {subject} (permissions violation), so \
+             {consequence}: grant the permission to the node's NATS user"
         );
         if self.metrics.troubles.insert(TroubleKind::Subscription, &self.subject, &text) {
             tracing::error!("{text}");
@@ -178,9 +179,8 @@ impl LinkState {
                 if !self.is_subscription_denied.load(Ordering::Relaxed) {
                     self.is_inbox_denied.store(false, Ordering::Relaxed);
                     match self.denied_key_subject() {
-                        Some(keys) => {
-                            self.report_denied_subscription(&keys, "layered services get no keys")
-                        }
+                        Some(keys) => self
+                            .report_denied_subscription(&keys, "layered services cannot get keys"),
                         None => {
                             self.metrics.troubles.clear(TroubleKind::Subscription, &self.subject);
                         }
@@ -302,7 +302,7 @@ mod tests {
             (vec![Event::Connected], ""),
             (vec![Event::Disconnected], "bus nats://bus: the connection was lost"),
             (vec![Event::Disconnected, Event::Connected], ""),
-            (vec![Event::LameDuckMode], "server is about to stop"),
+            (vec![Event::LameDuckMode], "server is shutting down"),
             (vec![Event::LameDuckMode, Event::Disconnected, Event::Connected], ""),
             (vec![Event::Draining, Event::Closed], ""),
             (vec![Event::SlowConsumer(1)], ""),
