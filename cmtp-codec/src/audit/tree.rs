@@ -56,7 +56,8 @@ impl TreeCheck {
     /// Returns the known size if a larger checkpoint, or one of a later log, was seen before.
     pub(crate) fn set_checkpoint(&mut self, number: u32, head: TreeHead) -> Option<u64> {
         self.log = Some(head);
-        let is_later = |known: &KnownHead| (number + 1..u32::MAX).contains(&known.number);
+        // Marks have the number `u32::MAX` and belong to no later log.
+        let is_later = |known: &KnownHead| number < known.number && known.number < u32::MAX;
         let is_more = |known: &KnownHead| known.number == number && known.head.size > head.size;
         let more = self.known.iter().filter(|known| is_later(known) || is_more(known));
         let known_size = more.map(|known| known.head.size.max(head.size)).max();
@@ -200,5 +201,17 @@ impl TreeCheck {
             by_tiles: by_tiles.next(),
         });
         self.computed.extend(computed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_log_is_later_than_the_highest_number() {
+        let mut tree = TreeCheck::default();
+        tree.add_known(1, TreeHead { size: 9, root: Digest::ZERO });
+        assert_eq!(tree.set_checkpoint(u32::MAX, TreeHead { size: 2, root: Digest::ZERO }), None);
     }
 }
