@@ -434,7 +434,7 @@ async fn reload(options: &Serve, node: &Node) {
             }
         }
         Err(error) => {
-            let error = format!("{error:#}");
+            let error = crate::error_chain(&error);
             tracing::error!(
                 error,
                 "can't reload the configuration; the old configuration stays in force"
@@ -460,8 +460,27 @@ SIGHUP reloads the configuration file and the node's keys. Changes to listen, th
 [policy], [limits] and journal.segment-bytes need a restart. So does enabling or disabling NATS.";
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_warning_for_an_invalid_reload_names_the_cause_once() {
+        #[derive(clap::Parser)]
+        struct Arguments {
+            #[command(flatten)]
+            serve: Serve,
+        }
+
+        let dir = tempfile::TempDir::new().unwrap();
+        let node = Node::open(&Config::new(dir.path())).await.unwrap();
+        let file = dir.path().join("cmtpd.toml");
+        std::fs::write(&file, "[http]\nhosts = [\"x:1\"]\n").unwrap();
+        let arguments = ["serve", "--config", file.to_str().unwrap()];
+        reload(&<Arguments as clap::Parser>::parse_from(arguments).serve, &node).await;
+        let warnings = node.warnings().concat();
+        assert_eq!(warnings.matches("expected a host name").count(), 1, "{warnings}");
+    }
 
     #[test]
     fn an_unspecified_address_is_not_offered_as_a_url() {
