@@ -32,7 +32,7 @@ pub async fn erase_closed(
     degree: &str,
     named: &[String],
 ) -> Result<Vec<Result<Erased, EraseError>>, EraseError> {
-    let degree = degree_of(degree).ok_or_else(|| EraseError::Named(degree.to_owned()))?;
+    let degree = degree_of(degree).ok_or_else(|| EraseError::Degree(degree.to_owned()))?;
     let parse = |text: &String| Named::parse(text).ok_or_else(|| EraseError::Named(text.clone()));
     let wanted = named.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     let keys = Arc::new(NodeKeys::load_or_create(data)?);

@@ -60,6 +60,7 @@ impl Node {
             ("data", before.data == config.data),
             ("bus", is_reached),
             ("http", before.http == config.http),
+            ("http.hosts", before.http_hosts == config.http_hosts),
             ("policy", before.policy == config.policy),
             ("audit", before.audit == config.audit),
             ("limits", before.limits == config.limits),

@@ -279,3 +279,19 @@ async fn a_rebuild_does_not_scan_all_names_for_an_erasure() {
     let names: Vec<_> = index.all(b'n').map(|row| row.unwrap().0).collect();
     assert_eq!(names, [b"ndecoy"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_reports_that_http_hosts_needs_a_restart() {
+    let dir = TempDir::new().unwrap();
+    let mut config = Config::new(dir.path());
+    let node = Node::open(&config).await.unwrap();
+    config.http_hosts = vec!["node.example".to_owned()];
+    assert_eq!(node.reload(&config).await.unwrap(), ["http.hosts"]);
+}
+
+#[tokio::test]
+async fn an_offline_erasure_rejects_an_unknown_degree() {
+    let dir = TempDir::new().unwrap();
+    let error = erase_closed::erase_closed(dir.path(), "shred", &[]).await.err().unwrap();
+    assert_eq!(error.to_string(), "invalid degree \"shred\"; expected redact or forget");
+}

@@ -346,6 +346,9 @@ pub enum EraseError {
     /// The node's keys cannot be loaded.
     #[error(transparent)]
     Key(#[from] NodeKeysError),
+    /// The degree is neither `redact` nor `forget`.
+    #[error("invalid degree {0:?}; expected redact or forget")]
+    Degree(String),
 }
 
 impl EraseError {
@@ -359,6 +362,7 @@ impl EraseError {
             Self::Find(FindError::Missing(_)) => Status::NOT_FOUND,
             Self::Find(FindError::Open(_) | FindError::Ambiguous { .. } | FindError::Note(_))
             | Self::Named(_)
+            | Self::Degree(_)
             | Self::Name(_) => Status::BAD_REQUEST,
             Self::Destroy(_) | Self::Journal(JournalError::Full) => Status::STORAGE_FULL,
             Self::Journal(JournalError::NoDescriptor) => Status::UNAVAILABLE,
