@@ -207,7 +207,7 @@ async fn a_stalled_disk_is_reported_and_waited_for() {
     let frozen = volume.freeze();
     let write = caller.write(&connection, "0xSW:disk:slow", "blue");
     let answer = tokio::spawn(async move { connection.send(&write).await });
-    let is_said = async || health(port).starts_with("the journal's disk has taken nothing for ");
+    let is_said = async || health(port).starts_with("the journal's disk has been stalled for ");
     until("the node says what it waits for", is_said).await;
     assert!(!answer.is_finished(), "nothing is answered that is not on the disk");
     drop(frozen);

@@ -120,7 +120,9 @@ fn issuer_check_shows_keys_and_evaluates_a_token() {
     };
     let good = token("x", json!(1));
     let said = text("", &["--persona", PERSONA], 0);
-    for part in ["2 keys", "key \"k1\" OKP Ed25519", "\"k2\" oct is skipped: it holds its secret"] {
+    for part in
+        ["2 keys", "key \"k1\" OKP Ed25519", "\"k2\" oct is skipped: the key includes its secret"]
+    {
         assert!(said.contains(part), "{part}: {said}");
     }
     assert!(
@@ -137,12 +139,12 @@ fn issuer_check_shows_keys_and_evaluates_a_token() {
     for (token, says) in [
         (
             token("aud", json!("other")),
-            "made for another audience: aud is \"other\", not \"cmtp-node-1\"",
+            "issued for another audience: aud is \"other\", not \"cmtp-node-1\"",
         ),
         (token("exp", json!(5)), "expired: "),
-        (token("nonce", json!("x")), "its nonce is not that of the persona: \"x\""),
+        (token("nonce", json!("x")), "the nonce does not match the persona: \"x\""),
         (format!("{good}="), "not three parts of canonical base64url"),
-        ("x".repeat(100_000), "too long: 32768 bytes, 16384 at most"),
+        ("x".repeat(100_000), "too long: 32768 bytes, but the limit is 16384"),
     ] {
         let said = text(&token, &["--token", "-", "--persona", PERSONA], 1);
         assert!(said.contains("the token is rejected") && said.contains(says), "{says}: {said}");

@@ -308,7 +308,7 @@ fn sentence_for(status: Status, reason: &str) -> Option<(&'static str, &'static 
             (None, "this node opens no sessions; its operator grants tokens by hand")
         }
         (Status::TOKEN_INVALID, _) if is_session => {
-            (Some(remedies::CREATE_IDENTITY), "no session; begin the handshake anew")
+            (Some(remedies::CREATE_IDENTITY), "no session; restart the handshake")
         }
         (Status::TOKEN_INVALID, _) => (None, "the token is not accepted; get a new one"),
         (Status::BAD_REQUEST, _) => (None, "the handshake's message is at fault"),

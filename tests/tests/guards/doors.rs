@@ -175,7 +175,7 @@ fn a_node_without_file_descriptors_does_not_blame_the_disk() {
     let refused = String::from_utf8(fill(&home, &node).stderr).unwrap();
     assert!(refused.contains("503") && refused.contains("can open no file"), "{refused}");
     let answer = ask();
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("too many files"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("too many open"), "{answer}");
     limit(words[4]);
     let output = fill(&home, &node);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

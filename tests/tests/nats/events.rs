@@ -64,7 +64,7 @@ fn rows() -> Vec<Row> {
             "lame duck",
             Say(b"INFO {\"max_payload\":1048576,\"headers\":true,\"proto\":1,\"ldm\":true}\r\n"),
             LATE,
-            "server is about to stop",
+            "server is shutting down",
         ),
         row(
             "payload too large",

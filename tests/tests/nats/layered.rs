@@ -207,9 +207,9 @@ async fn pinned_service_that_breaks_a_rule_is_rejected() {
         }),
         ("0xS", "clock", |layer| Layer { time: layer.time - 400_000_000, ..layer }),
         ("0xS", "clock", |layer| Layer { time: layer.time + 400_000_000, ..layer }),
-        ("0xS", "not those of its kind", |layer| layer.with_status(Status::NONE)),
-        ("0xS", "not those of its kind", |layer| Layer { step: Step::ADMIT, ..layer }),
-        ("0xS", "not those of its kind", |layer| Layer {
+        ("0xS", "do not match its kind", |layer| layer.with_status(Status::NONE)),
+        ("0xS", "do not match its kind", |layer| Layer { step: Step::ADMIT, ..layer }),
+        ("0xS", "do not match its kind", |layer| Layer {
             actor: Identity::from_seed(&[9; 32]).unwrap().did(),
             ..layer
         }),

@@ -87,7 +87,7 @@ async fn node_reports_that_layered_services_cannot_get_keys() {
     let server = Server::new(&users("svc", "\"_INBOX.>\""));
     let site = Site::new(&server.url("node"), &plain("svc")).await;
     let layered = Site::new(&server.url("node"), &route("svc", "svc", "")).await;
-    layered.healthy("so that layered services get no keys").await;
+    layered.healthy("so layered services cannot get keys").await;
     assert!(!site.log().contains("keys (permissions"), "{}", site.log());
 }
 

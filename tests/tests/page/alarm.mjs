@@ -19,12 +19,12 @@ try {
 
   // The node shows its log beside the first answer.
   await call("POST", "/0xS:echo", "hi").catch(() => {});
-  await page.shows("it was cut, or restored from a backup", "#alarm");
+  await page.shows("it was truncated or restored from a backup", "#alarm");
   const refused = await call("POST", "/0xS:echo", "hi").then(() => "it was answered", error => error.message);
   if (!refused.includes("do not rely on this node")) throw Error(refused);
   for (const view of ["calls", "targets", "names", "channels", "node"]) {
     await page.run(`location.hash = "#/${view}"`);
-    await page.shows("it was cut, or restored from a backup", "#alarm");
+    await page.shows("it was truncated or restored from a backup", "#alarm");
     const { top, bottom } = await page.run("document.querySelector('#alarm').getBoundingClientRect().toJSON()");
     if (top !== 0 || bottom < 50) throw Error(`the alarm can't be seen: ${top} to ${bottom}`);
   }

@@ -178,7 +178,7 @@ fn service_with_an_api_key_is_called_with_every_method() {
     let output = scene.call("0xS:orders:7", &["-X", "DELETE"]);
     assert!(text(&output.stderr).contains("DELETE writes: call 0xSW:orders:7"), "{output:?}");
     let output = scene.call("0xS:echo?a=b", &[]);
-    assert!(text(&output.stderr).contains("no service that speaks HTTP"), "{output:?}");
+    assert!(text(&output.stderr).contains("not routed to an HTTP service"), "{output:?}");
     let output = scene.call("0xS:orders:7", &["word"]);
     assert!(text(&output.stderr).contains("takes no arguments"), "{output:?}");
     // The key is not in the journal either, although the configuration is.

@@ -220,7 +220,7 @@ async fn clock_behind_the_journal_is_reported_and_audited() {
     clock.set("-1h");
     let node = clock.start(folder.path(), &config).unwrap();
     is_served(&clock, &node);
-    let is_warned = async || health().contains("warning: this machine's clock says");
+    let is_warned = async || health().contains("warning: the system clock (");
     until("the clock is named", is_warned).await;
     let behind = clock_was_behind(folder.path(), &did);
     assert!(behind > 2, "{behind}: the node's session, a login and a call");
@@ -326,8 +326,7 @@ fn keys_that_are_not_yet_valid_are_reported() {
     let config = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
     let node = Node::start_in(folder.path(), &config, &[]);
     let health = String::from_utf8(get(port, "/healthz").unwrap().1).unwrap();
-    let warning =
-        "ok\nwarning: the node has no session of its own for now: this machine's clock says";
+    let warning = "ok\nwarning: the node cannot open its own session: this machine's clock says";
     assert!(health.starts_with(warning), "{health}");
     let call =
         |home: &Home| home.cmtp(["call", &node.url("0xS:echo"), "--login", "--data", "hello"]);
@@ -445,7 +444,7 @@ async fn unreadable_keys_are_loaded_once_readable() {
     fs::copy(copy.path().join("online.keys"), node.data().join("new")).unwrap();
     fs::set_permissions(node.data().join("new"), fs::Permissions::from_mode(0o600)).unwrap();
     fs::rename(node.data().join("new"), &file).unwrap();
-    let whose = format!("the file belongs to user 0, and cmtpd runs as user {USER}");
+    let whose = format!("the file belongs to user 0, but cmtpd runs as user {USER}");
     until("the cause is said", async || health().contains(&whose)).await;
     // The copy has the new keys and the node's address. Requests signed with them are rejected with
     // an explanation.

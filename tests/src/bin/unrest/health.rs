@@ -26,9 +26,9 @@ impl Subject {
     const fn words(self) -> &'static str {
         match self {
             Self::Full => "the journal's disk is full",
-            Self::Stalled => "the journal's disk has taken nothing for ",
+            Self::Stalled => "the journal's disk has been stalled for ",
             Self::Bus => "warning: bus ",
-            Self::Clock => "warning: this machine's clock says ",
+            Self::Clock => "warning: the system clock (",
             Self::Issuer => "warning: issuer \"corp\": ",
         }
     }
@@ -185,7 +185,7 @@ fn look(port: u16, standings: &Mutex<BTreeMap<Subject, Standing>>) {
 /// Maximum clock skew (`clock-skew-max`), in microseconds.
 const SKEW: u64 = 300_000_000;
 /// Any other fault may close the node's own session, which the node then reopens.
-const SESSION: &str = "warning: the node has no session of its own for now: ";
+const SESSION: &str = "warning: the node cannot open its own session: ";
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
