@@ -291,7 +291,7 @@ impl Audit {
             }
             check_checkpoint(&mut self.auditor, checkpoint, &keys, self.policy.as_ref());
         } else if self.policy.as_ref().is_some_and(Policy::asks_for_witnesses) {
-            self.auditor.find(Finding::of_log(What::Checkpoint("there is none".to_owned())));
+            self.auditor.find(Finding::of_log(What::Checkpoint("missing".to_owned())));
         }
         Ok(self.auditor.finish(now))
     }
@@ -306,7 +306,7 @@ impl Audit {
         Ok(match bundle.filter(|entries| entries.len() == tile.width) {
             Some(entries) => Next::Entries(entries),
             None => {
-                let what = What::Files("a bundle of entries is missing or not whole");
+                let what = What::Files("an entry bundle is missing or incomplete");
                 Next::Broken { index: next, what, entries: Vec::new() }
             }
         })
@@ -359,7 +359,7 @@ fn start_log(
         Some(checkpoint) => {
             auditor.log(number(checkpoint.untrusted()), head(checkpoint.untrusted()));
         }
-        None => auditor.find(Finding::of_log(What::Checkpoint("its bytes are none".to_owned()))),
+        None => auditor.find(Finding::of_log(What::Checkpoint("malformed".to_owned()))),
     }
     Ok(checkpoint)
 }
@@ -374,7 +374,7 @@ fn check_checkpoint(
 ) {
     let mut results = keys.iter().map(|key| checkpoint.verify(key).map(drop));
     let fault = match results.next() {
-        None => Some("no log key of the node is known to check it by".to_owned()),
+        None => Some("no log key of the node is known to verify it".to_owned()),
         Some(first) => results.fold(first, Result::or).err().map(|error| error.to_string()),
     };
     let unsigned = match policy.map(|policy| policy.judge(checkpoint)) {
@@ -382,7 +382,7 @@ fn check_checkpoint(
         Some(Err(error)) => Some(error.to_string()),
         Some(Ok(cosigned)) if cosigned.is_quorum => None,
         Some(Ok(cosigned)) => Some(format!(
-            "{} of the policy's witnesses cosigned it, which are too few",
+            "cosigned by {} of the policy's witnesses, which is not a quorum",
             cosigned.witnesses.len()
         )),
     };
@@ -448,7 +448,7 @@ pub fn read_key_list(path: &Path) -> Result<Verified<KeyList>, AuditError> {
 }
 
 /// The finding for a log that has disappeared since the last audit.
-const LOG_GONE: &str = "there is none, and there was one when this auditor looked last";
+const LOG_GONE: &str = "missing, but the previous audit saw one";
 /// Name of the journal directory, in a data directory and in an archive.
 const JOURNAL: &str = "journal";
 /// Names of the files with the node's private keys.

@@ -180,7 +180,7 @@ fn valid_from(keys: &KeyList, key: &PublicKey, now: u64) -> Option<u64> {
 /// Formats a time for an error message.
 fn time(micros: u64) -> String {
     let time = i64::try_from(micros).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
-    time.map_or_else(|| "a time that no clock has".to_owned(), |time| format!("{time:.0}"))
+    time.map_or_else(|| "an out-of-range time".to_owned(), |time| format!("{time:.0}"))
 }
 
 /// The reason that a node failed authentication.
@@ -191,7 +191,7 @@ pub enum Untrusted {
     #[error("the node's key list is not signed by its root key: {0}")]
     KeyList(#[from] SignatureError),
     /// The peer is a different node.
-    #[error("expected the node {expected}, and {shown} answers")]
+    #[error("expected node {expected}, but the peer is {shown}")]
     OtherNode {
         /// The trusted root key.
         expected: PublicKey,
@@ -200,8 +200,8 @@ pub enum Untrusted {
     },
     /// The key list is outdated and may contain a revoked key.
     #[error(
-        "the node shows key list {shown} and has shown {seen} before; if it was restored from a backup, its operator has to replace its \
-         keys again (cmtpd keys rotate)"
+        "the node sent key list {shown}, but has sent {seen} before; if it was restored from a \
+         backup, its operator must rotate its keys again: cmtpd keys rotate"
     )]
     OldKeys {
         /// The highest number seen.
@@ -210,7 +210,9 @@ pub enum Untrusted {
         shown: u64,
     },
     /// The certificate does not belong to the node. The connection may be intercepted.
-    #[error("the certificate's key is not a valid TLS key of {node}: somebody may stand between")]
+    #[error(
+        "the certificate's key is not a valid TLS key of {node}; the connection may be intercepted"
+    )]
     ForeignCertificate {
         /// The node whose key list was presented.
         node: PublicKey,
@@ -218,8 +220,9 @@ pub enum Untrusted {
     /// The node's TLS key is not valid yet. Either the local clock is wrong, or the node's was when
     /// it generated the key.
     #[error(
-        "this machine's clock says {}, and the keys of {node} are valid from {} on: set the clock that is wrong; if it was the \
-         node's when its keys were made, its operator replaces them: cmtpd keys rotate",
+        "this machine's clock says {}, but the keys of {node} are not valid until {}; correct \
+         the clock that is wrong. If the node's clock was wrong when it generated the keys, its \
+         operator must replace them: cmtpd keys rotate",
         time(*now), time(*from)
     )]
     NotYetValid {
@@ -231,7 +234,7 @@ pub enum Untrusted {
         now: u64,
     },
     /// No certificate authority attests the certificate.
-    #[error("no certificate authority vouches for the node")]
+    #[error("no certificate authority attests the node")]
     NotVouched,
 }
 

@@ -48,7 +48,7 @@ fn verify_exchange(did: &[u8], file: &[u8]) -> Result<Value, String> {
     let message = Unverified::from_stored(file.to_vec()).map_err(|error| error.to_string())?;
     let replay = message.verify(Some(&root)).map_err(|error| error.to_string())?;
     if let ProcessVerdict::Breaks(deviation) = &replay.process {
-        return Err(format!("the process: {deviation}"));
+        return Err(format!("process violation: {deviation}"));
     }
     let origin = replay.message.origin();
     let id = origin.and_then(|origin| origin.fixed(FieldIndex::MESSAGE_ID));

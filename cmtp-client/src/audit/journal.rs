@@ -228,7 +228,10 @@ impl Journal {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(source) => return Err(AuditError::Io { path, source }),
                 Ok(false) => {
-                    return Ok(broken(self.next, "a header is not that of this node's journal"));
+                    return Ok(broken(
+                        self.next,
+                        "a file header does not match this node's journal",
+                    ));
                 }
                 Ok(true) => {
                     self.opened = Some(first);
@@ -321,7 +324,7 @@ fn next_of_wal(bytes: &Bytes, at: &mut usize, next: u64, node: &PublicKey) -> Ne
     let first = bytes.get(FIRST).and_then(|first| first.try_into().ok()).map(u64::from_be_bytes);
     let is_damaged =
         !is_unwritten(rest) && first.is_some_and(|first| scan(bytes, node, first).is_err());
-    if is_damaged { broken(next, "a commit that was durable is damaged") } else { Next::FileEnd }
+    if is_damaged { broken(next, "a durable commit is damaged") } else { Next::FileEnd }
 }
 
 fn next_entries(file: &mut impl Read, next: u64) -> io::Result<Next> {
@@ -330,7 +333,7 @@ fn next_entries(file: &mut impl Read, next: u64) -> io::Result<Next> {
     let (chunks, rest) = entries[..length].as_chunks::<{ Entry::LENGTH }>();
     Ok(match (chunks, rest) {
         ([], []) => Next::FileEnd,
-        ([], _) => broken(next, "an entry is not whole"),
+        ([], _) => broken(next, "an entry is truncated"),
         (entries, _) => Next::Entries(entries.to_vec()),
     })
 }
@@ -461,7 +464,7 @@ pub(crate) const ENTRIES: &str = "entries";
 pub(crate) const RECORDS: &str = "records";
 const KEYS: &str = "keys";
 const WAL: &str = "wal";
-const NO_COMMIT: &str = "a record is no whole commit";
+const NO_COMMIT: &str = "a record is not a complete commit";
 const BUFFER: usize = 1 << 20;
 const ENTRIES_PER_READ: usize = 4096;
 /// Maximum number of reads. A node moves each log only once, so a retry finds it.

@@ -231,8 +231,7 @@ impl Gateway {
     fn check_log(&self) -> Result<(), Problem> {
         match self.broken_log() {
             Some(broken) => {
-                let detail =
-                    format!("do not rely on this node: its log is not what it was: {broken}");
+                let detail = format!("do not rely on this node: its log is inconsistent: {broken}");
                 Err(Problem::new(StatusCode::BAD_GATEWAY, detail))
             }
             None => Ok(()),

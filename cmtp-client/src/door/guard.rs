@@ -35,10 +35,11 @@ pub async fn guard(request: Request, next: Next) -> Response {
 
 fn check(uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     let host = single(headers, &header::HOST)?;
-    let host = host.ok_or_else(|| Problem::bad_request("the request has no Host; add one"))?;
+    let host =
+        host.ok_or_else(|| Problem::bad_request("the request has no Host header; add one"))?;
     let authority = uri.authority().map_or(host, Authority::as_str);
     if let Some(foreign) = [host, authority].into_iter().find(|host| !is_local(host)) {
-        let detail = format!("this door answers to localhost, and not to {foreign}");
+        let detail = format!("this door serves only localhost, not {foreign}");
         return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail));
     }
     let is_own_page = |origin: &str| {
@@ -66,10 +67,10 @@ pub(super) fn single<'a>(
     let mut values = headers.get_all(name).iter();
     let (first, second) = (values.next(), values.next());
     if second.is_some() {
-        return Err(Problem::bad_request(format!("the field {name} comes twice; send one")));
+        return Err(Problem::bad_request(format!("duplicate {name} header; send only one")));
     }
     let text = first.map(HeaderValue::to_str).transpose();
-    text.map_err(|_other| Problem::bad_request(format!("the field {name} is no ASCII text")))
+    text.map_err(|_other| Problem::bad_request(format!("the {name} header is not ASCII")))
 }
 
 /// Whether a `Host` is local: a loopback address, or a single label, which a website can't rebind
@@ -85,7 +86,8 @@ fn is_local(host: &str) -> bool {
 
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-const FOREIGN_PAGE: &str = "a page of another site asks; the door is for programs of this machine";
+const FOREIGN_PAGE: &str =
+    "cross-site request rejected; the door serves only programs on this machine";
 const DEFAULT_HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "private, no-store"),
     (header::VARY, "accept"),

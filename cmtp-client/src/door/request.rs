@@ -54,7 +54,7 @@ impl HttpRequest {
         }
         if let Some(query) = uri.query() {
             if !query.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return Err(Problem::bad_request("the query is no ASCII; percent-encode it"));
+                return Err(Problem::bad_request("the query is not ASCII; percent-encode it"));
             }
             request = request.field(field(binding::HTTP_QUERY, query)?);
         }
@@ -81,7 +81,7 @@ impl HttpRequest {
         let may_have_body = ![Method::GET, Method::HEAD, Method::DELETE].contains(&method);
         if !may_have_body && !body.is_empty() {
             return Err(Problem::bad_request(format!(
-                "{method} has no body; send it by POST or PUT"
+                "a {method} request can't have a body; use POST or PUT"
             )));
         }
         // An empty body is a value. Only DELETE removes one.
@@ -121,7 +121,7 @@ fn check_method(target: &Fqmn, method: &Method) -> Result<(), Problem> {
                 remedies::FIX_REQUEST,
             )
         }
-        _ => (format!("the door takes no {method}"), remedies::FIX_REQUEST),
+        _ => (format!("the door does not support {method}"), remedies::FIX_REQUEST),
     };
     let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail).with_remedy(remedy);
     Err(problem.allowing(allowed(target)))
@@ -150,7 +150,7 @@ fn precondition(name: &HeaderName, value: &str, is_write: bool) -> Result<Field,
         return field(name.as_str(), value);
     }
     if !is_write {
-        return Err(Problem::bad_request("If-Match is for writes; leave it out of a read"));
+        return Err(Problem::bad_request("If-Match applies only to writes; remove it"));
     }
     let version = value.strip_prefix(STATE_TAG).and_then(|it| it.strip_suffix('"'));
     match version.map(str::parse) {
@@ -162,12 +162,12 @@ fn precondition(name: &HeaderName, value: &str, is_write: bool) -> Result<Field,
 
 fn field(name: &str, value: &str) -> Result<Field, Problem> {
     let field = Field::new(name, value.to_owned());
-    field.map_err(|error| Problem::bad_request(format!("the field {name}: {error}")))
+    field.map_err(|error| Problem::bad_request(format!("invalid field {name}: {error}")))
 }
 
 async fn read_body(body: Body, max: u64) -> Result<Bytes, Problem> {
     let too_large = || {
-        let detail = format!("the body has more than {max} bytes, which the node takes");
+        let detail = format!("the body exceeds the node's limit of {max} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
     };
     if body.size_hint().lower() > max {
@@ -177,8 +177,8 @@ async fn read_body(body: Body, max: u64) -> Result<Bytes, Problem> {
     let read = async {
         let mut body = BytesMut::new();
         while let Some(part) = parts.next().await {
-            let part =
-                part.map_err(|error| Problem::bad_request(format!("the body broke off: {error}")))?;
+            let part = part
+                .map_err(|error| Problem::bad_request(format!("can't read the body: {error}")))?;
             if (body.len() + part.len()) as u64 > max {
                 return Err(too_large());
             }
@@ -187,14 +187,16 @@ async fn read_body(body: Body, max: u64) -> Result<Bytes, Problem> {
         Ok(body.freeze())
     };
     timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_elapsed| {
-        let detail = format!("the body did not come within {} s", BODY_TIMEOUT.as_secs());
+        let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
         Err(Problem::new(StatusCode::REQUEST_TIMEOUT, detail))
     })
 }
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const NO_ID: &str = "the Idempotency-Key is to be a UUIDv7 such as 019b4240-5c00-7abc-8def-0123456789ab, made anew for each request \
-                     and sent again with it: uuid.uuid7() in Python 3.14, v7() of npm's uuid, uuid.NewV7() in Go";
+const NO_ID: &str = "the Idempotency-Key must be a UUIDv7 such as \
+                     019b4240-5c00-7abc-8def-0123456789ab; generate one per request and reuse it \
+                     for retries: uuid.uuid7() in Python 3.14, v7() of npm's uuid, uuid.NewV7() \
+                     in Go";
 const UUID_LENGTH: usize = 36;
 
 const CONTENT_HEADERS: [HeaderName; 3] =

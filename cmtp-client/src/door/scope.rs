@@ -25,7 +25,7 @@ impl Scope {
     pub(super) fn check(&self, target: &Fqmn) -> Result<(), Problem> {
         let name = target.target();
         if SessionTarget::of(name).is_some() {
-            let detail = "the door opens no sessions; whoever runs it does: cmtp login URL";
+            let detail = "the door does not open sessions; log in as its user: cmtp login URL";
             return Err(Problem::new(StatusCode::FORBIDDEN, detail));
         }
         if !target.is_write() && self.read.is_empty() {
@@ -65,7 +65,8 @@ impl Scope {
 
 fn forbidden(target: &str, option: &str, pattern: &str) -> Problem {
     let detail = format!(
-        "this door does not let programs call {target}; whoever runs it starts it with: {option} '{pattern}'"
+        "this door does not let programs call {target}; to allow it, restart the door with: \
+         {option} '{pattern}'"
     );
     Problem::new(StatusCode::FORBIDDEN, detail)
 }

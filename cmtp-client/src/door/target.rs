@@ -70,21 +70,23 @@ fn has_encoded(raw: &str, bytes: &[u8]) -> bool {
 /// A path that is not a valid target.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadPath {
-    #[error("the path names no target; ask for one such as /0xS:echo (cmtp ls URL lists them)")]
+    #[error("the path has no target; request one such as /0xS:echo (cmtp ls URL lists them)")]
     Empty,
-    #[error("the colons between elements stand as they are: /{0}")]
+    #[error("the colons between elements must not be percent-encoded; use /{0}")]
     EncodedColon(String),
-    #[error(r"an encoded /, \ or % in the path, which servers read differently; name it otherwise")]
+    #[error(
+        r"the path has an encoded /, \ or %, which servers interpret differently; use another name"
+    )]
     Separator,
-    #[error("a control character in the path; take it away")]
+    #[error("the path has a control character; remove it")]
     Control,
-    #[error("a segment . or .. in the path; write the target itself")]
+    #[error("the path has a . or .. segment; specify the target directly")]
     DotSegment,
-    #[error("// in the path; write one slash")]
+    #[error("the path contains //; use a single slash")]
     EmptySegment,
-    #[error("the path is no percent-encoded UTF-8; write %25 for the sign itself")]
+    #[error("the path is not percent-encoded UTF-8; write %25 for a literal %")]
     Encoding,
-    #[error("the target: {0}")]
+    #[error("invalid target: {0}")]
     Target(#[from] FqmnError),
 }
 

@@ -85,13 +85,16 @@ impl Report {
 
     /// Formats a one-line progress summary.
     pub fn progress(&self) -> String {
+        let count = |number: u64, noun: &str| {
+            format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+        };
         format!(
-            "{:.0} s  {} requests  {:.0}/s  {} errors  {} reconnects",
+            "{:.0} s  {}  {:.0}/s  {}  {}",
             self.elapsed.as_secs_f64(),
-            self.requests,
+            count(self.requests, "request"),
             self.rate(),
-            self.failed(),
-            self.reconnects,
+            count(self.failed(), "error"),
+            count(self.reconnects, "reconnect"),
         )
     }
 
@@ -194,7 +197,7 @@ mod tests {
         assert_eq!(json["errors"]["timeout"], 1);
         assert_eq!((&json["requests_per_second"], &json["p99_9_us"]), (&json!(0.5), &json!(0)));
         assert_eq!((&json["reconnects"], &json["resent"]), (&json!(3), &json!(4)));
-        assert_eq!(report.progress(), "2 s  1 requests  0/s  1 errors  3 reconnects");
+        assert_eq!(report.progress(), "2 s  1 request  0/s  1 error  3 reconnects");
         assert!(report.to_string().contains("\n  timeout            1\nrequests_per_second  0\n"));
     }
 }

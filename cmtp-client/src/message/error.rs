@@ -17,14 +17,14 @@ pub enum CallError {
     #[error(transparent)]
     Prepare(#[from] PrepareError),
     /// The request was prepared for another node. It was not sent.
-    #[error("the request was made for the node {0}, which is not the one connected")]
+    #[error("the request was prepared for node {0}, but the connection is to another node")]
     OtherNode(PublicKey),
     /// The request's deadline (`not-after`) has passed, so this attempt was not sent.
-    #[error("the request's not-after has passed; it is not sent any more")]
+    #[error("the request's deadline (not-after) has passed, so this attempt was not sent")]
     TooLate,
     /// The node accepts no more requests on this connection. The request was not sent or not
     /// processed.
-    #[error("the node takes no more requests on this connection; connect again")]
+    #[error("the node accepts no more requests on this connection; reconnect")]
     GoingAway,
     /// The connection was lost before the request was sent.
     #[error("the connection was lost before the request was sent: {0}")]
@@ -33,16 +33,16 @@ pub enum CallError {
     #[error("the connection was lost: {0}")]
     Connection(#[from] ConnectionError),
     /// The node reset the stream.
-    #[error("the node ended the request: {0}")]
+    #[error("the node reset the stream: {0}")]
     Reset(CloseCode),
     /// The response ended before its seal.
-    #[error("the answer ended before its seal")]
+    #[error("the response ended before its seal")]
     Lost,
     /// No response arrived by the request's deadline plus a grace period.
-    #[error("no answer came in time")]
+    #[error("timed out waiting for the response")]
     TimedOut,
     /// The response could not be decoded.
-    #[error("the answer can't be read, layer {layer}, {error}")]
+    #[error("malformed response: layer {layer}, {error}")]
     Malformed {
         /// The layer that was being read.
         layer: u32,
@@ -50,13 +50,13 @@ pub enum CallError {
         error: DecodeError,
     },
     /// The response exceeds the client's size limit.
-    #[error("the answer has more than {max} bytes, which is what this client takes")]
+    #[error("the response exceeds this client's limit of {max} bytes")]
     TooLarge {
         /// The limit in bytes.
         max: u64,
     },
     /// The response failed verification.
-    #[error("the answer does not verify: {0}")]
+    #[error("the response failed verification: {0}")]
     Bad(#[from] BadAnswer),
 }
 

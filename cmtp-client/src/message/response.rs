@@ -258,21 +258,23 @@ pub enum BadAnswer {
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The layers do not match the process of the target's opcode.
-    #[error("the process: {0}")]
+    #[error("process violation: {0}")]
     Process(Deviation),
     /// The layer after the origin is not an admit layer.
-    #[error("layer 1 is no admit layer")]
+    #[error("layer 1 is not an admit layer")]
     NoAdmit,
     /// The admit layer lacks a required field.
     #[error("layer 1: the admit layer lacks the field {0}")]
     AdmitLacks(FieldIndex),
     /// The request was admitted on another connection.
-    #[error("layer 1: the request was admitted on another connection than this one")]
+    #[error("layer 1: the request was admitted on a different connection")]
     OtherConnection,
     /// The request was admitted with another token.
-    #[error("layer 1: the request was admitted by another token than the one shown")]
+    #[error("layer 1: the request was admitted with a different token than the one sent")]
     OtherToken,
     /// The seal marks the request body as unread, but there was no body or the node had to read it.
-    #[error("seal: the node says that it did not read a body, and there was none or it had to")]
+    #[error(
+        "seal: the request body is marked as unread, but there was no body or the node had to read it"
+    )]
     NothingUnread,
 }

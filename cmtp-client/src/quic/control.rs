@@ -271,16 +271,16 @@ pub enum ControlError {
     #[error("the connection was lost: {0}")]
     Connection(#[from] ConnectionError),
     /// The stream could not be read.
-    #[error("the node's control stream: {0}")]
+    #[error("can't read the node's control stream: {0}")]
     Read(#[from] ReadError),
     /// The stream ended.
     #[error("the node's control stream ended")]
     Ended,
     /// A frame could not be decoded.
-    #[error("the node's control stream, {0}")]
+    #[error("malformed control stream from the node: {0}")]
     Malformed(#[from] DecodeError),
     /// The first frame is not SETTINGS.
-    #[error("the node's control stream does not begin with SETTINGS")]
+    #[error("the node's control stream does not start with SETTINGS")]
     NoSettings,
     /// The node sent SETTINGS twice.
     #[error("the node sent SETTINGS twice")]
@@ -289,13 +289,13 @@ pub enum ControlError {
     #[error("the node did not send KEYS after SETTINGS")]
     NoKeys,
     /// The node sent a frame that is not allowed on a control stream.
-    #[error("the node sent a frame that has no place on a control stream")]
+    #[error("the node sent a frame that is not allowed on a control stream")]
     Unexpected,
     /// One of the node's unidirectional streams has a malformed type.
-    #[error("the type of one of the node's streams: {0}")]
+    #[error("the node opened a stream with a malformed type: {0}")]
     StreamType(DecodeErrorKind),
     /// A GOAWAY has a higher stream id than an earlier one.
-    #[error("the node takes back that it does not process requests")]
+    #[error("the node sent a GOAWAY with a higher stream id than before")]
     GoawayRaised,
     /// The node opened two control streams.
     #[error("the node opened a second control stream")]

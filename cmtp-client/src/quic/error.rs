@@ -14,7 +14,7 @@ use crate::trust::Untrusted;
 #[non_exhaustive]
 pub enum ConnectError {
     /// The local UDP socket could not be opened.
-    #[error("no UDP socket can be opened here: {0}")]
+    #[error("can't open a UDP socket: {0}")]
     Socket(#[source] io::Error),
     /// TLS can't be configured.
     #[error(transparent)]
@@ -34,22 +34,23 @@ pub enum ConnectError {
         host: String,
     },
     /// The address or server name is invalid.
-    #[error("the address can't be called: {0}")]
+    #[error("can't connect to this address: {0}")]
     Address(#[from] quinn::ConnectError),
     /// The QUIC handshake failed: the peer is unreachable or speaks another protocol.
-    #[error("no connection: {0}")]
+    #[error("can't connect: {0}")]
     Connection(#[from] quinn::ConnectionError),
     /// The node is at its connection limit, in total or for the caller's address.
     #[error(
-        "the node takes no more connections from this address for now: all who call from behind it may have {} at a time, or \
-         what the operator set (connections-per-address-max under [limits]), and none for a while after many bad tokens; end \
-         some, then call again",
+        "the node accepts no more connections from this address for now: all callers at one \
+         address share a limit ({} by default, connections-per-address-max under [limits]), and \
+         many invalid tokens block an address for a while; close some connections and retry",
         limits::CONNECTIONS_PER_ADDRESS_MAX
     )]
     Refused,
     /// The connection attempt timed out.
     #[error(
-        "nobody answers at {address}; is the node running there? Firewalls must allow UDP to that port"
+        "no response from {address}; check that the node is running and that firewalls allow UDP \
+         to that port"
     )]
     TimedOut {
         /// The remote address.
@@ -57,7 +58,8 @@ pub enum ConnectError {
     },
     /// The caller's deadline passed without a response from the node.
     #[error(
-        "nobody answered in time on port {port} of {host}; is the node running there? Firewalls must allow UDP to that port"
+        "no response from {host} port {port}; check that the node is running and that firewalls \
+         allow UDP to that port"
     )]
     Unanswered {
         /// The remote host name or address.

@@ -12,8 +12,8 @@ fn page_starts_with_summary_and_verdict() {
     let page = page(&replay, Some(&file));
     let parts = [
         "Authentic",
-        "somebody asked for",
-        "Asked by",
+        "a request for",
+        "Caller",
         "What this proves",
         "Check it yourself",
         "Step by step",
@@ -130,7 +130,11 @@ fn each_step_shows_its_hash_input_and_signer() {
     let replay = Sample::answer().replay();
     let steps = walk(&replay, Style::Plain);
     assert_eq!(steps.len(), 5, "{steps:#?}");
-    assert!(steps[0].starts_with("0 origin") && steps[0].contains("it holds"), "{}", steps[0]);
+    assert!(
+        steps[0].starts_with("0 origin") && steps[0].contains("over the hash; valid"),
+        "{}",
+        steps[0]
+    );
     let head = replay.heads[0].to_string();
     assert!(steps[1].contains(&format!("hashed: prev     {head}")), "{}", steps[1]);
     assert!(steps[3].starts_with("seal") && steps[3].contains("R0 path"), "{}", steps[3]);

@@ -76,7 +76,7 @@ pub struct LogBroken {
 
 fn evidence_suffix(evidence: Option<&PathBuf>) -> String {
     evidence
-        .map_or(String::new(), |path| format!("; both checkpoints are kept in {}", path.display()))
+        .map_or(String::new(), |path| format!("; both checkpoints are saved in {}", path.display()))
 }
 
 impl KnownLogs {

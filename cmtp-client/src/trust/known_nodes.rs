@@ -150,7 +150,7 @@ pub enum KnownNodesError {
         line: usize,
     },
     /// The file lists two different nodes at one address.
-    #[error("{}, line {line}: a line above names another node for this place; remove the wrong one", path.display())]
+    #[error("{}, line {line}: an earlier line has a different node for this address; remove the wrong one", path.display())]
     Twice {
         /// The file.
         path: PathBuf,

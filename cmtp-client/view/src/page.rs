@@ -45,16 +45,16 @@ pub fn article(replay: &Replay, file: Option<&SavedFile>) -> String {
 fn header(replay: &Replay) -> String {
     let target = escape(&target_text(replay));
     let (class, verdict) = match replay.verdict {
-        Verdict::Authentic => ("good", "Authentic: the node promised this answer."),
-        Verdict::Consistent => ("open", "Not proved yet: it is not known whose node this was."),
+        Verdict::Authentic => ("good", "Authentic: the node signed this response."),
+        Verdict::Consistent => ("open", "Not proved yet: nothing ties this to a trusted node."),
     };
     let when =
         replay.message.links.first().map_or(String::new(), |origin| value::day(origin.time()));
     let outcome =
-        if replay.message.status() < Status::BAD_REQUEST { "answered" } else { "refused" };
-    let asked = if is_write(replay) { "asked to write to" } else { "asked for" };
+        if replay.message.status() < Status::BAD_REQUEST { "succeeded" } else { "was rejected" };
+    let request = if is_write(replay) { "a write to" } else { "a request for" };
     format!(
-        "<header>\n<p class=\"{class}\">{verdict}</p>\n<h1>On {when} somebody {asked} {target} and was {outcome}.</h1>\n</header>\n"
+        "<header>\n<p class=\"{class}\">{verdict}</p>\n<h1>On {when}, {request} {target} {outcome}.</h1>\n</header>\n"
     )
 }
 
@@ -64,16 +64,16 @@ fn facts(replay: &Replay) -> String {
     let origin = links.first();
     let status = replay.message.status();
     let mut rows = vec![
-        ("Asked by", origin.map(|origin| origin.actor().to_string())),
-        ("Asked for", target(replay).map(value::printable)),
-        ("With", origin.and_then(Link::layer).and_then(body_text)),
-        ("At", origin.map(|origin| value::time(origin.time()))),
-        ("The node", node(replay)),
-        ("Answered", Some(format!("{} {status}", status.0))),
+        ("Caller", origin.map(|origin| origin.actor().to_string())),
+        ("Target", target(replay).map(value::printable)),
+        ("Request body", origin.and_then(Link::layer).and_then(body_text)),
+        ("Sent", origin.map(|origin| value::time(origin.time()))),
+        ("Node", node(replay)),
+        ("Response", Some(format!("{} {status}", status.0))),
     ];
     let bodies = links.iter().skip(1).filter_map(Link::layer).filter_map(body_text);
     rows.extend(bodies.map(|body| ("", Some(body))));
-    rows.push(("At", links.last().map(|last| value::time(last.time()))));
+    rows.push(("Completed", links.last().map(|last| value::time(last.time()))));
     rows.push(("In its log", Some(log_status(&replay.standing))));
     let mut html = "<dl class=\"facts\">\n".to_owned();
     for (name, text) in rows {
@@ -86,18 +86,20 @@ fn facts(replay: &Replay) -> String {
 /// Describes whether a checkpoint of the node's log covers the exchange.
 fn log_status(inclusion: &LogInclusion) -> String {
     match inclusion {
-        LogInclusion::Unlogged => "No: the node made no entry of it.".to_owned(),
-        LogInclusion::Promised => "The node promised it; the proof is not here.".to_owned(),
+        LogInclusion::Unlogged => "No: the node did not log it.".to_owned(),
+        LogInclusion::Promised => {
+            "The node committed to logging it; this file has no proof.".to_owned()
+        }
         LogInclusion::Logged { index, size } => {
-            format!("Yes: entry {index}, under a checkpoint of {size} entries.")
+            let entries = value::count(*size, "entry", "entries");
+            format!("Yes: entry {index}, under a checkpoint of {entries}.")
         }
         LogInclusion::Witnessed { index, size, witnesses } => {
-            let count = witnesses.len();
-            format!(
-                "Yes: entry {index}, under a checkpoint of {size} entries, with {count} witnesses."
-            )
+            let entries = value::count(*size, "entry", "entries");
+            let witnesses = value::count(witnesses.len() as u64, "witness", "witnesses");
+            format!("Yes: entry {index}, under a checkpoint of {entries}, with {witnesses}.")
         }
-        _ => "There is a proof, and no key here by which to judge it.".to_owned(),
+        _ => "The file has a proof, but no key to verify it.".to_owned(),
     }
 }
 
@@ -107,13 +109,15 @@ fn body_text(layer: &Layer) -> Option<String> {
         Body::Absent => None,
         Body::Withheld(_) => Some("(withheld)".to_owned()),
         Body::Present { data, .. } => match std::str::from_utf8(data) {
-            Ok("") => Some("(nothing)".to_owned()),
+            Ok("") => Some("(empty)".to_owned()),
             Ok(text) if text.chars().count() <= BODY_CHARACTERS_MAX => Some(lines(text)),
             Ok(text) => {
                 let start: String = text.chars().take(BODY_CHARACTERS_MAX).collect();
-                Some(format!("{} … ({} bytes in all)", lines(&start), data.len()))
+                Some(format!("{} … ({} bytes in total)", lines(&start), data.len()))
             }
-            Err(_not_text) => Some(format!("{} bytes that are no text", data.len())),
+            Err(_not_text) => {
+                Some(format!("{} of binary data", value::count(data.len() as u64, "byte", "bytes")))
+            }
         },
     }
 }
@@ -127,20 +131,16 @@ fn proved(replay: &Replay) -> Vec<String> {
     let mut proved =
         vec!["Nothing in this exchange was changed since the node sealed it.".to_owned()];
     if replay.verdict == Verdict::Authentic {
-        proved.push("The node promised this answer, by its signature.".to_owned());
+        proved.push("The node signed this response.".to_owned());
     }
     for (number, link) in replay.message.links.iter().enumerate() {
         let key = link.actor();
         match replay.grade(number) {
             Grade::SignedByCaller => {
-                proved.push(format!(
-                    "Whoever has the key {key} asked just this, by their signature."
-                ));
+                proved.push(format!("The holder of the key {key} signed exactly this request."));
             }
             Grade::SignedByService => {
-                proved.push(format!(
-                    "Step {number} is the word of the service with the key {key}, by its signature."
-                ));
+                proved.push(format!("The service with the key {key} signed step {number}."));
             }
             Grade::VouchedByNode | Grade::Unproved => {}
         }
@@ -153,7 +153,7 @@ fn proved(replay: &Replay) -> Vec<String> {
             let names: Vec<_> = witnesses.iter().map(|(name, _)| value::printable(name)).collect();
             let names = names.join(", ");
             proved.push(format!(
-                "It is entry {index} of the node's public log, as {names} witnessed."
+                "It is entry {index} of the node's public log, witnessed by {names}."
             ));
         }
         // There is no inclusion proof.
@@ -165,27 +165,27 @@ fn proved(replay: &Replay) -> Vec<String> {
 fn not_proved(replay: &Replay) -> Vec<String> {
     let mut open = Vec::new();
     if replay.verdict == Verdict::Consistent {
-        open.push("That the node is the one that you think of: compare its DID with one that its operator gave you.");
+        open.push(
+            "That this is the node you expect: compare its DID with the one from its operator.",
+        );
     }
     let grades = || (0..replay.message.links.len()).map(|number| replay.grade(number));
     if grades().next() != Some(Grade::SignedByCaller) {
         open.push(
-            "That the caller asked this: the request is not signed, and the node says who asked.",
+            "That the caller sent this request: it is unsigned, so only the node attests it.",
         );
     }
     let is_dispatched = replay.message.links.iter().any(|link| link.step() == Step::DISPATCH);
     if is_dispatched && !grades().any(|grade| grade == Grade::SignedByService) {
         open.push(
-            "That the service behind the node answered so: it did not sign, and the node says what it answered.",
+            "That the service sent this response: it is unsigned, so only the node attests it.",
         );
     }
     if replay.standing == LogInclusion::Promised {
-        open.push(
-            "That it stands in the node's public log: this file has the promise, and no proof.",
-        );
+        open.push("That it is in the node's public log: this file has a receipt, but no proof.");
     }
-    open.push("That the clocks were right: the times are those that the caller and the node said.");
-    open.push("That what was said is true, and who the person behind a key is.");
+    open.push("That the clocks were right: the caller and the node reported the times.");
+    open.push("That the content is true, or which person holds a key.");
     open.into_iter().map(str::to_owned).collect()
 }
 
@@ -204,7 +204,7 @@ fn steps(replay: &Replay) -> String {
         let step_title = match is_layer.then(|| links.next()).flatten() {
             Some(link) => step_title(link),
             None if branch.title.starts_with("verdict") => "The verdict",
-            None => "The node sealed what came before",
+            None => "The node sealed the preceding steps",
         };
         let _infallible = write!(
             html,
@@ -223,16 +223,16 @@ fn steps(replay: &Replay) -> String {
 fn step_title(link: &Link) -> &'static str {
     let is_error = link.status() >= Status::BAD_REQUEST;
     match link.step() {
-        Step::ORIGIN => "The caller asked",
-        Step::ADMIT if is_error => "The node refused the caller",
+        Step::ORIGIN => "The caller sent the request",
+        Step::ADMIT if is_error => "The node rejected the caller",
         Step::ADMIT => "The node checked the caller's token and its policies",
-        Step::RESOLVE => "The node looked up what the name stands for",
-        Step::DISPATCH => "The node gave the request to the service",
-        Step::SERVE if is_error => "The request was refused",
-        Step::SERVE => "The request was answered",
+        Step::RESOLVE => "The node resolved the name",
+        Step::DISPATCH => "The node forwarded the request to the service",
+        Step::SERVE if is_error => "The request was rejected",
+        Step::SERVE => "The request was served",
         Step::COMMIT => "The node recorded the write",
-        Step::SEGMENT => "The service sent a piece of its answer",
-        _ => "A further step",
+        Step::SEGMENT => "The service sent a part of its response",
+        _ => "Another step",
     }
 }
 
@@ -248,9 +248,9 @@ fn check(replay: &Replay, file: Option<&SavedFile>) -> String {
         )
     });
     format!(
-        "<h2>Check it yourself</h2>\n{digest}<p>This page proves nothing: anybody can write one. The file does, with the program cmtp, offline:</p>\n\
+        "<h2>Check it yourself</h2>\n{digest}<p>This page is not evidence, because anyone can write one. Verify the file itself, offline, with cmtp:</p>\n\
          <pre>cmtp verify {name} --pin {node}</pre>\n\
-         <p>Take what stands behind --pin from the node's operator, not from here. This page was written by cmtp {}.</p>\n",
+         <p>Get the DID for --pin from the node's operator, not from this page. This page was generated by cmtp {}.</p>\n",
         env!("CARGO_PKG_VERSION")
     )
 }

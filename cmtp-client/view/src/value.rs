@@ -7,6 +7,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+/// Formats a number with the matching form of a noun: "1 entry", "2 entries".
+pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
+}
+
 /// Formats a field's value on one line, with control characters escaped.
 pub(crate) fn text(field: &Field) -> String {
     match json(field) {

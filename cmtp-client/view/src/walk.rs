@@ -37,10 +37,10 @@ pub(crate) fn branches(replay: &Replay, style: Style) -> Vec<Branch> {
     let (key, layers) = (message.seal.key, chain.length());
     tree.note("sealed", &format!("{layers} layers, head {}, by {key}", chain.head()));
     if let Some(receipt) = &message.seal.receipt {
-        let path = receipt.path.len();
+        let path = value::count(receipt.path.len() as u64, "hash", "hashes");
         let (offset, count) = (receipt.offset, receipt.statement.count);
         let root = receipt.statement.root;
-        tree.note("R0 path", &format!("{path} hashes from place {offset} of {count} to {root}"));
+        tree.note("R0 path", &format!("{path} from position {offset} of {count} to {root}"));
     }
     if let Some(proof) = &message.seal.proof {
         let lines =
@@ -59,8 +59,8 @@ fn note_core(tree: &mut Tree, core: &Core, link: &Link) {
     tree.note("hashed: body", &body.to_string());
     tree.note("hashed: prev", &prev.to_string());
     let signature = match link.is_signed() {
-        true => format!("by {} over the hash; it holds", link.actor()),
-        false => tree.paint(Paint::Cyan, "none: the seal vouches for this layer"),
+        true => format!("by {} over the hash; valid", link.actor()),
+        false => tree.paint(Paint::Cyan, "none: the seal attests this layer"),
     };
     tree.note("signature", &signature);
 }

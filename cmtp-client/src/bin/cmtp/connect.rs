@@ -168,7 +168,7 @@ fn explain(
             ..
         } => {
             anyhow!(
-                "{address}: {error} `cmtpd serve` starts a node and prints its address; a URL \
+                "{address}: {error}. `cmtpd serve` starts a node and prints its address; a URL \
                  without a port means {}",
                 binding::DEFAULT_PORT
             )

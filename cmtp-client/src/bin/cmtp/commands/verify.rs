@@ -161,7 +161,7 @@ impl Verify {
             let has_log = receipt.is_none_or(|it| it.statement.merge_delay > 0);
             let standing = match &replay.standing {
                 LogInclusion::Promised if !has_log => {
-                    "promised by a node that keeps no log".to_owned()
+                    "promised by a node that has no log".to_owned()
                 }
                 standing => inclusion::describe(standing),
             };
@@ -220,7 +220,7 @@ const fn is_witnessed(replay: &Replay) -> bool {
 /// Checks that the message went through the steps that its opcode requires.
 pub(crate) fn check_process(replay: &Replay) -> anyhow::Result<()> {
     match &replay.process {
-        ProcessVerdict::Breaks(deviation) => Err(anyhow!("the process: {deviation}")),
+        ProcessVerdict::Breaks(deviation) => Err(anyhow!("process violation: {deviation}")),
         ProcessVerdict::Follows | ProcessVerdict::NotChecked => Ok(()),
     }
 }
@@ -261,22 +261,22 @@ fn missing(
     let is_marked = |keys: &Verified<KeyList>| keys.is_marked(&seal.key);
     Some(match &seal.keys {
         _ if latest.or(known.as_deref()).is_some_and(is_marked) => {
-            "the node replaced the key that sealed it, because others may have it, and nothing proves that the seal is \
-             older; the node can: cmtp prove FILE URL"
+            "the key that sealed it was replaced as possibly compromised, and nothing proves that \
+             the seal is older; get a proof from the node: cmtp prove FILE URL"
                 .to_owned()
         }
         // [RCP-7] A verifier MUST NOT call a message authentic with `unlogged`.
         _ if seal.unlogged => {
-            "it is a refusal before a token was accepted, for which nodes give no receipt"
-                .to_owned()
+            "the request was rejected before a token was accepted, so it has no receipt".to_owned()
         }
-        None => "it holds no key list that would tie the seal to a node".to_owned(),
+        None => "it has no key list to tie the seal to a node".to_owned(),
         Some(_) if pin.is_some() => "nothing ties it to the node that --pin names".to_owned(),
         Some(keys) => format!(
-            "its key list names {0}, which is none of your known nodes; if you know that node by this DID, say: --pin {0}",
+            "its key list names {0}, which is not a known node; if you trust this DID, pass: \
+             --pin {0}",
             keys.root
         ),
     })
 }
 
-const FOREIGN: &str = "nothing that `cmtp call --save` or `cmtpd journal export` wrote";
+const FOREIGN: &str = "not a file from `cmtp call --save` or `cmtpd journal export`";

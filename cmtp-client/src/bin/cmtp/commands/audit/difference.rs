@@ -19,7 +19,11 @@ pub(super) fn first(assemble: &Layer, changes: &Changes, computed: &Outcome) -> 
         .or_else(|| rows_differ("read", &read(changes), &read(&computed.changes)))
         .or_else(|| rows_differ("written", &changes.written, &computed.changes.written))
         .or_else(|| {
-            differs("the answer", assemble.data(), Some(&computed.body).filter(|it| !it.is_empty()))
+            differs(
+                "the response",
+                assemble.data(),
+                Some(&computed.body).filter(|it| !it.is_empty()),
+            )
         })
         .or_else(|| field("the events", binding::CONTRACT_EVENTS, &computed.events))
         .or_else(|| field("State", binding::CONTRACT_STATE, &computed.state))
@@ -36,7 +40,11 @@ fn differs<T: AsRef<[u8]> + PartialEq>(
         })
     };
     (recorded != computed).then(|| {
-        format!("{what}: the node has {}, and run again it is {}", shown(recorded), shown(computed))
+        format!(
+            "{what}: the node has {}, but re-execution gives {}",
+            shown(recorded),
+            shown(computed)
+        )
     })
 }
 
@@ -52,7 +60,7 @@ fn rows_differ(how: &str, recorded: &Rows, computed: &Rows) -> Option<String> {
     let what = format!("the row {} as {how}", key.escape_ascii());
     let value = |rows: &Rows| rows.get(key).cloned().flatten();
     differs(&what, value(recorded), value(computed))
-        .or(Some(format!("{what}: only one of the two removes it")))
+        .or(Some(format!("{what}: either the node or the re-execution removes it, but not both")))
 }
 
 #[cfg(test)]
@@ -82,7 +90,7 @@ mod tests {
         assert_eq!(named("yes", "1", None), "");
         assert_eq!(
             named("no", "1", None),
-            "the answer: the node has `yes`, and run again it is `no`"
+            "the response: the node has `yes`, but re-execution gives `no`"
         );
         assert!(
             named("no", "2", None).starts_with("the row s0x1:ada as written: the node has `1`")

@@ -112,7 +112,7 @@ impl ContractHistory {
             Err(stop) if stop.status == Status::CODE_REFUSED => return Execution::Limit(stop),
             Err(stop) if stop.status == Status::ERASED => return Execution::MissingCode,
             Err(stop) => {
-                Some(format!("the node says that it was done, and run again it is {stop}"))
+                Some(format!("the node recorded a success, but re-execution gives {stop}"))
             }
         };
         match difference {

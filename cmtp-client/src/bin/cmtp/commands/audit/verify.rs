@@ -159,7 +159,9 @@ impl Verify {
             }
             found.add(audit.findings());
             let (entries, findings) = (audit.entries(), found.shown.len() + found.more);
-            progress.update(entries, || format!("{entries} entries, {findings} findings"));
+            progress.update(entries, || {
+                format!("{entries} entries, {}", terminal::count(findings, "finding"))
+            });
         }
         drop(progress);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
