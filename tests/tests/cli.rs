@@ -158,6 +158,17 @@ fn missing_or_invalid_default_node_is_named() {
 }
 
 #[test]
+fn inspect_reports_malformed_known_nodes_as_a_usage_error() {
+    let user = User::new();
+    user.json("call 0xS:echo --data hi --save hi.cmtp");
+    fs::write(user.home.file("known_nodes"), "malformed\n").unwrap();
+    let message = error(&user.run("inspect hi.cmtp --json"), 2);
+    assert!(message.contains("known_nodes, line 1"), "{message}");
+    let pinned = user.json(&format!("inspect hi.cmtp --pin {}", user.node.did));
+    assert_eq!(pinned["verdict"], "authentic");
+}
+
+#[test]
 fn writes_print_json() {
     let user = User::new();
     assert_eq!(user.json("put 0x001:a x"), json!({ "target": "0xS:0x001:a", "version": 1 }));

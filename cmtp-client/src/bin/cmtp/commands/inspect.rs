@@ -47,6 +47,7 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     pub(crate) fn run(self, color: ColorChoice) -> Outcome {
+        verify::check_known_nodes(self.pin.as_ref())?;
         let bytes = self.read()?;
         let style = terminal::style(&io::stdout(), color);
         match verify::replay(&bytes, self.pin, None) {
