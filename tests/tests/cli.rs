@@ -169,6 +169,16 @@ fn inspect_reports_malformed_known_nodes_as_a_usage_error() {
 }
 
 #[test]
+fn wrong_did_in_a_url_suggests_a_url_that_works() {
+    let user = User::new();
+    let url = format!("cmtp://{}@{}/0xS:echo", user.home.did, user.node.address);
+    let message = error(&user.run(&format!("call {url}")), 3);
+    assert!(!message.contains("--pin"), "{message}");
+    let suggested = message.split_whitespace().last().unwrap();
+    assert_eq!(user.run(&format!("call {suggested} --data hi")).stdout, b"hi", "{message}");
+}
+
+#[test]
 fn writes_print_json() {
     let user = User::new();
     assert_eq!(user.json("put 0x001:a x"), json!({ "target": "0xS:0x001:a", "version": 1 }));

@@ -143,7 +143,8 @@ fn explain(
             anyhow!(
                 "{address} was {expected} and now says it is {shown}. The connection may be \
                  intercepted, or the node was reinstalled. Confirm the new DID with its operator, \
-                 then pass: --pin {shown}"
+                 then pass: {}",
+                url.pin_argument(shown)
             )
         }
         ChannelError::Connect {
@@ -153,7 +154,8 @@ fn explain(
             let source = url.pinned(pin).map_or("--pin", |(_did, source)| source);
             anyhow!(
                 "{address} is {shown}, but {source} requires {expected}. Check the address. If \
-                 its operator confirms this DID, use it instead: --pin {shown}"
+                 its operator confirms this DID, use it instead: {}",
+                url.pin_argument(shown)
             )
         }
         // These errors already name the host.

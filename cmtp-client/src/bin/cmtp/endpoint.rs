@@ -49,6 +49,16 @@ impl Endpoint {
         self.pinned(pin).map(|(did, _source)| did)
     }
 
+    /// Returns the argument that makes a command expect `did` instead of the current DID.
+    pub(crate) fn pin_argument(&self, did: &PublicKey) -> String {
+        if self.url.did.is_some() && !self.is_default {
+            // `--pin` would have no effect.
+            format!("cmtp://{did}@{}/{}", self.url.authority(), self.url.path)
+        } else {
+            format!("--pin {did}")
+        }
+    }
+
     fn from_env() -> anyhow::Result<Option<Self>> {
         let Some(value) = text::variable(VARIABLE)? else { return Ok(None) };
         // One string, because clap does not print an error's causes.
