@@ -1,7 +1,10 @@
 //! Conventions that hold for every `cmtp` command: the default node in `CMTP_URL`, and `--json`.
 
 use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::process::Output;
+use std::thread;
 
 use cmtp_tests::help::{Help, all_help, section};
 use cmtp_tests::modules::module;
@@ -26,7 +29,11 @@ struct User {
 
 impl User {
     fn new() -> Self {
-        let (node, home) = (Node::start(""), Home::new());
+        Self::with_config("")
+    }
+
+    fn with_config(config: &str) -> Self {
+        let (node, home) = (Node::start(config), Home::new());
         let patterns = ["0xS:**", "0xE:**", "0xR:**", "0xA:**", "0xA:code:**"];
         let scope = patterns.map(|pattern| ["--scope", pattern, "--write", pattern]);
         let token = node.grant(&home.did, scope.as_flattened());
@@ -176,6 +183,35 @@ fn wrong_did_in_a_url_suggests_a_url_that_works() {
     assert!(!message.contains("--pin"), "{message}");
     let suggested = message.split_whitespace().last().unwrap();
     assert_eq!(user.run(&format!("call {suggested} --data hi")).stdout, b"hi", "{message}");
+}
+
+/// Starts an HTTP service that responds to every request with `ok`. Returns its URL.
+fn http_service() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok";
+            // Read the body too, because closing with unread data resets the connection.
+            let _closed =
+                stream.write_all(response).and_then(|()| io::copy(&mut stream, &mut io::sink()));
+        }
+    });
+    url
+}
+
+#[test]
+fn pub_and_sub_report_a_channel_that_is_routed_to_a_service() {
+    let url = http_service();
+    let route = |opcode| format!("[[route]]\ntarget = \"{opcode}:orders\"\nto = \"{url}\"\n");
+    let user = User::with_config(&["0xE", "0xEW"].map(route).concat());
+    let message = error(&user.run("pub orders new"), 0);
+    assert!(message.contains("was delivered, but a service responded"), "{message}");
+    assert_eq!(user.json("pub orders new"), json!({ "sequence": null }));
+    let message = error(&user.run("sub orders"), 2);
+    assert!(message.contains("a service responded instead of the event store"), "{message}");
 }
 
 #[test]

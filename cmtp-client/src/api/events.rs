@@ -54,6 +54,7 @@ pub struct Events {
     lines: Option<Lines>,
     /// Whether the serve layer of `lines` was read.
     is_confirmed: bool,
+    is_from_service: bool,
     outage: Outage,
 }
 
@@ -125,6 +126,7 @@ impl Events {
             fields: Vec::new(),
             lines: None,
             is_confirmed: false,
+            is_from_service: false,
             outage: Outage::new(),
         }
     }
@@ -191,6 +193,7 @@ impl Events {
                 }
             };
             let head = lines.streaming().wait_for_head().await;
+            self.is_from_service = lines.streaming().is_dispatched();
             let is_rejected = lines.streaming().is_rejected();
             match head {
                 Ok(()) if is_rejected => match self.finish().await? {
@@ -228,6 +231,13 @@ impl Events {
     /// Returns whether the next event is already buffered.
     pub fn is_at_hand(&self) -> bool {
         self.lines.as_ref().is_some_and(Lines::is_at_hand)
+    }
+
+    /// Returns whether the node routed the subscription to a service instead of its event store.
+    ///
+    /// This is known once [`Events::subscribe`] has returned.
+    pub const fn is_from_service(&self) -> bool {
+        self.is_from_service
     }
 
     /// Returns the number of the event that precedes the next one.

@@ -155,6 +155,11 @@ impl Streaming {
             && self.ending.as_ref().is_some_and(|it| it.refused_at().is_some())
     }
 
+    /// Returns whether the node has passed the request to a backing service.
+    pub(crate) const fn is_dispatched(&self) -> bool {
+        self.reader.is_dispatched()
+    }
+
     /// Returns the targets that the node resolved the request's name to, in order. Empty if the
     /// request's target is not a name.
     ///

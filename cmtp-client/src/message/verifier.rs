@@ -77,6 +77,8 @@ pub(crate) struct ResponseVerifier {
     deciding: Option<Layer>,
     /// Whether a seal covers the deciding layer.
     is_decided: bool,
+    /// Whether a dispatch layer has arrived.
+    is_dispatched: bool,
     /// The `resolved` field of each resolve layer.
     resolved: Vec<String>,
     provisional: Vec<Chunk>,
@@ -104,6 +106,7 @@ impl ResponseVerifier {
             layers: 1,
             deciding: None,
             is_decided: false,
+            is_dispatched: false,
             resolved: Vec::new(),
             provisional: Vec::new(),
             ready: VecDeque::new(),
@@ -146,6 +149,11 @@ impl ResponseVerifier {
     /// Returns the latest layer that set the status, once a seal covers it.
     pub(crate) fn deciding(&self) -> Option<&Layer> {
         self.deciding.as_ref().filter(|_| self.is_decided)
+    }
+
+    /// Returns whether the node has passed the request to a backing service.
+    pub(crate) const fn is_dispatched(&self) -> bool {
+        self.is_dispatched
     }
 
     /// Returns the targets that names have resolved to so far.
@@ -255,6 +263,7 @@ impl ResponseVerifier {
             self.provisional.push(chunk.clone());
             self.ready.push_back(chunk);
         }
+        self.is_dispatched |= layer.step == Step::DISPATCH;
         self.resolved.extend(layer.text(FieldIndex::RESOLVED).map(str::to_owned));
         if layer.status != Status::NONE {
             self.deciding = Some(layer.clone());

@@ -104,6 +104,11 @@ impl ResponseReader {
         self.verifier.deciding()
     }
 
+    /// Returns whether the node has passed the request to a backing service.
+    pub(crate) const fn is_dispatched(&self) -> bool {
+        self.verifier.is_dispatched()
+    }
+
     /// Returns the targets that names have resolved to so far.
     pub(crate) fn resolved(&self) -> &[String] {
         self.verifier.resolved()

@@ -1,6 +1,7 @@
 //! `cmtp pub`. See `cmtp-spec/spec/29-events.md`.
 
 use std::io::{self, Stdin};
+use std::mem;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -75,14 +76,21 @@ impl Pub {
             let responses =
                 events.map(async |event| check_write(&target, channel.call(publish(event?)).await));
             let mut responses = responses.buffered(self.concurrency.into());
+            let mut has_warned = false;
             while let Some(response) = responses.next().await {
-                let sequence = response?
-                    .number(FieldIndex::SEQUENCE)
-                    .context("the response has no event number")?;
-                terminal::write_line(&match self.json {
-                    true => json!({ "sequence": sequence }).to_string(),
-                    false => sequence.to_string(),
-                })?;
+                let sequence = response?.number(FieldIndex::SEQUENCE);
+                // This is not an error: the write succeeded, so a retry would duplicate it.
+                if sequence.is_none() && !mem::replace(&mut has_warned, true) {
+                    say!(
+                        "cmtp: warning: the request was delivered, but a service responded \
+                         instead of the event store, so there is no event number"
+                    );
+                }
+                if self.json {
+                    terminal::write_line(&json!({ "sequence": sequence }).to_string())?;
+                } else if let Some(sequence) = sequence {
+                    terminal::write_line(&sequence.to_string())?;
+                }
             }
             Ok(())
         })

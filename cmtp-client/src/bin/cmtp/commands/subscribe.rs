@@ -4,8 +4,9 @@ mod worker;
 
 use std::ops::RangeInclusive;
 
+use anyhow::anyhow;
 use clap::Args;
-use cmtp_client::{Beginning, Events};
+use cmtp_client::{Beginning, Events, EventsError};
 
 use crate::caller::CallerArgs;
 use crate::channels::{channel_target, open_group, parse_start, print_event};
@@ -91,10 +92,19 @@ impl Sub {
                 "cmtp: --from {from} is in the future: the newest number is {newest}; events before {from} will be skipped"
             );
         }
-        let mut left = self.count;
-        while left != Some(0)
-            && let Some(event) = events.next().await?
-        {
+        let (mut left, mut is_first) = (self.count, true);
+        while left != Some(0) {
+            let event = match events.next().await {
+                Ok(None) | Err(EventsError::Malformed(_))
+                    if is_first && events.is_from_service() =>
+                {
+                    return Err(anyhow!(NO_EVENTS).into());
+                }
+                Ok(None) => break,
+                Ok(Some(event)) => event,
+                Err(error) => return Err(error.into()),
+            };
+            is_first = false;
             match event.expired_before().map(RangeInclusive::into_inner) {
                 Some((first, last)) if first == last => say!("cmtp: event {first} expired"),
                 Some((first, last)) => say!("cmtp: events {first} to {last} expired"),
@@ -108,3 +118,7 @@ impl Sub {
         Ok(true)
     }
 }
+
+const NO_EVENTS: &str = "a service responded instead of the event store, and sent no events; the \
+                         node routes this channel to that service. To see its response, use: \
+                         cmtp call";
