@@ -310,6 +310,7 @@ fn wrong_or_unreachable_node() {
     let silent = held.local_addr().unwrap().to_string();
     let silent_url = format!("cmtp://{silent}/0xS:echo");
     let remedy = format!("--pin {}", node.did);
+    let corrected = format!("cmtp://{}@{}/0xS:echo", node.did, node.address);
     let (here, nobody) = (format!("cmtp://{}", node.address), format!("cmtp://{silent}"));
     let rows: Vec<Row<'_>> = vec![
         (
@@ -322,13 +323,13 @@ fn wrong_or_unreachable_node() {
             "a foreign DID in the URL",
             vec!["call", &pinned],
             3,
-            vec![&node.address, &other, "as the URL says", &remedy],
+            vec![&node.address, &other, "the URL requires", &corrected],
         ),
         (
             "nobody at that port",
             vec!["call", &silent_url],
             3,
-            vec![&silent, "is the node running there?", "`cmtpd serve` starts a node", "4433"],
+            vec![&silent, "check that the node is running", "`cmtpd serve` starts a node", "4433"],
         ),
         (
             "a host that there is not",
@@ -426,9 +427,9 @@ fn invalid_command_line() {
             "a file of another kind",
             vec!["verify", foreign],
             4,
-            vec![foreign, "nothing that `cmtp call --save`"],
+            vec![foreign, "not a file from `cmtp call --save`"],
         ),
-        ("the same, shown", vec!["inspect", foreign], 4, vec!["nothing that `cmtp call --save`"]),
+        ("the same, shown", vec!["inspect", foreign], 4, vec!["not a file from `cmtp call --save`"]),
         ("neither file nor digits", vec!["inspect", "nofile"], 2, vec!["nofile: no such file"]),
     ];
     check(rows, |arguments| home.cmtp(arguments));

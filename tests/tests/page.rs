@@ -64,7 +64,7 @@ fn by_codec(did: &str, file: &[u8]) -> Result<String, String> {
     let message = Unverified::from_stored(file.to_vec()).map_err(|error| error.to_string())?;
     let replay = message.verify(Some(&root)).map_err(|error| error.to_string())?;
     if let ProcessVerdict::Breaks(deviation) = &replay.process {
-        return Err(format!("the process: {deviation}"));
+        return Err(format!("process violation: {deviation}"));
     }
     let id = cmtp_client::json(&replay)["headers"]["request"]["message-id"].clone();
     let name = format!("{}.cmtp", id.as_str().unwrap_or("answer"));

@@ -54,7 +54,7 @@ async fn storage_is_hidden_from_callers_and_an_audit_finds_forged_changes() {
         ("nothing", "0: executed again"),
         (
             "sealed-bid",
-            "bid-of-ada as read: the node has `sealed-bid`, and run again it is `other`",
+            "bid-of-ada as read: the node has `sealed-bid`, but re-execution gives `other`",
         ),
         ("7654321", "is not the one that the message names"),
     ] {

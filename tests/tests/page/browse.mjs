@@ -19,8 +19,8 @@ try {
   console.error(`the call appeared within ${Date.now() - asked} ms`);
   await page.run("document.querySelector('#calls ol a').focus()");
   await page.press("Enter");
-  const told = await page.shows("somebody asked for 0xS:echo and was answered", "#call");
-  for (const part of ["Authentic", "<b>hello</b>", "The caller asked", "signed by caller"]) {
+  const told = await page.shows("a request for 0xS:echo succeeded", "#call");
+  for (const part of ["Authentic", "<b>hello</b>", "The caller sent the request", "signed by caller"]) {
     if (!told.includes(part)) throw Error(`"${part}" is missing: ${told}`);
   }
 

@@ -331,7 +331,7 @@ fn keys_that_are_not_yet_valid_are_reported() {
     let call =
         |home: &Home| home.cmtp(["call", &node.url("0xS:echo"), "--login", "--data", "hello"]);
     let refused = said(&call(&Home::new()));
-    for part in ["clock says", "are valid from", "cmtpd keys rotate"] {
+    for part in ["clock says", "are not valid until", "cmtpd keys rotate"] {
         assert!(refused.contains(part), "{refused}");
     }
     assert!(!refused.contains("may be intercepted"), "{refused}");
