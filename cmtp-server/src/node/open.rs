@@ -257,10 +257,7 @@ async fn open_log(
     }
     // [LOG-19] The new log's first entry cites the newest checkpoint known to exist anywhere.
     let (number, text) = past.next(number, &journal.follow(), keys)?;
-    tracing::warn!(
-        number,
-        "restored from a backup: starting a new log and rejecting writes for an hour; use --follow-log for one start only"
-    );
+    tracing::warn!(number, "{}", restore_notice(config.follow_log));
     tracing::warn!(
         "values erased and sessions revoked after the backup are back; repeat those runs of cmtpd erase and cmtpd revoke"
     );
@@ -274,4 +271,21 @@ async fn open_log(
 /// [LOG-19] Returns the time by which all ids in the lost part of the journal have expired.
 const fn writes_resume_at(followed: u64) -> u64 {
     followed.saturating_add(limits::ID_WINDOW * 1_000_000)
+}
+
+/// Returns the log line for a restore. `follow_log` is whether `--follow-log` was passed.
+fn restore_notice(follow_log: bool) -> String {
+    let advice = if follow_log { "; use --follow-log for one start only" } else { "" };
+    format!("restored from a backup: starting a new log and rejecting writes for an hour{advice}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::restore_notice;
+
+    #[test]
+    fn restore_notice_names_the_flag_only_if_it_was_passed() {
+        assert!(restore_notice(true).contains("--follow-log"));
+        assert!(!restore_notice(false).contains("--follow-log"));
+    }
 }

@@ -66,7 +66,7 @@ enum Command {
     Put(state::Put),
     Del(state::Del),
     Batch(state::Batch),
-    List(state::List),
+    List(state::ListKeys),
     History(state::KeyHistory),
     Watch(state::Watch),
     #[command(subcommand)]
@@ -80,7 +80,7 @@ enum Command {
     #[command(subcommand)]
     Contract(contract::Contract),
     Door(Box<door::Door>),
-    Sessions(login::List),
+    Sessions(login::ListSessions),
     Logout(login::Logout),
     Inspect(inspect::Inspect),
     Verify(verify::Verify),

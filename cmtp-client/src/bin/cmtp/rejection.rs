@@ -3,8 +3,8 @@
 use std::env;
 
 use cmtp_client::{Answer, CallError, ChannelError, Ending};
-use cmtp_codec::{Element, Field, Fqmn, PublicKey};
-use cmtp_spec::{FieldIndex, Opcode, Remedy, Status, Step, remedies};
+use cmtp_codec::{Field, Fqmn, PublicKey};
+use cmtp_spec::{FieldIndex, Remedy, Status, Step, remedies};
 
 use crate::caller::Caller;
 use crate::exit::{Exit, Failure};
@@ -114,6 +114,10 @@ impl Rejection {
             if self.is_denied_by_policy {
                 say!("the operator can see why: {}", explain_command(caller, target));
             }
+        }
+        // The node's suggestion ignores the text after a slash.
+        if has_suggestion && let Some(hint) = slash_hint(target) {
+            say!("{hint}");
         }
         let hint = opcode_hint(target).filter(|_| is_access_step(self.step));
         match (self.status, hint.filter(|_| !has_suggestion)) {
@@ -238,16 +242,27 @@ fn exit_of(error: &ChannelError) -> Exit {
     }
 }
 
-/// Suggests an opcode for a single word, which was parsed as a name.
+/// Suggests an opcode for a word or path that was parsed as a name.
+///
+/// Returns `None` for a dotted name, and for a Registrar operation such as `0xR:whois:NAME`.
 fn opcode_hint(target: &Fqmn) -> Option<String> {
-    let Some(Element::Segment(word)) = target.elements().nth(1) else { return None };
-    let is_word = target.opcode() == Opcode::R && !word.contains('.');
+    let text = target.target();
+    let name = text.strip_prefix("0xR:").filter(|name| !name.contains(':'))?;
+    let is_word = name.split('/').next().is_some_and(|word| !word.contains('.'));
     is_word.then(|| {
+        let meant = name.trim_end_matches('/').replace('/', ":");
         format!(
-            "did you mean 0xS:{word}? without an opcode, such as 0xS, {word} is a name ({})",
-            target.target()
+            "did you mean 0xS:{meant}? without an opcode, such as 0xS, {name} is a name ({text})"
         )
     })
+}
+
+/// Suggests colons for a target whose first element contains slashes.
+fn slash_hint(target: &Fqmn) -> Option<String> {
+    let text = target.target().trim_end_matches('/');
+    let is_path = !text.starts_with("0xR:") && text.split(':').nth(1)?.contains('/');
+    is_path
+        .then(|| format!("colons separate elements, not slashes: try {}", text.replace('/', ":")))
 }
 
 /// Whether a token that covers the target would fix the error.
@@ -294,7 +309,8 @@ fn lists_policies(policies: &Field) -> bool {
     policies.value.contains(&b' ')
 }
 
-const FORBIDDEN: &str = "no grant changes that; ask the node's operator about this policy";
+const FORBIDDEN: &str =
+    "a token cannot override a forbid policy; ask the node's operator about this policy";
 const BY_POLICIES: &str =
     "another token does not help; ask the node's operator for a policy that permits it";
 const BY_POLICIES_IN_A_SESSION: &str =
@@ -340,3 +356,31 @@ const ADVICE: [(Remedy, &str); 12] = [
     (remedies::LOOK_BEFORE_RETRY, "the request may have taken effect; check before you call again"),
     (remedies::ASK_OPERATOR, "the node or its service is at fault; tell its operator"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hint(target: &str) -> Option<String> {
+        opcode_hint(&Fqmn::parse_target(target).unwrap())
+    }
+
+    #[test]
+    fn opcode_hint_covers_the_whole_path() {
+        assert!(hint("0xR:echo").unwrap().starts_with("did you mean 0xS:echo?"));
+        assert!(hint("0xR:orders/7").unwrap().starts_with("did you mean 0xS:orders:7?"));
+    }
+
+    #[test]
+    fn slashes_in_the_first_element_get_a_hint() {
+        let hint = |target: &str| slash_hint(&Fqmn::parse_target(target).unwrap());
+        assert!(hint("0xS:orders/7").unwrap().ends_with("try 0xS:orders:7"));
+        assert_eq!(hint("0xS:files:a/b"), None);
+    }
+
+    #[test]
+    fn names_and_registrar_operations_get_no_opcode_hint() {
+        assert_eq!(hint("0xR:hello.mcom"), None);
+        assert_eq!(hint("0xR:whois:hello.mcom"), None);
+    }
+}

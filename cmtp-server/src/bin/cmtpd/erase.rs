@@ -72,7 +72,7 @@ pub(crate) struct Erase {
     /// Destroy the content: fields, bodies, salts.
     #[arg(long, required_unless_present = "forget", conflicts_with = "forget")]
     redact: bool,
-    /// Destroy the content and the layer cores.
+    /// Destroy the content, and also each layer's author, time and hashes.
     #[arg(long)]
     forget: bool,
     /// Message to erase: a seal (64 hex digits), an entry index, or a message ID (32 hex digits,

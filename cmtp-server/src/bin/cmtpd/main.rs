@@ -109,18 +109,18 @@ enum Command {
 
 const AFTER_HELP: &str = "\
 Environment:
-  CMTPD_DATA       data directory of the node [default: ~/.local/share/cmtpd]
+  CMTPD_DATA       Data directory of the node [default: ~/.local/share/cmtpd]
   CMTPD_BUS        NATS URL for `serve` and `bench` [default: local]
-  CMTPD_INTERPRET  if true, `serve` interprets contracts instead of compiling them
-  CMTP_PASSPHRASE  passphrase of an exported root key, instead of a prompt
-  RUST_LOG         log filter of `serve`, such as cmtp_server=debug [default: info]
-  NO_COLOR         if set and not empty, disables colours in the log
+  CMTPD_INTERPRET  If true, `serve` interprets contracts instead of compiling them
+  CMTP_PASSPHRASE  Passphrase of an exported root key, instead of a prompt
+  RUST_LOG         Log filter of `serve`, such as cmtp_server=debug [default: info]
+  NO_COLOR         If set and not empty, disables colors in the log
 
 Exit codes:
-  0    success
-  1    failure; the message gives the cause and the fix
-  2    usage error
-  3    no node is running on the data directory (`status`, `sessions`, `mine`)
+  0    Success
+  1    Failure; the message gives the cause and the fix
+  2    Usage error
+  3    No node is running on the data directory (`status`, `sessions`, `mine`)
   4    `mine --strict` printed a warning
   130  `mine` was stopped by Ctrl-C (143 for SIGTERM)";
 

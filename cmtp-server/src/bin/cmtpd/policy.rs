@@ -77,7 +77,8 @@ struct Check {
 /// evaluates policies.
 ///
 ///   cmtpd policy explain --as did:key:z6Mk… --target 0xSW:0x001:color
-///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted session --group editors --attribute country=ch
+///   cmtpd policy explain --as did:key:z6Mk… --target 0xS:a --granted session \
+///     --group editors --attribute country=ch
 ///   cmtpd policy explain ./new-policies --as did:key:z6Mk… --target 0xE:audit --json
 ///
 /// Exit codes: 0 if the request is allowed; 1 if it is denied or the policies are invalid; 2 for a

@@ -300,7 +300,7 @@ fn first_call_hint(address: SocketAddr, did: impl std::fmt::Display) -> String {
 /// services.
 async fn boot(node: &Arc<Node>, address: SocketAddr, has_sessions: bool) -> anyhow::Result<()> {
     if has_sessions {
-        tracing::info!("IAM is up; the node opens its own session");
+        tracing::info!("the session service is ready; opening the node's own session");
         match own_session(node, address).await {
             Ok(persona) => tracing::info!(%persona, "the node has its session"),
             // Other callers get the same error until capacity is free or the clock is corrected.

@@ -55,7 +55,7 @@ pub(crate) enum Contract {
     /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
     #[command(verbatim_doc_comment)]
     Info(manage::ContractArgs),
-    List(manage::List),
+    List(manage::ListContracts),
     Upgrade(manage::Upgrade),
     /// Pause a contract that you own; it still serves queries.
     ///

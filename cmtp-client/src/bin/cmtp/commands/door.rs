@@ -27,7 +27,8 @@ use crate::terminal::{self, say};
 ///
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket &
 ///   curl --unix-socket ~/.cmtp-door/socket http://d/0xS:echo -d hi
-///   curl --unix-socket ~/.cmtp-door/socket http://d/0xS:echo -d hi -H 'accept: application/cmtp' > hi.cmtp
+///   curl --unix-socket ~/.cmtp-door/socket http://d/0xS:echo -d hi \
+///     -H 'accept: application/cmtp' -o hi.cmtp
 ///   cmtp verify hi.cmtp --asked 0xS:echo --data hi
 ///   cmtp door cmtp://127.0.0.1 --socket ~/.cmtp-door/socket --write '0xS:0x001:**'
 ///   cmtp door cmtp://127.0.0.1 --open

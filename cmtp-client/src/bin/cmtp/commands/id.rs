@@ -38,7 +38,7 @@ use crate::{passphrase, unlocked};
 pub(crate) enum Id {
     New(New),
     Show(list::Show),
-    List(list::List),
+    List(list::ListPersonas),
     #[command(subcommand)]
     Persona(persona::Persona),
     Backup(backup::Backup),

@@ -89,7 +89,7 @@ pub(crate) struct Logout {
 /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment, name = "sessions")]
-pub(crate) struct List {
+pub(crate) struct ListSessions {
     /// List the sessions that this node knows, instead of the local ones. CMTP_URL is not used.
     #[arg(value_parser = Endpoint::of_node)]
     url: Option<Endpoint>,
@@ -241,7 +241,7 @@ impl Logout {
     }
 }
 
-impl List {
+impl ListSessions {
     pub(crate) fn run(self) -> Outcome {
         let caller = self.caller.caller().map_err(Failure::usage)?;
         let Some(url) = &self.url else { return self.print_local(&caller) };

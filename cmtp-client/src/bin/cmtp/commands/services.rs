@@ -29,7 +29,8 @@ use crate::terminal;
 ///
 ///   cmtp services --bus nats://127.0.0.1:4222
 ///   CMTP_BUS="$(cat bus.url)" cmtp services --wait 2000
-///   cmtp services --bus 'tls://bus.example:4222?creds=ann.creds' --json | jq '.[] | select(.kind == "layered") | .actor'
+///   cmtp services --bus 'tls://bus.example:4222?creds=ann.creds' --json \
+///     | jq '.[] | select(.kind == "layered") | .actor'
 ///
 /// Exit codes: 0 success (even with no services), 2 invalid --bus, 3 NATS is unreachable or blocked
 /// discovery.

@@ -113,7 +113,7 @@ pub(crate) struct Del {
 /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct List {
+pub(crate) struct ListKeys {
     #[command(flatten)]
     key: KeyArgs,
     /// Print the list as JSON.
@@ -227,7 +227,7 @@ impl Del {
     }
 }
 
-impl List {
+impl ListKeys {
     pub(crate) fn run(self) -> Outcome {
         self.key.act("0xS", async |state, key| {
             rows::print(state.list_pages(key), self.json, |row| terminal::one_line(&row.target))

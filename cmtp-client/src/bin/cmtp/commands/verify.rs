@@ -272,8 +272,8 @@ fn missing(
         None => "it has no key list to tie the seal to a node".to_owned(),
         Some(_) if pin.is_some() => "nothing ties it to the node that --pin names".to_owned(),
         Some(keys) => format!(
-            "its key list names {0}, which is not a known node; if you trust this DID, pass: \
-             --pin {0}",
+            "its key list names {}, which is not a known node; get the node's DID from its \
+             operator and pass it with --pin",
             keys.root
         ),
     })

@@ -43,7 +43,7 @@ impl Export {
         let exported = exported.map_err(Failure::usage)?;
         let log = match exported.logged {
             0 => "no checkpoint".to_owned(),
-            logged => format!("{logged} under its checkpoint"),
+            logged => format!("{logged} covered by the checkpoint"),
         };
         let (archive, entries) = (self.archive.display().to_string(), exported.entries);
         let result = json!({ "archive": archive, "entries": entries, "logged": exported.logged });

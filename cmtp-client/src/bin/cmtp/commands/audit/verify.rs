@@ -27,17 +27,17 @@ use crate::commands::audit::skipped::Skipped;
 use crate::commands::contract::with_stack;
 use crate::commands::verify;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::terminal;
+use crate::terminal::{self, say};
 
 /// Verify that a node's log and journal are intact and match its receipts.
 ///
 /// Reads a data directory, an archive (`cmtp audit export`), or the URL of a log, which has no
 /// records. It reports the first bad index. It checks:
 ///
-///   - every entry against the log's tiles, and the tiles against the signed checkpoint
+///   - every entry against the log, and the log against the signed checkpoint
 ///   - the checkpoint against those of earlier audits, in CMTP_HOME/audited; an archive or
 ///     a copy may be shorter, which is reported
-///   - the signature of every commit
+///   - the signature of every batch of journal entries
 ///   - the hashes, signatures, steps and seal of every message
 ///   - that every write has an outcome, and every erased message an entry that records it
 ///   - that every --receipt is in the log
@@ -78,14 +78,15 @@ pub(crate) struct Verify {
     #[arg(long, value_name = "KEY", conflicts_with = "key_list")]
     vkey: Option<VerifierKey>,
     /// Witnesses that must have cosigned the checkpoint: a file of `witness`, `group` and `quorum`
-    /// lines.
+    /// lines. For access rules, see --policies.
     #[arg(long, value_name = "FILE")]
     policy: Option<String>,
     /// Re-evaluate policy decisions against the policies in the journal, and those in DIR.
     ///
     /// Pass the word journal to use only the journal's. DIR holds .cedar files, as on a node, or
     /// one subdirectory of them for each set that was ever in force. Reports decisions that differ
-    /// from the policies, and decisions made under policies that are unavailable.
+    /// from the policies, and decisions made under policies that are unavailable. For witnesses,
+    /// see --policy.
     #[arg(long, value_name = "DIR|journal", conflicts_with = "log_only")]
     policies: Option<PathBuf>,
     /// Re-evaluate each write to State, a name or a channel, and compare versions, conditions,
@@ -189,6 +190,12 @@ impl Verify {
         if let Some(first) = result.found.first() {
             let source = if self.is_url() { without_password(&self.source) } else { self.source };
             return Err(Failure::invalid(anyhow!("{source}: {first}")));
+        }
+        // Keys don't help with messages that were erased completely.
+        let unread = result.summary.not_checked.saturating_sub(result.summary.forgotten);
+        if unread > 0 && self.keys.is_none() && !self.log_only && !self.is_url() {
+            let messages = if unread == 1 { "message was" } else { "messages were" };
+            say!("{unread} {messages} not read; pass --keys FILE");
         }
         // Only a sound checkpoint from a trusted node becomes the baseline of the next audit.
         if let (Some(home), Some(checkpoint), true) =
@@ -303,9 +310,10 @@ impl AuditReport {
         let (paint, word) = self.verdict();
         let mut out = format!("{}: {}\n", style.paint(paint, word), self.node);
         if self.exit == Exit::NotAuthentic {
-            let hint =
-                "nothing ties it to a node that you trust; if you trust this DID, pass: --pin";
-            out.push_str(&format!("  {hint} {}\n", self.node));
+            out.push_str(
+                "  nothing ties it to a node that you trust; get the node's DID from its operator \
+                 and pass it with --pin\n",
+            );
         }
         for finding in self.found.shown.iter().take(PRINTED_FINDINGS_MAX) {
             out.push_str(&format!("  {}\n", style.paint(Paint::Red, &finding.to_string())));

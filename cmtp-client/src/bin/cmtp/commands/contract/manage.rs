@@ -25,7 +25,8 @@ use crate::terminal::{self, printable};
 ///
 ///   cmtp contract deploy cmtp://127.0.0.1/greeter greeter
 ///   cmtp contract deploy cmtp://127.0.0.1/coin cw20_base.wasm --message @coin.json --upgrade immutable
-///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' --reads 0xA:coin:balance
+///   cmtp contract deploy cmtp://127.0.0.1/shop shop --reads '0xS:0x001:prices:*' \
+///     --reads 0xA:coin:balance
 ///
 /// Exit codes: 0 success, 1 rejected by contract or node, 2 usage error, 3 connection or trust
 /// error.
@@ -80,7 +81,7 @@ pub(crate) struct Upgrade {
 /// Exit codes: 0 success, 1 rejected by the node, 2 usage error, 3 connection or trust error.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct List {
+pub(crate) struct ListContracts {
     #[command(flatten)]
     node: NodeArg,
     #[command(flatten)]
@@ -149,7 +150,7 @@ impl Upgrade {
     }
 }
 
-impl List {
+impl ListContracts {
     pub(super) fn run(self) -> Outcome {
         let (url, list) = (self.node.url()?, target("0xA:code:list")?);
         let mut all = Vec::new();

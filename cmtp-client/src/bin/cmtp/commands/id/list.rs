@@ -34,7 +34,7 @@ pub(crate) struct Show {
 /// Exit codes: 0 success, 2 there is no identity.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
-pub(crate) struct List {
+pub(crate) struct ListPersonas {
     /// Print the list as JSON.
     #[arg(long)]
     json: bool,
@@ -55,7 +55,7 @@ impl Show {
     }
 }
 
-impl List {
+impl ListPersonas {
     pub(crate) fn run(self, home: &Home) -> Outcome {
         let keys = unlocked::persona_keys(home)?.ok_or_else(id::no_identity)?;
         let personas = keys.personas();

@@ -80,7 +80,7 @@ impl RequestMatcher<'_> {
             (Body::Absent, None) => {}
             (Body::Absent, Some(_)) => bail!("the request had no body"),
             (Body::Present { data, .. }, _) => {
-                bail!("another body was sent, of {} bytes", data.len())
+                bail!("the request had a different body ({} bytes)", data.len())
             }
         }
         self.check_fields(origin)?;
