@@ -437,7 +437,7 @@ async fn reload(options: &Serve, node: &Node) {
             let error = crate::error_chain(&error);
             tracing::error!(
                 error,
-                "can't reload the configuration; the old configuration stays in force"
+                "can't reload the configuration; the previous one is still active"
             );
             node.warn_of_configuration(Some(&error));
         }

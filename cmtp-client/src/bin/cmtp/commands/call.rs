@@ -79,8 +79,8 @@ pub(crate) struct Call {
     /// write]
     #[arg(short = 'X', long, value_parser = http::method)]
     method: Option<String>,
-    /// Remove the target's value from State; without this flag, a write without a body removes
-    /// nothing.
+    /// Remove the target's value from State, as `-X DELETE` does. Otherwise, a write without a
+    /// body removes nothing.
     #[arg(long, conflicts_with = "data")]
     delete: bool,
     /// Request field, such as 'accept: text/plain' or 'if-state-version: 7'; may be repeated.
