@@ -92,6 +92,8 @@ fn running_node_and_its_archive_are_sound() {
     // An untrusted node is never reported as sound.
     let (exit, view) = verify(&Home::empty(), &[arg(&data)]);
     assert_eq!((exit, &view["verdict"]), (Some(5), &Value::from("consistent")));
+    let printed = text(&Home::empty().cmtp(["audit", "verify", arg(&data)]).stdout);
+    assert!(printed.contains("from its operator") && !printed.contains("--pin did:"), "{printed}");
     let other = Home::new().did;
     let output = home.cmtp(["audit", "verify", arg(&data), "--pin", &other]);
     assert_eq!(code(&output), Some(4), "{}", text(&output.stderr));
@@ -108,6 +110,11 @@ fn running_node_and_its_archive_are_sound() {
     assert_eq!(exit, Some(0), "{view:#}");
     assert_eq!(view["counts"]["messages"], 0);
     assert!(view["counts"]["not-checked"].as_u64() >= Some(20), "{view:#}");
+    let output = home.cmtp(["audit", "verify", arg(&archive)]);
+    assert!(
+        text(&output.stderr).contains("messages were not read; pass --keys FILE"),
+        "{output:?}"
+    );
     let (exit, view) =
         verify(&home, &[arg(&archive), "--keys", arg(&keys), "--report", arg(&report)]);
     assert_eq!(exit, Some(0), "the node was called before, and so is known: {view:#}");

@@ -429,7 +429,12 @@ fn invalid_command_line() {
             4,
             vec![foreign, "not a file from `cmtp call --save`"],
         ),
-        ("the same, shown", vec!["inspect", foreign], 4, vec!["not a file from `cmtp call --save`"]),
+        (
+            "the same, shown",
+            vec!["inspect", foreign],
+            4,
+            vec!["not a file from `cmtp call --save`"],
+        ),
         ("neither file nor digits", vec!["inspect", "nofile"], 2, vec!["nofile: no such file"]),
     ];
     check(rows, |arguments| home.cmtp(arguments));

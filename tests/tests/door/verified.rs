@@ -50,7 +50,7 @@ fn only_the_response_to_this_request_verifies() {
         (&theirs, &with_id, 4, &other.home.did),
         (&theirs, &by, 0, "authentic"),
         (&changed, &with_id, 4, "invalid"),
-        (&body, &asked, 4, "another body"),
+        (&body, &asked, 4, "a different body"),
         (&good, &time, 4, "was for 0xS:echo"),
         (&query, &asked, 4, "page=2"),
         (&query, &page, 0, "authentic"),
