@@ -264,7 +264,7 @@ fn a_thousand_slow_writes_are_each_done_once() {
     assert_eq!((written, titles.len() as u64), (ROUNDS * AT_ONCE + 1, written));
 }
 
-const KEY: &str = "7c1f";
+const KEY: &str = "shop-secret-key";
 const ROUNDS: u64 = 5;
 /// Slightly below the node's limit on requests in flight to one service.
 const AT_ONCE: u64 = 200;

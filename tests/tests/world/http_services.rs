@@ -129,8 +129,8 @@ fn service_with_an_api_key_is_called_with_every_method() {
     // [HTP-1] [HTP-2] [HTP-4] [HTP-5] [HTP-6]
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("key");
-    fs::write(&key, "Bearer 7c1f\n").unwrap();
-    let service = echo(&["0", "Bearer 7c1f"]);
+    fs::write(&key, "Bearer shop-secret-key\n").unwrap();
+    let service = echo(&["0", "Bearer shop-secret-key"]);
     let to = format!("http://127.0.0.1:{}/v1/orders", service.port());
     let send = format!(
         "send = {{ authorization = {{ file = {key:?} }} }}\nheaders = [\"x-method\", \"x-trace\"]"
@@ -173,7 +173,7 @@ fn service_with_an_api_key_is_called_with_every_method() {
         // No layer contains the key or the headers that only browsers store.
         let saved = text(&fs::read(&file).unwrap());
         assert!(saved.contains("x-method") && !saved.contains("a=b"));
-        assert!(!saved.contains("7c1f"));
+        assert!(!saved.contains("shop-secret-key"));
     }
     let output = scene.call("0xS:orders:7", &["-X", "DELETE"]);
     assert!(text(&output.stderr).contains("DELETE writes: call 0xSW:orders:7"), "{output:?}");
@@ -183,9 +183,9 @@ fn service_with_an_api_key_is_called_with_every_method() {
     assert!(text(&output.stderr).contains("takes no arguments"), "{output:?}");
     // The key is not in the journal either, although the configuration is.
     let listed = scene.node.cmtpd(&["journal", "list", "--json"]);
-    assert!(listed.status.success() && !text(&listed.stdout).contains("7c1f"));
+    assert!(listed.status.success() && !text(&listed.stdout).contains("shop-secret-key"));
     let config = fs::read_to_string(scene.node.data().join("cmtpd.toml"));
-    assert!(!config.unwrap_or_default().contains("7c1f"));
+    assert!(!config.unwrap_or_default().contains("shop-secret-key"));
 }
 
 /// Writes the raw response that the request's path selects.
