@@ -543,7 +543,7 @@ mod tests {
             (
                 "[[log.witness]]\nkey = \"x\"\nurl = \"http://x\"",
                 1,
-                "log.witness, key",
+                "log.witness key",
                 "cmtpd witness --vkey",
             ),
             ("\n[limits]\nin-flight-max = 0", 2, "limits.in-flight-max is 0", "choose 1 to"),

@@ -317,7 +317,7 @@ fn wrong_or_unreachable_node() {
             "a foreign --pin",
             vec!["call", &url, "--pin", &other],
             3,
-            vec![&node.address, &other, "as --pin says", &remedy],
+            vec![&node.address, &other, "--pin requires", &remedy],
         ),
         (
             "a foreign DID in the URL",

@@ -26,7 +26,7 @@ enum By {
 }
 
 #[tokio::test]
-async fn what_is_hung_up_ends_within_a_second() {
+async fn revocation_takes_effect_within_a_second() {
     // [SES-17] [SES-15]
     let node = Node::start("");
     let operator = SigningKey::from_seed(&root_seed(&node)).unwrap();

@@ -102,7 +102,7 @@ fn a_call_that_fails_is_saved() {
 #[test]
 fn a_test_that_fails_and_a_rejected_instruction_are_named_by_their_lines() {
     let workshop = Workshop::new();
-    has(&workshop.run("new as"), "0: made");
+    has(&workshop.run("new as"), "0: created");
     has(&workshop.run("new as"), "is not empty");
     let modules = std::env::var("NODE_PATH").unwrap();
     std::os::unix::fs::symlink(modules, workshop.file("as/node_modules")).unwrap();

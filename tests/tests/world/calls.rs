@@ -155,7 +155,7 @@ fn write_meant_for_a_service_is_not_stored() {
     assert!(exit == 0 && said.contains("no service has a route for 0xSW:boxes:one"), "{said}");
     assert_eq!(scene.call("0xSW:boxes:one", &data), nothing(0));
     let (exit, _, said) = scene.call("0xSW:0x001:order/", &data);
-    assert!(exit == 0 && said.contains("another key than 0xSW:0x001:order"), "{said}");
+    assert!(exit == 0 && said.contains("a different key from 0xSW:0x001:order"), "{said}");
 }
 
 #[test]
