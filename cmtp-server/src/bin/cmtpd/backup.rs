@@ -18,7 +18,8 @@ use crate::output::Output;
 /// To restore, replace the data directory with the backup, or pass the backup to --data. Everything
 /// since the backup is lost. If the node was running during the backup, the restored node starts a
 /// new log and rejects writes for an hour, so that no write is executed twice. To move a node, stop
-/// it before the backup. The copy then resumes without either effect.
+/// it before the backup. The copy then continues the same log and
+/// accepts writes at once.
 ///
 ///   cmtpd backup /mnt/backup/2026-12-18
 ///   cmtpd backup /mnt/backup/node --config /etc/cmtpd.toml
@@ -48,7 +49,7 @@ impl Backup {
         let mut lines = vec![
             format!("{}: {node}", self.to.display()),
             format!(
-                "  {entries} entries, {logged} of them under the log's checkpoint; {megabytes} MB"
+                "  {entries} entries, {logged} covered by the log's checkpoint; {megabytes} MB"
             ),
             "  includes the node's keys: anyone who has this directory can impersonate the node"
                 .to_owned(),

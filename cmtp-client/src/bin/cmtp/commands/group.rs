@@ -96,7 +96,7 @@ pub(crate) enum Group {
     },
     /// Move a group to another event of its channel.
     ///
-    /// If the group does not exist, this creates it and says so. On a terminal it prompts first.
+    /// Creates the group if it does not exist. On a terminal, asks for confirmation first.
     ///
     ///   cmtp group seek cmtp://127.0.0.1/orders billing 1   redeliver every event
     ///
