@@ -110,18 +110,32 @@ fn default_node_completes_bare_targets_and_missing_urls() {
 }
 
 #[test]
-fn full_url_and_pin_override_the_default_node() {
+fn default_did_pins_its_address_unless_another_is_given() {
     let user = User::new();
     let wrong_did = format!("cmtp://{}@{}", user.home.did, user.node.address);
-    assert!(error(&user.run_with(&wrong_did, "call 0xS:echo"), 3).contains("CMTP_URL"));
+    for argument in ["0xS:echo", &user.node.url("0xS:echo")] {
+        let output = user.run_with(&wrong_did, &format!("call {argument}"));
+        assert!(error(&output, 3).contains("CMTP_URL"));
+    }
+    let with_did = format!("cmtp://{}@{}/0xS:echo", user.node.did, user.node.address);
     let pinned = format!("0xS:echo --pin {}", user.node.did);
     let without_scheme = format!("{}/0xS:echo", user.node.address);
-    for argument in [user.node.url("0xS:echo"), without_scheme, pinned] {
-        let output = user.run_with(&wrong_did, &format!("call {argument} --data hi"));
+    let other_node = format!("cmtp://{}@127.0.0.1:1", user.home.did);
+    for (default, argument) in
+        [(&wrong_did, with_did), (&wrong_did, pinned), (&other_node, without_scheme)]
+    {
+        let output = user.run_with(default, &format!("call {argument} --data hi"));
         assert_eq!(output.stdout, b"hi", "{output:?}");
     }
     let output = user.run_with("?", &format!("call {} --data hi", user.node.url("0xS:echo")));
     assert_eq!(output.stdout, b"hi", "{output:?}");
+}
+
+#[test]
+fn target_that_parses_as_host_and_port_goes_to_the_default_node() {
+    let user = User::new();
+    assert!(user.run("put 0x001:2024/report done").status.success());
+    assert_eq!(user.run("get 0x001:2024/report").stdout, b"done");
 }
 
 #[test]
@@ -244,7 +258,8 @@ fn evidence_commands_print_json() {
     let export = user.json(&format!("audit export {} archive", user.node.data().display()));
     assert!(export["logged"].as_u64().unwrap() > 0, "{export}");
     user.json("audit verify archive");
-    let accepted = user.json("audit accept");
+    error(&user.run("audit accept"), 2);
+    let accepted = user.json(&format!("audit accept {}", user.node.did));
     assert_eq!(accepted["node"], user.node.did);
     assert!(fs::exists(accepted["logs"][0]["evidence"].as_str().unwrap()).unwrap());
 }

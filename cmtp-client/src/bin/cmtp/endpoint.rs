@@ -1,7 +1,7 @@
 //! URL arguments, and the default node in `CMTP_URL`.
 //!
-//! An argument that parses as a URL is always a URL. The variable is read only for an argument that
-//! is missing or is a bare target, so it never changes the meaning of a complete command line.
+//! The variable completes an argument that is missing or is a bare target. It never redirects a URL,
+//! but its DID also pins a URL with the same address.
 
 use std::net::Ipv6Addr;
 use std::ops::Deref;
@@ -38,10 +38,13 @@ impl Endpoint {
     /// A DID in a URL argument overrides `--pin`, which overrides a DID in `CMTP_URL`.
     pub(crate) fn pinned(&self, pin: Option<PublicKey>) -> Option<(PublicKey, &'static str)> {
         let pin = pin.map(|did| (did, "--pin"));
-        match self.is_default {
-            true => pin.or(self.url.did.map(|did| (did, VARIABLE))),
-            false => self.url.did.map(|did| (did, "the URL")).or(pin),
-        }
+        let in_argument = self.url.did.filter(|_| !self.is_default).map(|did| (did, "the URL"));
+        in_argument.or(pin).or_else(|| {
+            // An invalid variable is an error only if the command needs it.
+            let node = Self::from_env().ok().flatten()?.url;
+            let is_same = node.host.eq_ignore_ascii_case(&self.host) && node.port == self.port;
+            Some((node.did.filter(|_| is_same)?, VARIABLE))
+        })
     }
 
     /// Returns the DID that the node must have.
@@ -83,6 +86,8 @@ impl FromStr for Endpoint {
     fn from_str(argument: &str) -> anyhow::Result<Self> {
         let target = text::value(argument);
         match argument.parse() {
+            // `0xE:2024/orders` also parses as a host, a port and a target.
+            Ok(_url) if target.starts_with("0x") && matches!(Self::from_env(), Ok(Some(_))) => {}
             Ok(url) => return Ok(Self { url, is_default: false }),
             Err(error) if resembles_url(target) => return Err(error.into()),
             Err(_not_a_url) => {}

@@ -108,9 +108,9 @@ Getting started:
 
 Environment:
   CMTP_URL             Default node, as cmtp://[DID@]HOST[:PORT]. A bare target can then replace a
-                       URL, and commands that need only the node need no argument. A full URL
-                       overrides it. A bare target that looks like a URL, such as one with a slash,
-                       needs its opcode: 0xS:files:a/b
+                       URL, and commands that need only the node need no argument. Its DID also
+                       applies to a full URL with the same address. A bare target that looks like a
+                       URL, such as one with a slash, needs its opcode: 0xS:files:a/b
   CMTP_HOME            Directory of identities, sessions and known nodes [default: ~/.config/cmtp]
   CMTP_TOKEN           Token to send instead of the session's, for every command that has --token
   CMTP_PERSONA         Persona to act as, like --as

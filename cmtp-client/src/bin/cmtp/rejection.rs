@@ -358,6 +358,7 @@ const ADVICE: [(Remedy, &str); 12] = [
 ];
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 

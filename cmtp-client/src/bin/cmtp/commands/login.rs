@@ -90,7 +90,8 @@ pub(crate) struct Logout {
 #[derive(Args)]
 #[command(verbatim_doc_comment, name = "sessions")]
 pub(crate) struct ListSessions {
-    /// List the sessions that this node knows, instead of the local ones. CMTP_URL is not used.
+    /// List the sessions that this node knows, instead of the local ones. It does not default to
+    /// CMTP_URL.
     #[arg(value_parser = Endpoint::of_node)]
     url: Option<Endpoint>,
     #[command(flatten)]

@@ -27,9 +27,9 @@ use crate::output::Format;
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Accept {
-    /// The node's DID, or a URL at which it is known [default: $CMTP_URL]
+    /// The node's DID, or a URL at which it is known. CMTP_URL is not used, to prevent accidents
     #[arg(value_name = "DID|URL")]
-    node: Option<String>,
+    node: String,
     #[command(flatten)]
     format: Format,
 }
@@ -56,12 +56,12 @@ impl Accept {
     }
 
     fn node(&self, home: &Home) -> Result<PublicKey, Failure> {
-        let url = match self.node.as_deref().map(|node| (node, node.parse())) {
-            Some((_, Ok(did))) => return Ok(did),
-            Some((node, Err(_not_a_did))) => Endpoint::of_node(node)
-                .map_err(|error| anyhow!("{node}: neither a DID (did:key:…) nor a URL: {error}"))?,
-            None => Endpoint::default_node()?,
-        };
+        let node = &self.node;
+        if let Ok(did) = node.parse() {
+            return Ok(did);
+        }
+        let url = Endpoint::of_node(node)
+            .map_err(|error| anyhow!("{node}: neither a DID (did:key:…) nor a URL: {error}"))?;
         let known = KnownNodes::load(home).map_err(Failure::usage)?;
         let at_url = || known.lookup(&url.host, url.port).map(|node| node.root);
         url.did.or_else(at_url).ok_or_else(|| {

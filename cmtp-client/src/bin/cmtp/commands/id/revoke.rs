@@ -27,7 +27,7 @@ use crate::terminal;
 ///   cmtp id revoke work --at cmtp://node.example --at cmtp://127.0.0.1
 ///
 /// A node accepts it only if the persona registered its recovery key at its first login there.
-/// Every --at is tried, even if an earlier one fails. CMTP_URL is not used.
+/// Every --at is tried, even if an earlier one fails. It does not default to CMTP_URL.
 ///
 /// Exit codes: 0 success, 1 rejected by a node, 2 no such persona, its root is on another device,
 /// or the file can't be written, 3 connection or trust error. With several nodes, the highest
