@@ -51,7 +51,7 @@ enum Command {
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 struct Check {
-    /// Name of the [[issuer]] table in the configuration file.
+    /// Name of the identity provider, from its issuer table in the configuration file.
     name: String,
     /// Configuration file of the node.
     #[arg(long, value_name = "FILE")]
