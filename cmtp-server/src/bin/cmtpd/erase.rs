@@ -48,8 +48,8 @@ use crate::terminal::{Stream, note, print_line};
 /// --of erases the messages of a person, or of a target and everything below it: writes, reads and
 /// rejected requests, by any caller. It first shows what it will destroy. A batch (cmtp batch) is
 /// one message, so erasing one key erases the whole batch. Messages that only contain the same text
-/// are listed but not erased, unless you add --mentions. Contracts are asked to remove a person's
-/// rows, and may decline.
+/// are listed but not erased, unless you add --mentions. A running node asks contracts to remove a
+/// user's rows. They may decline, and the rows' earlier values stay until retention expires them.
 ///
 ///   cmtpd erase --forget --of 0xS:0x001:color --dry-run
 ///   cmtpd erase --forget --of 0xS:0x001:color --yes

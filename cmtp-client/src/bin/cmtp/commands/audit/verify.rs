@@ -45,8 +45,8 @@ use crate::terminal::{self, say};
 ///
 /// The verdict is one of:
 ///
-///   sound       (exit 0)  all checks pass, and you trust the node
-///   consistent  (exit 5)  all checks pass, but nothing ties the log to a trusted node
+///   sound       (exit 0)  no check failed, and you trust the node
+///   consistent  (exit 5)  no check failed, but nothing ties the log to a trusted node
 ///   invalid     (exit 4)  a check failed; the output names it
 ///
 /// Examples:
@@ -58,7 +58,8 @@ use crate::terminal::{self, say};
 ///   cmtp audit verify archive --json | jq .first
 ///
 /// Exits 2 if the source is unreadable, and 3 if the log is unreachable. Completeness is not
-/// checked: no log can reveal other nodes, or messages that got neither an entry nor a receipt.
+/// checked: the audit cannot detect other nodes, and it detects an omitted message only if you pass
+/// its receipt.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Verify {
