@@ -1,4 +1,4 @@
-# A node, from the packages:
+# Builds a node image from the Debian packages:
 #   podman build --format docker --tag cmtpd .            (docker build --file Containerfile --tag cmtpd .)
 #   podman run --detach --name node --stop-timeout 75 --publish 4433:4433/udp --volume cmtpd:/var/lib/cmtpd cmtpd
 #   podman exec node cmtpd did
