@@ -337,7 +337,7 @@ mod tests {
         let early = Untrusted::NotYetValid { node, from: 2 * day, now: day };
         assert_eq!(decide(tls, 2 * day), Some(early));
         let message = early.to_string();
-        for part in ["clock says 1970-01-02T00:00:00Z", "from 1970-01-03T00:00:00Z on"] {
+        for part in ["clock says 1970-01-02T00:00:00Z", "until 1970-01-03T00:00:00Z"] {
             assert!(message.contains(part), "{message}");
         }
         assert_eq!(decide(root.public(), 2 * day), Some(Untrusted::ForeignCertificate { node }));

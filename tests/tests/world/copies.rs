@@ -267,7 +267,7 @@ fn restored_backup_is_announced_once_and_repeats_no_write() {
     assert_eq!((code, text.as_str()), (Some(0), "old"), "it is said once");
     let (code, text) = person.call(&restored, "0xSW:0x001:color", &["--data", "newer"]);
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("more minutes"), "{text}");
+    assert!(text.contains("minutes more"), "{text}");
     // Writes that are safe to repeat need not wait: sessions can be opened and revoked.
     let url = restored.url("");
     let login = person.home.cmtp(["login", &url, "--yes"]);

@@ -692,7 +692,7 @@ fn only_the_operator_sees_error_details() {
             "does not match alg: kid \"rs384\" (Rsa, for RS384 only), EdDSA",
         ),
         (plain().header("alg", "HS256"), "alg is not one of the issuer's algorithms: HS256"),
-        (plain().header("jwk", 1), "never taken: jwk"),
+        (plain().header("jwk", 1), "forbidden member: jwk"),
         (plain().claim("nonce", "x"), "does not match the persona: \"x\", not \""),
         (plain().claim("dept", json!("x".repeat(9_000))), "xxx…"),
     ] {
