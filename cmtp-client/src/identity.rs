@@ -208,7 +208,7 @@ mod tests {
         let plain = persona(1).seal_file("a", text.clone()).unwrap();
         assert_eq!(plain, text);
         let sealed = persona(1).sealing_files(true).seal_file("a", text.clone()).unwrap();
-        assert!(!sealed.contains("did"), "{sealed}");
+        assert!(!sealed.contains("did:"), "{sealed}");
         // Decryption works whether or not the keyring still has a passphrase.
         assert_eq!(persona(1).open_file("a", sealed.clone()), Some(text.clone()));
         assert_eq!(persona(1).open_file("a", plain), Some(text));

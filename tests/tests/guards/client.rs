@@ -227,8 +227,8 @@ fn the_disk_reveals_no_persona_without_the_passphrase() {
     };
     let is_told = || {
         let text = fs::read_to_string(only_file(&home.file("sessions"))).unwrap();
-        // A token contains its persona's DID in base64url.
-        text.contains("eyJ") || text.contains(&node.did)
+        // A token's claims, which name the persona, follow a dot. Ciphertext has no dots.
+        text.contains(".eyJ") || text.contains(&node.did)
     };
     run(&["id", "new"]);
     run(&["login", &url, "--yes"]);

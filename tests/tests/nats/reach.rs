@@ -236,5 +236,5 @@ async fn expired_credentials_file_is_replaced_without_a_restart() {
     site.healthy("authorization violation").await;
     write(now() + 3600);
     is_connected(&site).await;
-    assert!(!site.log().contains(&user.seed()) && !site.log().contains("eyJ"));
+    assert!(!site.log().contains(&user.seed()) && !site.log().contains(".eyJ"));
 }

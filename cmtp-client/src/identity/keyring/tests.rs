@@ -257,7 +257,7 @@ fn save_removes_leftover_plaintext_files() {
     keyring.save(&home).unwrap();
     for file in fs::read_dir(directory.path()).unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap();
-        assert!(!text.contains("root"), "{text}");
+        assert!(!text.contains("root "), "{text}");
     }
 }
 
