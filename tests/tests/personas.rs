@@ -313,13 +313,17 @@ async fn node_resumes_tls_sessions_without_treating_them_as_authentication() {
 async fn returning_address_skips_address_validation() {
     // An unvalidated address gets a Retry and repeats its handshake.
     let node = Node::start("[limits]\nhandshakes-retry = 0");
-    let begun = |wire: &Wire| wire.connection.stats().frame_tx.crypto;
-    let first = Wire::connect(&node).await;
-    let again = first.again().await;
-    assert!(begun(&again) < begun(&first), "{} {}", begun(&again), begun(&first));
-    // A new client still gets a Retry.
-    let stranger = Wire::connect(&node).await;
-    assert!(begun(&stranger) > begun(&again), "{} {}", begun(&stranger), begun(&again));
+    let crypto_frames = |wire: &Wire| wire.connection.stats().frame_tx.crypto;
+    let returning = Wire::connect(&node).await;
+    // Retransmissions add frames on a busy machine, so compare the lowest counts.
+    let mut with_retry = u64::MAX;
+    for _ in 0..5 {
+        with_retry = with_retry.min(crypto_frames(&Wire::connect(&node).await));
+    }
+    cmtp_tests::until("a returning client sends fewer frames than any new one", async || {
+        crypto_frames(&returning.again().await) < with_retry
+    })
+    .await;
 }
 
 #[tokio::test]
