@@ -152,7 +152,7 @@ impl Retention {
             // An archive ends at a checkpoint and must explain missing keys, so wait for one that
             // covers the note. On a full disk, none is written.
             let _late = timeout(self.checkpoint_timeout, self.log.beyond(noted)).await;
-            tracing::info!(entries = pieces.len(), noted, "expiring messages");
+            tracing::info!(entries = pieces.len(), noted, "messages expired");
             losses.iter().for_each(|loss| loss.warn());
         }
         let index = Arc::clone(self.state.rows().index());
