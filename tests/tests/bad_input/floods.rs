@@ -79,7 +79,9 @@ pub async fn run(cases: &mut Cases) {
     cases.case(&scene, "more streams than may be open", End::AsSaid, run).await;
     let few = Scene::new("[limits]\nrequest-streams = 2\nstream-resets-max = 3");
     let run = async {
-        let wire = few.wire().await;
+        // The connections of one address share its streams, and the node's own session uses
+        // 127.0.0.1.
+        let wire = Wire::connect_from([127, 0, 0, 2].into(), &few.node).await;
         let held = (wire.open().await, wire.open().await);
         let none = wire.connection.open_bi().now_or_never().is_none();
         drop(held);
