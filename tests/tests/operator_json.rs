@@ -5,6 +5,7 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::UNIX_EPOCH;
 
+use cmtp_tests::help::{Help, all_help, section};
 use cmtp_tests::load::entries;
 use cmtp_tests::{Home, Node, binary};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
@@ -63,32 +64,18 @@ fn session_of(node: &Node, home: &Home) -> Option<String> {
     Some(session["grant"].as_str().unwrap().to_owned())
 }
 
-/// Returns the subcommands that a help text lists.
-fn subcommands(help: &str) -> Vec<&str> {
-    let list = help.split("\nCommands:\n").nth(1).unwrap_or_default();
-    list.lines()
-        .take_while(|line| !line.is_empty())
-        // The continuation of a description is indented further.
-        .filter(|line| !line.starts_with("   "))
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help")
-        .collect()
-}
-
 #[test]
 fn every_command_has_json_or_is_exempt() {
-    let (mut pending, mut without_json, mut with_json) = (vec![String::new()], Vec::new(), 0);
-    while let Some(command) = pending.pop() {
-        let arguments: Vec<_> = command.split_whitespace().chain(["--help"]).collect();
-        let help = stdout(&cmtpd(&arguments), 0);
-        let names = subcommands(&help);
-        let options = help.split("\nOptions:\n").nth(1).unwrap();
-        if !names.is_empty() {
-            pending.extend(names.iter().map(|name| format!("{command} {name}")));
-        } else if options.lines().any(|line| line.split_whitespace().next() == Some("--json")) {
+    let (mut without_json, mut with_json) = (Vec::new(), 0);
+    for Help { path, text } in all_help("cmtpd") {
+        let options = text.split("\nOptions:\n").nth(1).unwrap();
+        if !section(&text, "Commands").is_empty() {
+            continue;
+        }
+        if options.lines().any(|line| line.split_whitespace().next() == Some("--json")) {
             with_json += 1;
         } else {
-            without_json.push(command.trim().to_owned());
+            without_json.push(path.join(" "));
         }
     }
     without_json.sort();
@@ -221,7 +208,11 @@ fn older_spellings_work_but_are_not_documented() {
     }
 
     let help = stdout(&cmtpd(&["--help"]), 0);
-    assert!(subcommands(&help).contains(&"revoke") && !help.contains("hangup"), "{help}");
+    assert!(
+        section(&help, "Commands").iter().any(|(name, _)| name == "revoke")
+            && !help.contains("hangup"),
+        "{help}"
+    );
     let help = stdout(&cmtpd(&["mine", "--help"]), 0);
     assert!(help.contains("--concurrency") && !help.contains("--at-once"), "{help}");
 }
