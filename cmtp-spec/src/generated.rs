@@ -176,6 +176,8 @@ crate::registry! {
         GOAWAY = 0x12, "goaway", "Identifies the first request stream that will not be processed.";
         KEYS = 0x14, "keys", "The node's key list.";
         CHECKPOINT = 0x15, "checkpoint", "The log's latest checkpoint, with a consistency proof from the one that the client has stored.";
+        SECRETS = 0x17, "secrets", "HTTP headers with credentials; not part of the message.";
+        STOP = 0x19, "stop", "Asks the node to end a streamed response and seal it.";
     }
 }
 
@@ -309,7 +311,7 @@ crate::registry! {
 crate::registry! {
     /// Unidirectional stream types: `spec/09-quic.md`.
     StreamType: u64 {
-        CONTROL = 0x00, "control", "SETTINGS, KEYS, GOAWAY, CHECKPOINT; one in each direction.";
+        CONTROL = 0x00, "control", "SETTINGS, KEYS, GOAWAY, CHECKPOINT, STOP; one in each direction.";
     }
 }
 
@@ -355,6 +357,14 @@ pub mod limits {
     ///
     /// Unit: bytes.
     pub const CHECKPOINT_FRAME_MAX: u64 = 20_480;
+    /// Maximum payload of SECRETS; equal to `unknown-frame-max`, so that older peers can skip it.
+    ///
+    /// Unit: bytes.
+    pub const SECRETS_FRAME_MAX: u64 = 65_536;
+    /// Maximum payload of STOP: one varint.
+    ///
+    /// Unit: bytes.
+    pub const STOP_FRAME_MAX: u64 = 8;
     /// Maximum payload of an unknown frame of odd type.
     ///
     /// Unit: bytes.
@@ -899,10 +909,18 @@ pub mod limits {
     ///
     /// Unit: requests.
     pub const CONTRACT_WORKERS: u64 = 32;
-    /// Maximum number of connections from one HTTP route to its service, each with one request in flight.
+    /// Maximum number of connections from one HTTP route to its upstreams, each with one request in flight.
     ///
     /// Unit: connections.
     pub const ROUTE_CONNECTIONS: u64 = 256;
+    /// Maximum length of `http-path`; common HTTP servers accept no longer request line.
+    ///
+    /// Unit: bytes.
+    pub const HTTP_PATH_MAX: u64 = 8_192;
+    /// Maximum time from the dispatch of a write to the end of its streamed response; below `id-window`, after which an auditor reports an open intent.
+    ///
+    /// Unit: seconds.
+    pub const WRITE_STREAM_MAX: u64 = 3_000;
 }
 
 /// Fuel prices for contracts: `spec/30-contracts.md`.
@@ -1023,6 +1041,14 @@ pub mod binding {
     pub const HTTP_METHOD: &str = "http-method";
     /// Literal private field of an origin: the query string of the request to an HTTP service.
     pub const HTTP_QUERY: &str = "http-query";
+    /// Literal private field of an origin: the path of the request to an API route, byte for byte.
+    pub const HTTP_PATH: &str = "http-path";
+    /// Literal private field of an origin or a serve layer: the names of the headers in SECRETS.
+    pub const HTTP_SECRETS: &str = "http-secrets";
+    /// Literal private field of a serve layer: the upstream's origin, if a header links to it.
+    pub const HTTP_BASE: &str = "http-base";
+    /// Start of `detail` if an error status is the HTTP service's own.
+    pub const HTTP_SERVICE_ERROR: &str = "the service answers ";
     /// Literal field of an origin: `state` if no other service may get the request.
     pub const EXPECTED_SERVICE: &str = "cmtp-expect";
     /// Literal private field of an assemble layer: F of its entry `changes`, in hexadecimal.
