@@ -13,6 +13,7 @@ use crate::core::{RedactedLayer, check_flags, check_position};
 use crate::error::DecodeErrorKind as Kind;
 use crate::field::Private;
 use crate::frame::{Auth, Frame};
+use crate::http::Secrets;
 use crate::layer::Layer;
 use crate::seal::Seal;
 
@@ -21,7 +22,7 @@ use crate::seal::Seal;
 /// Exhaustive, because the protocol defines exactly these three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The client's side of a request stream: an optional AUTH, then the origin.
+    /// The client's side of a request stream: an optional AUTH, the origin, and optional SECRETS.
     Request,
     /// The node's side of a request stream: the layers after the origin, then SEAL.
     Answer,
@@ -41,6 +42,8 @@ pub enum Part {
     Interim(Box<Seal>),
     /// The final seal.
     Seal(Box<Seal>),
+    /// A SECRETS frame.
+    Secrets(Secrets),
 }
 
 /// Assembles one message, frame by frame.
@@ -50,6 +53,7 @@ pub struct Assembler {
     body_max: u64,
     open: Option<OpenLayer>,
     authenticated: bool,
+    has_secrets: bool,
     unread: bool,
     sealed: bool,
     number: u32,
@@ -79,6 +83,7 @@ impl Assembler {
             body_max,
             open: None,
             authenticated: false,
+            has_secrets: false,
             unread: false,
             sealed: false,
             // The response does not repeat the origin.
@@ -116,10 +121,13 @@ impl Assembler {
             Frame::Core(core) => self.on_core(*core).map(Some),
             Frame::Interim(seal) => self.on_interim(seal).map(Some),
             Frame::Seal(seal) => self.on_seal(seal).map(Some),
+            Frame::Secrets(secrets) => self.on_secrets(secrets).map(Some),
             // [FRM-5] A known frame on a stream where its row does not list it is an error.
-            Frame::Settings(_) | Frame::Goaway(_) | Frame::Keys(_) | Frame::Checkpoint(_) => {
-                Err(Kind::Unexpected)
-            }
+            Frame::Settings(_)
+            | Frame::Goaway(_)
+            | Frame::Keys(_)
+            | Frame::Checkpoint(_)
+            | Frame::Stop(_) => Err(Kind::Unexpected),
         }
     }
 
@@ -154,6 +162,16 @@ impl Assembler {
         }
         self.authenticated = true;
         Ok(Part::Auth(auth))
+    }
+
+    fn on_secrets(&mut self, secrets: Secrets) -> Result<Part, Kind> {
+        // [FRM-22] SECRETS MAY appear once, between layer 0 and layer 1, and MUST NOT be stored.
+        let follows_origin = self.number == 1 && self.open.is_none();
+        if self.source == Source::Stored || !follows_origin || self.has_secrets {
+            return Err(Kind::Unexpected);
+        }
+        self.has_secrets = true;
+        Ok(Part::Secrets(secrets))
     }
 
     fn on_layer(&mut self, layer: Box<Layer>) -> Result<Option<Part>, Kind> {

@@ -58,6 +58,12 @@ impl Fqmn {
         Self::parse(text)
     }
 
+    /// Wraps a target that is valid by construction.
+    pub(crate) fn from_valid_target(target: String, opcode: Opcode) -> Self {
+        debug_assert_eq!(parse::target(&target), Ok(opcode), "{target}");
+        Self { target, opcode, args: None }
+    }
+
     /// Parses user input, which may use a bare name or the legacy opcode spelling. For clients
     /// only.
     ///

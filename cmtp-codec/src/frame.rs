@@ -10,6 +10,7 @@ use crate::cursor::Cursor;
 use crate::error::{DecodeError, DecodeErrorKind as Kind};
 use crate::framing::{Header, write, write_measured};
 use crate::hash::Digest;
+use crate::http::Secrets;
 use crate::key::Signature;
 use crate::keylist::KeyList;
 use crate::layer::Layer;
@@ -43,6 +44,10 @@ pub enum Frame {
     Keys(KeyList),
     /// The newest checkpoint of the node's log, not yet verified.
     Checkpoint(Box<Growth>),
+    /// HTTP headers with credentials. There is at least one.
+    Secrets(Secrets),
+    /// The request stream whose streamed response should end.
+    Stop(u64),
 }
 
 /// The payload of an AUTH frame: a token and proof of possession of its key
@@ -92,12 +97,9 @@ impl Frame {
             FrameType::CORE => Self::Core(Box::new(RedactedLayer::decode(payload, base)?)),
             FrameType::AUTH => Self::Auth(Auth::decode(payload, base)?),
             FrameType::SETTINGS => Self::Settings(decode_settings(payload, base)?),
-            FrameType::GOAWAY => {
-                let mut cursor = Cursor::new(payload, base);
-                let stream = cursor.varint()?;
-                cursor.finish()?;
-                Self::Goaway(stream)
-            }
+            FrameType::GOAWAY => Self::Goaway(decode_stream(payload, base)?),
+            FrameType::STOP => Self::Stop(decode_stream(payload, base)?),
+            FrameType::SECRETS => Self::Secrets(Secrets::decode(payload, base)?),
             FrameType::KEYS => Self::Keys(KeyList::decode(payload, base)?),
             FrameType::CHECKPOINT => {
                 // [FRM-20] CHECKPOINT MUST be a proof and a checkpoint in canonical text form.
@@ -138,6 +140,8 @@ impl Frame {
             Self::Goaway(stream) => {
                 write(FrameType::GOAWAY, out, |out| varint::write(*stream, out));
             }
+            Self::Stop(stream) => write(FrameType::STOP, out, |out| varint::write(*stream, out)),
+            Self::Secrets(secrets) => write(FrameType::SECRETS, out, |out| secrets.encode(out)),
             Self::Keys(keys) => write(FrameType::KEYS, out, |out| keys.encode(out)),
             Self::Checkpoint(growth) => write(FrameType::CHECKPOINT, out, |out| {
                 out.put_slice(growth.to_string().as_bytes());
@@ -159,6 +163,8 @@ impl Frame {
             Self::Goaway(_) => FrameType::GOAWAY,
             Self::Keys(_) => FrameType::KEYS,
             Self::Checkpoint(_) => FrameType::CHECKPOINT,
+            Self::Secrets(_) => FrameType::SECRETS,
+            Self::Stop(_) => FrameType::STOP,
         }
     }
 }
@@ -261,6 +267,13 @@ impl FrameReader {
     pub fn is_within_frame(&self) -> bool {
         !self.buffer.is_empty()
     }
+}
+
+fn decode_stream(payload: &Bytes, base: u64) -> Result<u64, DecodeError> {
+    let mut cursor = Cursor::new(payload, base);
+    let stream = cursor.varint()?;
+    cursor.finish()?;
+    Ok(stream)
 }
 
 fn decode_settings(payload: &Bytes, base: u64) -> Result<Vec<(SettingId, u64)>, DecodeError> {

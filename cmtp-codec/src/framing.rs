@@ -84,6 +84,8 @@ const fn payload_limit(frame: FrameType) -> Option<u64> {
         FrameType::GOAWAY => limits::GOAWAY_FRAME_MAX,
         FrameType::KEYS => limits::KEYS_FRAME_MAX,
         FrameType::CHECKPOINT => limits::CHECKPOINT_FRAME_MAX,
+        FrameType::SECRETS => limits::SECRETS_FRAME_MAX,
+        FrameType::STOP => limits::STOP_FRAME_MAX,
         _ => return None,
     })
 }

@@ -51,6 +51,7 @@ mod fqmn;
 mod frame;
 mod framing;
 pub mod hash;
+pub mod http;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod journal;
 mod key;

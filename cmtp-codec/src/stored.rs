@@ -119,8 +119,8 @@ fn read_frames(frames: Bytes, base: u64) -> Result<Message, StoredError> {
             Some(Part::Link(link)) => links.push(*link),
             Some(Part::Interim(seal)) => interims.push((assembler.number(), *seal)),
             Some(Part::Seal(seal)) => sealed = Some(*seal),
-            // The assembler has already rejected AUTH in a stored message.
-            Some(Part::Auth(_)) | None => {}
+            // The assembler has already rejected AUTH and SECRETS in a stored message.
+            Some(Part::Auth(_) | Part::Secrets(_)) | None => {}
         }
     }
     let at_end = |kind: Kind| StoredError {

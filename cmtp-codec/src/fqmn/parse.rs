@@ -197,7 +197,7 @@ fn own_segment<'a>(
 }
 
 /// Returns whether the text after `0x` forms an address.
-fn is_address(digits: &str) -> bool {
+pub(crate) fn is_address(digits: &str) -> bool {
     digits.len() >= ADDRESS_DIGITS_MIN
         && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -291,7 +291,11 @@ fn decoded(frame: &Frame) -> Value {
             let pair = |(id, value): &(SettingId, u64)| json!([number(id.0), number(*value)]);
             json!({ "pairs": pairs.iter().map(pair).collect::<Vec<_>>() })
         }
-        Frame::Goaway(stream) => json!({ "stream": number(*stream) }),
+        Frame::Goaway(stream) | Frame::Stop(stream) => json!({ "stream": number(*stream) }),
+        Frame::Secrets(secrets) => {
+            let headers = secrets.iter().map(|(name, value)| json!([name, hex(value)]));
+            json!({ "headers": headers.collect::<Vec<_>>() })
+        }
         Frame::Keys(keys) => proofs::list_json(keys),
         Frame::Checkpoint(growth) => log::growth_json(growth),
     }
@@ -325,6 +329,14 @@ fn rebuilt(frame: &Frame, decoded: &Value) -> Option<Frame> {
             Frame::Settings(pairs.iter().map(pair).collect())
         }
         Frame::Goaway(_) => Frame::Goaway(to_number(&decoded["stream"])),
+        Frame::Stop(_) => Frame::Stop(to_number(&decoded["stream"])),
+        Frame::Secrets(_) => {
+            let mut secrets = crate::http::Secrets::default();
+            for header in decoded["headers"].as_array().unwrap() {
+                secrets.push(header[0].as_str().unwrap(), to_bytes(&header[1])).unwrap();
+            }
+            Frame::Secrets(secrets)
+        }
         Frame::Keys(_) => Frame::Keys(proofs::to_list(decoded)),
     })
 }

@@ -89,6 +89,8 @@ pub(super) fn answer(case: &Case) -> Outcome {
             Part::Interim(seal) => interims.push((1 + received.len() as u32, *seal)),
             Part::Seal(seal) => sealed = Some(*seal),
             Part::Auth(_) => panic!("AUTH in an answer"),
+            // [FRM-22] It is not part of the message.
+            Part::Secrets(_) => {}
         }
     }
     let seal = sealed.unwrap();

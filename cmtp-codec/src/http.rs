@@ -1,0 +1,50 @@
+//! The mapping between HTTP and CMTP that a node and a gateway share
+//! (`cmtp-spec/spec/26-http.md`).
+//!
+//! This module does not parse HTTP. Start from [`ApiPath`], which turns a path into targets, and
+//! [`Headers`], which turns headers into fields and [`Secrets`].
+
+mod headers;
+mod name;
+mod path;
+mod secrets;
+
+use cmtp_spec::{FieldIndex, Step, binding};
+
+pub use self::headers::{Headers, HeadersTooLarge, header_name, is_reserved, is_secret, link_urls};
+pub use self::name::{ApiName, ApiNameError};
+pub use self::path::{ApiPath, PathError};
+pub use self::secrets::Secrets;
+use crate::layer::Layer;
+
+/// Returns whether a request with this method is a read on an API route (`[HTP-18]`).
+pub fn is_safe_method(method: &str) -> bool {
+    ["GET", "HEAD", "OPTIONS", "QUERY"].contains(&method)
+}
+
+/// Returns whether an API route can pass this method: 1 to 20 capital letters, other than `CONNECT`
+/// and `TRACE`.
+pub fn is_supported_method(method: &str) -> bool {
+    let is_word = method.bytes().all(|byte| byte.is_ascii_uppercase());
+    is_word && (1..=20).contains(&method.len()) && !["CONNECT", "TRACE"].contains(&method)
+}
+
+/// Returns whether the error in `layer` is an HTTP service's own, and not the node's report of a
+/// failure (`[HTP-10]`).
+pub fn is_service_error(layer: &Layer) -> bool {
+    let detail = layer.text(FieldIndex::DETAIL).unwrap_or_default();
+    layer.step == Step::SERVE && layer.refuses() && detail.starts_with(binding::HTTP_SERVICE_ERROR)
+}
+
+/// Returns the rest of `url` if it begins with `origin`, such as `http://127.0.0.1:8080`.
+pub fn strip_origin<'a>(url: &'a str, origin: &str) -> Option<&'a str> {
+    let (start, rest) = url.split_at_checked(origin.len())?;
+    let is_whole = rest.is_empty() || rest.starts_with(['/', '?', '#']);
+    (is_whole && start.eq_ignore_ascii_case(origin)).then_some(rest)
+}
+
+/// Returns whether `host`, without a port, is `localhost` or a loopback address.
+pub fn is_loopback_host(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+    address.map_or(host.eq_ignore_ascii_case("localhost"), |it| it.to_canonical().is_loopback())
+}

@@ -1,0 +1,210 @@
+//! HTTP headers as fields and secrets.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::Bytes;
+use cmtp_spec::{FieldIndex, binding, limits};
+
+use crate::field::Field;
+use crate::http::Secrets;
+
+/// The headers of one HTTP message, in the form in which they travel.
+///
+/// ```
+/// use cmtp_codec::http::Headers;
+///
+/// let mut headers = Headers::default();
+/// headers.push("subject", b"hello")?;
+/// headers.push_secret("cookie", b"id=7")?;
+/// assert_eq!(headers.fields[0].name.as_str(), "http-subject");
+/// assert_eq!(headers.secrets.field().value, "cookie");
+/// # Ok::<(), cmtp_codec::http::HeadersTooLarge>(())
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Headers {
+    /// The headers that go into the layer.
+    pub fields: Vec<Field>,
+    /// The headers that go into the SECRETS frame.
+    pub secrets: Secrets,
+    /// An upper bound on the bytes that the headers need in the layer.
+    size: usize,
+}
+
+impl Headers {
+    /// Adds a header as a field. `name` is in lower case.
+    ///
+    /// # Errors
+    /// If the header does not fit in a layer.
+    pub fn push(&mut self, name: &str, value: &[u8]) -> Result<(), HeadersTooLarge> {
+        // [HTP-20] A header that is named like one of CMTP's own fields travels with a prefix.
+        let is_escaped = needs_prefix(name) || name == "content-length";
+        let field = if is_escaped { Cow::Owned(format!("{PREFIX}{name}")) } else { name.into() };
+        self.count(name, FIELD_OVERHEAD + field.len() + value.len())?;
+        let field = Field::new(&field, Bytes::copy_from_slice(value));
+        self.fields.push(field.map_err(|_too_long| HeadersTooLarge(name.to_owned()))?);
+        Ok(())
+    }
+
+    /// Adds a header that must not be stored.
+    ///
+    /// # Errors
+    /// If the header does not fit in the frame.
+    pub fn push_secret(&mut self, name: &str, value: &[u8]) -> Result<(), HeadersTooLarge> {
+        self.count(name, name.len() + 1)?;
+        let pushed = self.secrets.push(name, Bytes::copy_from_slice(value));
+        pushed.map_err(|_too_long| HeadersTooLarge(name.to_owned()))
+    }
+
+    fn count(&mut self, name: &str, bytes: usize) -> Result<(), HeadersTooLarge> {
+        self.size += bytes;
+        if self.size > BYTES_MAX || self.fields.len() >= COUNT_MAX {
+            return Err(HeadersTooLarge(name.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// Headers that exceed the limits of a layer. It holds the name of the first one that did not fit.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the headers are too large at {0}: a name may have {name} bytes, a value {value} bytes, and \
+     all {COUNT_MAX} headers together {BYTES_MAX} bytes",
+    name = limits::FIELD_NAME_MAX,
+    value = limits::FIELD_VALUE_MAX
+)]
+pub struct HeadersTooLarge(String);
+
+/// Returns the name of the header that a field carries, or `None` for a field of CMTP itself.
+///
+/// This reverses [`Headers::push`]. A field with a [reserved](is_reserved) name carries no header,
+/// but `http-host`, `http-idempotency-key` and `http-content-length` do.
+pub fn header_name(field: &Field) -> Option<&str> {
+    let name = field.name.as_str();
+    match name.strip_prefix(PREFIX) {
+        Some(name @ ("host" | "idempotency-key" | "content-length")) => Some(name),
+        Some(name) => (needs_prefix(name) && !is_reserved(name)).then_some(name),
+        None => (!is_own(name) && !is_reserved(name)).then_some(name),
+    }
+}
+
+/// Returns whether a header belongs to the node or to the connection, and so never passes.
+pub fn is_reserved(name: &str) -> bool {
+    // [HTP-5] A node MUST pass none of these in either direction, also with `_` for `-`.
+    let name = with_hyphens(name);
+    RESERVED.contains(&&*name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns whether a header is secret on a route that lists the names `listed` under `secrets`.
+pub fn is_secret(name: &str, listed: &[String]) -> bool {
+    let name = with_hyphens(name);
+    let is_usual = ["cookie", "set-cookie"].contains(&&*name)
+        || SECRET_WORDS.iter().any(|word| name.contains(word));
+    (is_usual || listed.iter().any(|it| with_hyphens(it) == name)) && name != "idempotency-key"
+}
+
+/// Returns the positions of the URLs in a `link` header (RFC 8288), without their angle brackets.
+pub fn link_urls(value: &str) -> Vec<Range<usize>> {
+    let (mut urls, mut start, mut is_quoted) = (Vec::new(), None, false);
+    let mut bytes = value.bytes().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match (byte, start) {
+            (b'>', Some(from)) => {
+                urls.push(from..at);
+                start = None;
+            }
+            (b'<', None) if !is_quoted => start = Some(at + 1),
+            (b'"', None) => is_quoted = !is_quoted,
+            (b'\\', None) if is_quoted => _ = bytes.next(),
+            _ => {}
+        }
+    }
+    urls
+}
+
+fn needs_prefix(name: &str) -> bool {
+    name.starts_with(PREFIX) || ["host", "idempotency-key"].contains(&name) || is_own(name)
+}
+
+fn is_own(name: &str) -> bool {
+    FieldIndex::from_name(name).and_then(FieldIndex::field).is_some_and(|field| field.is_own())
+}
+
+/// Replaces `_` with `-`. WSGI, CGI and PHP do not distinguish the two.
+fn with_hyphens(name: &str) -> Cow<'_, str> {
+    if name.contains('_') { name.replace('_', "-").into() } else { name.into() }
+}
+
+const PREFIX: &str = "http-";
+const RESERVED_PREFIXES: [&str; 5] = ["cmtp-", "nats-", "proxy-", "signature", "x-forwarded-"];
+const RESERVED: [&str; 14] = [
+    "connection",
+    "content-digest",
+    "content-length",
+    "expect",
+    "forwarded",
+    "host",
+    binding::HTTP_METHOD,
+    binding::HTTP_QUERY,
+    "idempotency-key",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const SECRET_WORDS: [&str; 8] =
+    ["auth", "credential", "jwt", "key", "password", "secret", "session", "token"];
+/// Bytes of a private field besides its name and value: form, salt, index and two lengths.
+const FIELD_OVERHEAD: usize = 24;
+/// Limits for the headers in one layer. They leave space for CMTP's own fields.
+const BYTES_MAX: usize = limits::LAYER_FRAME_MAX as usize - 4096;
+const COUNT_MAX: usize = limits::FIELDS_MAX as usize - 16;
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_header_survives_as_a_field() {
+        // [HTP-20]
+        for (header, field) in [
+            ("x-tenant", "x-tenant"),
+            ("content-type", "content-type"),
+            ("journal", "http-journal"),
+            ("retry-after", "http-retry-after"),
+            ("http-path", "http-http-path"),
+            ("path", "path"),
+            ("host", "http-host"),
+            ("idempotency-key", "http-idempotency-key"),
+            ("content-length", "http-content-length"),
+        ] {
+            let mut headers = Headers::default();
+            headers.push(header, b"1").unwrap();
+            assert_eq!(headers.fields[0].name.as_str(), field);
+            assert_eq!(header_name(&headers.fields[0]), Some(header));
+        }
+        for name in ["http-path", "http-accept", "http-http-method", "cmtp_caller", "subject"] {
+            assert_eq!(header_name(&Field::new(name, "1").unwrap()), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn credentials_are_recognized_by_name() {
+        let listed = ["x-pin".to_owned()];
+        for name in ["cookie", "set_cookie", "authorization", "x-api-key", "x-csrftoken", "x_pin"] {
+            assert!(is_secret(name, &listed), "{name}");
+        }
+        for name in ["x-tenant", "idempotency-key", "x-cookie-banner"] {
+            assert!(!is_secret(name, &listed), "{name}");
+        }
+    }
+
+    #[test]
+    fn links_in_quoted_parameters_are_skipped() {
+        let value = r#"<http://a/?q="x">; title="\"<no>", </b>; rel=next"#;
+        let urls: Vec<_> = link_urls(value).into_iter().map(|url| &value[url]).collect();
+        assert_eq!(urls, [r#"http://a/?q="x""#, "/b"]);
+    }
+}

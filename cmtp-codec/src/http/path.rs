@@ -1,0 +1,276 @@
+//! The path of a request to an API route, and the targets that it may mean.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+use cmtp_spec::{Opcode, Status, limits};
+
+use crate::fqmn::{Fqmn, encode_segment, parse};
+use crate::http::ApiName;
+
+/// A valid `http-path`.
+///
+/// Servers disagree on what a path means, so it has one or more *readings*. A node authorizes all
+/// of them, and sends the path unchanged.
+///
+/// ```
+/// use cmtp_codec::http::ApiPath;
+///
+/// let (api, path) = ("shop".parse()?, ApiPath::parse("/admin%2Fusers")?);
+/// assert_eq!(path.target(&api, false).target(), "0xS:shop:admin/users");
+/// assert_eq!(path.readings(&api, false)[1].target(), "0xS:shop:admin:users");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiPath<'a> {
+    text: &'a str,
+    /// The distinct lists of segments, starting with the one that no switch modifies.
+    readings: Vec<Vec<Segment<'a>>>,
+}
+
+type Segment<'a> = Cow<'a, [u8]>;
+
+impl<'a> ApiPath<'a> {
+    /// Parses a path, without its query.
+    ///
+    /// # Errors
+    /// [`PathError`] if the path is malformed, or could lead outside its own prefix.
+    pub fn parse(text: &'a str) -> Result<Self, PathError> {
+        // [HTP-15] A node MUST reject a path that breaks the syntax, …
+        if text.len() as u64 > limits::HTTP_PATH_MAX {
+            return Err(PathError::TooLong);
+        }
+        let is_printable = text.bytes().all(|it| it.is_ascii_graphic() && !b"?#".contains(&it));
+        let rest = text.strip_prefix('/').filter(|_| is_printable).ok_or(PathError::Syntax)?;
+        // [HTP-15] … that begins with `//` or `/\`, …
+        if rest.starts_with(['/', '\\']) {
+            return Err(PathError::LooksLikeHost);
+        }
+        let is_plain = !rest.contains(['%', ';', '\\']) && !rest.contains("//");
+        let mut readings = Vec::new();
+        for switches in 0..if is_plain { 1 } else { Switches::COMBINATIONS } {
+            let mut segments = Switches(switches).read(rest);
+            // [HTP-15] … or that in any reading has a dot segment or a control character.
+            segments.iter().try_for_each(|segment| check_segment(segment))?;
+            // Further segments cannot be part of a target.
+            segments.truncate(limits::TARGET_SEGMENTS_MAX as usize);
+            if !readings.contains(&segments) {
+                readings.push(segments);
+            }
+        }
+        Ok(Self { text, readings })
+    }
+
+    /// Returns the path as it was sent.
+    pub const fn as_str(&self) -> &'a str {
+        self.text
+    }
+
+    /// Returns the target of a request for this path.
+    pub fn target(&self, api: &ApiName, is_write: bool) -> Fqmn {
+        target(api, is_write, self.readings.first().map_or(&[], Vec::as_slice))
+    }
+
+    /// Returns every target that a server might take the path for, starting with [`Self::target`].
+    pub fn readings(&self, api: &ApiName, is_write: bool) -> Vec<Fqmn> {
+        distinct(self.readings.iter().map(|segments| target(api, is_write, segments)))
+    }
+
+    /// Returns the readings of a server that ignores case, unless they are among
+    /// [`Self::readings`].
+    pub fn folded_readings(&self, api: &ApiName, is_write: bool) -> Vec<Fqmn> {
+        if !self.text.contains(|it: char| it.is_ascii_uppercase() || it == '%') {
+            return Vec::new();
+        }
+        // The second also maps letters such as `ſ` and `ı` to ASCII, as Java and .NET do.
+        let folds: [fn(&str) -> String; 2] =
+            [str::to_lowercase, |text| text.to_uppercase().to_lowercase()];
+        let folded = self.readings.iter().flat_map(|segments| {
+            folds.map(|fold| {
+                let segments = segments.iter().map(|segment| match std::str::from_utf8(segment) {
+                    Ok(text) => Cow::Owned(fold(text).into_bytes()),
+                    Err(_binary) => segment.clone(),
+                });
+                target(api, is_write, &segments.collect::<Vec<_>>())
+            })
+        });
+        let readings = self.readings(api, is_write);
+        distinct(folded.filter(|folded| !readings.contains(folded)))
+    }
+
+    /// Returns whether a `POST` to this path is a read on a route with these `reads` (`[HTP-18]`).
+    pub fn is_listed_read(&self, reads: &[String]) -> bool {
+        let matches = |listed: &String| match listed.strip_suffix('*') {
+            Some(prefix) => self.text.starts_with(prefix),
+            None => self.text == listed,
+        };
+        self.readings.len() == 1 && reads.iter().any(matches)
+    }
+}
+
+/// An invalid path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PathError {
+    /// The path exceeds `http-path-max`.
+    #[error("the path is longer than {} bytes", limits::HTTP_PATH_MAX)]
+    TooLong,
+    /// The path does not begin with `/`, or has a character that must be percent-encoded.
+    #[error("the path must begin with / and be printable ASCII without a space, ? or #")]
+    Syntax,
+    /// The path begins with `//` or `/\`.
+    #[error(
+        "the path begins with // or /\\, which URL parsers read as a host; use one slash (does the \
+         base URL end with one?)"
+    )]
+    LooksLikeHost,
+    /// A reading has the segment `.` or `..`.
+    #[error("the path has a . or .. segment, possibly encoded; request the resource directly")]
+    DotSegment,
+    /// A reading has a control character.
+    #[error("the path has an encoded control character; remove it")]
+    Control,
+}
+
+impl PathError {
+    /// Returns the response status: 414 if the path is too long, otherwise 400.
+    pub const fn status(self) -> Status {
+        match self {
+            Self::TooLong => Status::TARGET_TOO_LONG,
+            _ => Status::BAD_REQUEST,
+        }
+    }
+}
+
+/// One way to read a path, as a bit set.
+#[derive(Clone, Copy)]
+struct Switches(u8);
+
+impl Switches {
+    const CUT_BEFORE: u8 = 1;
+    const DECODE_TWICE: u8 = 1 << 1;
+    const SPLIT: u8 = 1 << 2;
+    const CUT_AFTER: u8 = 1 << 3;
+    const DROP_EMPTY: u8 = 1 << 4;
+    const COMBINATIONS: u8 = 1 << 5;
+
+    /// Returns the segments of a path without its leading slash.
+    fn read(self, path: &str) -> Vec<Segment<'_>> {
+        let is_on = |switch| self.0 & switch != 0;
+        let is_separator = |byte: &u8| b"/\\".contains(byte);
+        let mut segments = Vec::new();
+        for raw in path.split('/') {
+            let raw = Cow::Borrowed(raw.as_bytes());
+            let mut segment = decode(if is_on(Self::CUT_BEFORE) { cut(raw) } else { raw });
+            if is_on(Self::DECODE_TWICE) {
+                segment = decode(segment);
+            }
+            if is_on(Self::SPLIT) && segment.iter().any(is_separator) {
+                segments.extend(segment.split(is_separator).map(|part| part.to_vec().into()));
+            } else {
+                segments.push(segment);
+            }
+        }
+        if is_on(Self::CUT_AFTER) {
+            segments = segments.into_iter().map(cut).collect();
+        }
+        if is_on(Self::DROP_EMPTY) {
+            segments.retain(|segment| !segment.is_empty());
+        }
+        segments.pop_if(|last| last.is_empty());
+        segments
+    }
+}
+
+/// Cuts a segment at its first `;`.
+fn cut(segment: Segment<'_>) -> Segment<'_> {
+    match segment.iter().position(|byte| *byte == b';') {
+        Some(end) => segment[..end].to_vec().into(),
+        None => segment,
+    }
+}
+
+/// Percent-decodes a segment, and leaves an invalid escape as it is.
+fn decode(segment: Segment<'_>) -> Segment<'_> {
+    if !segment.contains(&b'%') {
+        return segment;
+    }
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let (mut decoded, mut rest) = (Vec::with_capacity(segment.len()), &segment[..]);
+    while let [first, tail @ ..] = rest {
+        if let [b'%', high, low, after @ ..] = rest
+            && let (Some(high), Some(low)) = (digit(*high), digit(*low))
+        {
+            decoded.push((high << 4 | low) as u8);
+            rest = after;
+        } else {
+            decoded.push(*first);
+            rest = tail;
+        }
+    }
+    decoded.into()
+}
+
+fn check_segment(segment: &[u8]) -> Result<(), PathError> {
+    match segment {
+        b"." | b".." => Err(PathError::DotSegment),
+        _ if segment.iter().any(u8::is_ascii_control) => Err(PathError::Control),
+        _ => Ok(()),
+    }
+}
+
+fn target(api: &ApiName, is_write: bool, segments: &[Segment<'_>]) -> Fqmn {
+    let opcode = if is_write { Opcode::SW } else { Opcode::S };
+    let fits = |elements: usize, bytes: usize| {
+        elements as u64 <= limits::TARGET_SEGMENTS_MAX && bytes as u64 <= limits::TARGET_MAX
+    };
+    let mut text = format!("{opcode}:{api}");
+    // The length of the longest prefix that leaves space for `TRUNCATED`.
+    let mut prefix = text.len();
+    for (elements, segment) in (3..).zip(segments) {
+        text.push(':');
+        push_element(&mut text, segment);
+        if !fits(elements, text.len()) {
+            text.truncate(prefix);
+            text.push_str(TRUNCATED);
+            break;
+        }
+        if fits(elements + 1, text.len() + TRUNCATED.len()) {
+            prefix = text.len();
+        }
+    }
+    Fqmn::from_valid_target(text, opcode)
+}
+
+/// Appends a segment as an element, with `~` before one that the FQMN grammar would not accept.
+fn push_element(target: &mut String, segment: &[u8]) {
+    let Ok(text) = std::str::from_utf8(segment) else {
+        let mut text = String::from('~');
+        for &byte in segment {
+            // Writing to a string does not fail.
+            let _written = match byte.is_ascii() {
+                true => text.write_char(char::from(byte)),
+                false => write!(text, "%{byte:02X}"),
+            };
+        }
+        return target.push_str(&encode_segment(&text));
+    };
+    let is_no_address = text.strip_prefix("0x").is_some_and(|digits| !parse::is_address(digits));
+    if text.is_empty() || text.starts_with('~') || is_no_address {
+        target.push('~');
+    }
+    target.push_str(&encode_segment(text));
+}
+
+fn distinct(targets: impl Iterator<Item = Fqmn>) -> Vec<Fqmn> {
+    let mut distinct = Vec::new();
+    for target in targets {
+        if !distinct.contains(&target) {
+            distinct.push(target);
+        }
+    }
+    distinct
+}
+
+/// The end of a target whose path exceeds a target's limits.
+const TRUNCATED: &str = ":~-";
