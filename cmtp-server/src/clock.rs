@@ -2,6 +2,7 @@
 
 pub(crate) mod steady;
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -43,4 +44,19 @@ pub(crate) async fn in_time<F: Future>(
         Poll::Ready(output) => Ok(output),
         Poll::Pending => Box::pin(timeout_at(ends(), future)).await,
     }
+}
+
+/// Waits until the wall clock reaches `time`, even if it jumps there.
+///
+/// Timers use the monotonic clock, so this reads the wall clock every few seconds, and on every
+/// poll: a stream that wakes up to send an event must not get ahead of the timer.
+pub(crate) async fn sleep_until(time: u64) {
+    let left = || time.checked_sub(now()).filter(|left| *left > 0);
+    let timer = async {
+        while let Some(left) = left() {
+            tokio::time::sleep(Duration::from_micros(left).min(Duration::from_secs(5))).await;
+        }
+    };
+    let mut timer = pin!(timer);
+    poll_fn(|cx| if left().is_some() { timer.as_mut().poll(cx) } else { Poll::Ready(()) }).await;
 }

@@ -1,5 +1,6 @@
 //! The node's configuration: one TOML file, validated before anything starts.
 
+mod api;
 mod audit;
 mod bus;
 mod error;
@@ -13,6 +14,7 @@ mod retention;
 mod route;
 mod session;
 mod state;
+mod upstream;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,13 +27,14 @@ use cmtp_spec::{BusAuth, Opcode, binding, limits};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
+pub(crate) use crate::config::api::ApiSettings;
 pub use crate::config::audit::AuditSettings;
 use crate::config::audit::AuditTable;
 pub use crate::config::bus::Bus;
 pub use crate::config::error::ConfigError;
 use crate::config::http::{HttpTable, address};
+pub(crate) use crate::config::http_route::is_read;
 pub use crate::config::http_route::{HttpRoute, HttpRouteError};
-pub(crate) use crate::config::http_route::{HttpServer, is_read, is_unreserved_header};
 use crate::config::issuers::IssuerTable;
 pub use crate::config::issuers::{
     Binding, IssuerAlgorithm, IssuerSettings, IssuerSettingsError, KeySource,
@@ -50,6 +53,7 @@ pub(crate) use crate::config::route::{is_passable, read_spelling, spelled};
 pub use crate::config::session::SessionSettings;
 use crate::config::session::SessionTable;
 pub use crate::config::state::StateSettings;
+pub(crate) use crate::config::upstream::HttpServer;
 use crate::limits::Limits;
 
 /// A node's configuration.
@@ -241,7 +245,8 @@ impl Config {
         for route in file.route {
             let span = route.span();
             let route = RouteConfig::from_entry(route.into_inner());
-            config.routes.push(route.map_err(|error| error.in_route(text, span.start))?);
+            let pushed = route.and_then(|route| config.push_route(route));
+            pushed.map_err(|error| error.in_route(text, span.start))?;
         }
         Ok(config)
     }

@@ -41,7 +41,6 @@ pub use crate::config::{
     IssuerAlgorithm, IssuerSettings, IssuerSettingsError, JOURNAL, KeySource, LOG, LogSettings,
     MINED, RetentionSettings, RouteConfig, SessionSettings, StateSettings, WitnessSettings,
 };
-pub use crate::descriptors::raise_descriptor_limit;
 pub use crate::doors::http::Http;
 pub use crate::doors::quic::listener::{Bound, ListenError, Listener};
 pub use crate::limits::{LimitError, Limits};
@@ -74,3 +73,4 @@ pub use crate::storage::log::{LogError, marked_proof};
 pub use crate::witness::{
     Refused as WitnessRefused, Witness, WitnessError, WitnessHttp, WitnessKey,
 };
+pub use cmtp_base::program::raise_descriptor_limit;

@@ -17,9 +17,11 @@ pub(crate) mod metrics;
 pub(crate) mod misrouted;
 mod order;
 pub(crate) mod outlet;
+mod proxy;
 pub(crate) mod receipt;
 pub(crate) mod resolve;
 pub(crate) mod response;
+pub(crate) mod stops;
 pub(crate) mod stream;
 pub(crate) mod traffic;
 pub(crate) mod unauthenticated;
@@ -28,6 +30,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
 use cmtp_codec::Layer;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::session::SessionTarget;
 
 use crate::clock;
@@ -89,6 +92,7 @@ pub(crate) enum Verdict {
 pub(crate) struct ReceivedRequest<'a> {
     pub(crate) verdict: Verdict,
     pub(crate) origin: &'a Layer,
+    pub(crate) secrets: &'a Secrets,
     /// A rejection that arose after the head was evaluated.
     pub(crate) late_refusal: Option<Refusal>,
     /// Whether reading had to wait after the head was evaluated.
@@ -163,7 +167,7 @@ impl Pipeline {
         live: &'a LiveConfig,
         credentials: &'a Credentials,
         share: &'a mut RequestBudget<'n>,
-        ReceivedRequest { verdict, origin, late_refusal, has_waited }: ReceivedRequest<'a>,
+        ReceivedRequest { verdict, origin, secrets, late_refusal, has_waited }: ReceivedRequest<'a>,
         outlet: Outlet<'a>,
     ) -> Result<(), Fault> {
         let mut exchange = Exchange {
@@ -171,6 +175,7 @@ impl Pipeline {
             live,
             credentials,
             share,
+            secrets,
             started: Instant::now(),
             response: ResponseBuilder::new(&self.ledger, live, outlet, credentials, origin),
         };

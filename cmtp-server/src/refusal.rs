@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cmtp_codec::{Field, Layer, Salt, refusal_fields};
-use cmtp_spec::{FieldClass, FieldIndex, Remedy, Status, limits, remedies};
+use cmtp_spec::{EntryFlags, FieldClass, FieldIndex, LayerFlags, Remedy, Status, limits, remedies};
 
 /// An error response: a status of 400 or above, a remedy and a message.
 ///
@@ -90,6 +90,11 @@ impl ServiceResponse {
     }
 }
 
+/// [NAT-5] Returns the error for a service that has not responded by the deadline.
+pub(crate) fn deadline_exceeded() -> Refusal {
+    Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not answer in time")
+}
+
 /// Marks `layer` as the last of a write that failed at or after dispatch and was not committed.
 pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     if refusal.no_effect {
@@ -97,6 +102,14 @@ pub(crate) fn mark_dispatched(layer: Layer, refusal: &Refusal) -> Layer {
     }
     let refusal = refusal.clone().with_remedy(remedies::LOOK_BEFORE_RETRY);
     refusal.mark(layer).with_public(Field::flag(FieldIndex::OUTCOME_UNKNOWN))
+}
+
+/// [HTP-23] Marks a segment as the last layer of a write whose streamed response ended early.
+/// Returns it with the flags for its entry.
+pub(crate) fn mark_cut_write(segment: Layer, cause: &str) -> (Layer, EntryFlags) {
+    let refusal = Refusal::new(Status::BAD_SERVICE_ANSWER, cause);
+    let flags = EntryFlags(EntryFlags::CUT.0 | EntryFlags::OUTCOME_UNKNOWN.0);
+    (mark_dispatched(segment.with_flag(LayerFlags::CUT), &refusal), flags)
 }
 
 /// [ADM-11] Removes the middle of a detail that is too long for its field.

@@ -375,6 +375,7 @@ impl ConfigError {
     const fn route_key(&self) -> Option<&'static str> {
         Some(match self {
             Self::Target { .. } | Self::State { .. } | Self::WriteOpcode { .. } => "target",
+            Self::Http { error: HttpRouteError::ApiKey { key, .. }, .. } => key,
             Self::Timeout { .. } => "timeout-ms",
             Self::JournalMode { .. } => "journal",
             Self::Actor { .. } => "actors",

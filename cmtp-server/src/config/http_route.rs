@@ -1,28 +1,33 @@
 //! The settings of a route to an HTTP service.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use cmtp_base::text::{self, BadPath, TextError};
 use cmtp_codec::SignatureError;
+use cmtp_codec::http::{ApiName, ApiNameError, is_reserved, is_supported_method};
 use cmtp_spec::BusAuth;
-use hyper::Uri;
 use serde::{Deserialize, Serialize};
 
+use super::api::ApiSettings;
 use super::route::{RouteEntry, is_passable};
+use super::upstream::{HttpServer, read_url};
 
 /// An HTTP service, and the settings for calling it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpRoute {
-    /// The service's URL, as configured.
+    /// The service's URL, as configured. If it has several upstreams, this is the first.
     pub to: String,
-    /// The server part of the URL.
-    pub(crate) server: HttpServer,
+    /// The URLs of the other upstreams.
+    pub other_upstreams: Vec<String>,
+    /// The server part of each URL. There is at least one.
+    pub(crate) servers: Vec<HttpServer>,
+    /// The settings of an API route, or `None` for a target route.
+    pub(crate) api: Option<ApiSettings>,
     /// The path part of the URL, to which a target's elements are appended.
     pub(crate) path: String,
-    /// The methods that the route accepts.
+    /// The methods that the route accepts. Empty for an API route that accepts all.
     pub methods: Vec<String>,
     /// Whether unencrypted HTTP may cross a network.
     pub plain: bool,
@@ -32,15 +37,6 @@ pub struct HttpRoute {
     pub secret: Option<PathBuf>,
     /// Credentials for the service: header names, and the file with each value.
     pub send: BTreeMap<String, PathBuf>,
-}
-
-/// The address of an HTTP server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum HttpServer {
-    /// A TCP address. An IPv6 `host` has no brackets.
-    Tcp { host: String, port: u16, is_tls: bool, authority: String },
-    /// A Unix socket.
-    Unix(PathBuf),
 }
 
 /// The contents of a route's secret files.
@@ -61,17 +57,22 @@ impl HttpRoute {
         entry: &RouteEntry,
         serves_writes: bool,
     ) -> Result<Self, HttpRouteError> {
-        let (server, path) = read_url(&entry.to)?;
-        let usual = if serves_writes { &WRITES[..] } else { &READS[..] };
-        let usual = || usual.iter().map(|&method| method.to_owned()).collect();
-        let upper =
-            |methods: &Vec<String>| methods.iter().map(|it| it.to_ascii_uppercase()).collect();
-        let methods: Vec<String> = entry.methods.as_ref().map_or_else(usual, upper);
-        let is_valid = |method: &String| is_method(method) && is_read(method) != serves_writes;
-        if methods.is_empty() || !methods.iter().all(is_valid) {
-            return Err(HttpRouteError::Methods { serves_writes });
+        let api = ApiSettings::from_entry(entry)?;
+        let (first, path) = read_url(&entry.to.first)?;
+        if api.is_some() && path != "/" {
+            return Err(HttpRouteError::ApiPath);
         }
-        if let Some(header) = entry.headers.iter().find(|header| !is_unreserved_header(header)) {
+        let mut servers = vec![first];
+        for other in &entry.to.others {
+            let (server, other_path) = read_url(other)?;
+            // The dispatch layer records both before an upstream is chosen.
+            if other_path != path || servers.iter().any(|it| it.bus_auth() != server.bus_auth()) {
+                return Err(HttpRouteError::UpstreamsDiffer);
+            }
+            servers.push(server);
+        }
+        let methods = methods(entry, serves_writes)?;
+        if let Some(header) = entry.headers.iter().find(|header| is_reserved(header)) {
             return Err(HttpRouteError::Header { header: header.clone() });
         }
         let refusals_have_no_effect = match entry.refusals.as_deref() {
@@ -89,14 +90,24 @@ impl HttpRoute {
         }
         let mut send = BTreeMap::new();
         for (name, value) in entry.send.iter().flatten() {
-            if !is_unreserved_header(name) || !is_passable(name) {
+            if is_reserved(name) || !is_passable(name) {
                 return Err(HttpRouteError::Header { header: name.clone() });
             }
             send.insert(name.clone(), found(name, value)?);
         }
-        let (to, plain) = (entry.to.clone(), entry.plain.unwrap_or(false));
-        let route =
-            Self { to, server, path, methods, plain, refusals_have_no_effect, secret, send };
+        let plain = entry.plain.unwrap_or(false);
+        let route = Self {
+            to: entry.to.first.clone(),
+            other_upstreams: entry.to.others.clone(),
+            servers,
+            api,
+            path,
+            methods,
+            plain,
+            refusals_have_no_effect,
+            secret,
+            send,
+        };
         if route.bus_auth() == BusAuth::PLAIN && !plain {
             return Err(HttpRouteError::Plain);
         }
@@ -105,11 +116,12 @@ impl HttpRoute {
 
     /// Returns the transport security that the evidence records for this route.
     pub(crate) fn bus_auth(&self) -> BusAuth {
-        match &self.server {
-            HttpServer::Tcp { is_tls: true, .. } => BusAuth::HTTPS,
-            HttpServer::Tcp { host, .. } if !is_local_host(host) => BusAuth::PLAIN,
-            _ => BusAuth::LOOPBACK,
-        }
+        self.servers.first().map_or(BusAuth::PLAIN, HttpServer::bus_auth)
+    }
+
+    /// Returns the name of the API, if this is an API route.
+    pub fn api(&self) -> Option<&ApiName> {
+        self.api.as_ref().map(|api| &api.name)
     }
 
     /// Checks that the route's secret files are readable and valid.
@@ -137,7 +149,11 @@ impl HttpRoute {
 
     pub(super) fn fill(&self, entry: &mut RouteEntry) {
         let in_file = |file: &PathBuf| InFile { file: file.clone() };
-        entry.methods = Some(self.methods.clone());
+        entry.to.others.clone_from(&self.other_upstreams);
+        if let Some(api) = &self.api {
+            api.fill(entry);
+        }
+        entry.methods = (!self.methods.is_empty()).then(|| self.methods.clone());
         entry.plain = self.plain.then_some(true);
         entry.refusals = self.refusals_have_no_effect.then(|| NO_EFFECT.to_owned());
         entry.secret = self.secret.as_ref().map(in_file);
@@ -218,6 +234,27 @@ pub enum HttpRouteError {
     /// TLS cannot be set up.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
+    /// `api` is not a valid name.
+    #[error("api: {0}")]
+    ApiName(#[from] ApiNameError),
+    /// The URL of an API route has a path.
+    #[error(
+        "the URL of an API must have no path, because callers send the whole path; keep only the part such as http://127.0.0.1:8080, and add the path to the caller's base URL"
+    )]
+    ApiPath,
+    /// A key of an API route is invalid, or a key of the other kind of route is set.
+    #[error("{key}: {expected}")]
+    ApiKey {
+        /// The key.
+        key: &'static str,
+        /// The valid values.
+        expected: &'static str,
+    },
+    /// The URLs in `to` do not describe one service.
+    #[error(
+        "the URLs in `to` must have the same path, and be either all https, all http on this machine, or all http on other machines"
+    )]
+    UpstreamsDiffer,
     /// A key for HTTP services is set on another kind of route.
     #[error("{key} is for an HTTP service, whose route has `to = \"http…\"` or \"unix:…\"")]
     Misplaced {
@@ -229,6 +266,11 @@ pub enum HttpRouteError {
 /// Returns the first key of `entry` that applies only to HTTP services.
 pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
     let keys = [
+        ("a list in `to`", !entry.to.others.is_empty()),
+        ("api", entry.api.is_some()),
+        ("hosts", entry.hosts.is_some()),
+        ("reads", entry.reads.is_some()),
+        ("secrets", entry.secrets.is_some()),
         ("methods", entry.methods.is_some()),
         ("plain", entry.plain.is_some()),
         ("refusals", entry.refusals.is_some()),
@@ -238,68 +280,32 @@ pub(super) fn first_http_key(entry: &RouteEntry) -> Option<&'static str> {
     keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
 }
 
-fn read_url(to: &str) -> Result<(HttpServer, String), HttpRouteError> {
-    let is_line = to.bytes().all(|byte| byte.is_ascii_graphic());
-    if !is_line || to.len() > URL_MAX || to.contains(['?', '#']) {
-        return Err(HttpRouteError::Url);
-    }
-    if let Some(rest) = to.strip_prefix("unix:") {
-        let (socket, path) = rest.split_once(':').unwrap_or((rest, "/"));
-        let is_valid = socket.starts_with('/') && path.starts_with('/');
-        return if is_valid {
-            Ok((HttpServer::Unix(socket.into()), path.to_owned()))
-        } else {
-            Err(HttpRouteError::Url)
+/// Returns the methods that a route accepts, in upper case.
+fn methods(entry: &RouteEntry, serves_writes: bool) -> Result<Vec<String>, HttpRouteError> {
+    let Some(listed) = &entry.methods else {
+        let usual = match (entry.api.is_some(), serves_writes) {
+            (true, _) => &[][..],
+            (false, true) => &WRITES,
+            (false, false) => &READS,
         };
-    }
-    let uri: Uri = to.parse().map_err(|_no_uri| HttpRouteError::Url)?;
-    let authority = uri.authority().ok_or(HttpRouteError::Url)?;
-    if authority.as_str().contains('@') {
-        return Err(HttpRouteError::Password);
-    }
-    let is_tls = uri.scheme_str() == Some("https");
-    let port = match authority.as_str().strip_prefix(authority.host()) {
-        Some("") => {
-            if is_tls {
-                443
-            } else {
-                80
-            }
-        }
-        // The parser reports an invalid or oversized port as absent.
-        _ => authority.port_u16().filter(|port| *port != 0).ok_or(HttpRouteError::Url)?,
+        return Ok(usual.iter().map(|&method| method.to_owned()).collect());
     };
-    let host = authority.host().trim_matches(['[', ']']).to_owned();
-    if host.is_empty() {
-        return Err(HttpRouteError::Url);
+    let methods: Vec<_> = listed.iter().map(|method| method.to_ascii_uppercase()).collect();
+    let is_valid = !methods.is_empty() && methods.iter().all(|it| is_supported_method(it));
+    match entry.api {
+        Some(_) if is_valid => Ok(methods),
+        Some(_) => Err(HttpRouteError::ApiKey {
+            key: "methods",
+            expected: "expected methods such as GET and POST, other than CONNECT and TRACE",
+        }),
+        None if is_valid && methods.iter().all(|it| is_read(it) != serves_writes) => Ok(methods),
+        None => Err(HttpRouteError::Methods { serves_writes }),
     }
-    let authority = authority.to_string();
-    Ok((HttpServer::Tcp { host, port, is_tls, authority }, uri.path().to_owned()))
 }
 
-/// Whether a host is this machine.
-fn is_local_host(host: &str) -> bool {
-    let address = host.parse::<IpAddr>();
-    address.map_or(host.eq_ignore_ascii_case("localhost"), |it| it.to_canonical().is_loopback())
-}
-
-fn is_method(method: &str) -> bool {
-    let is_word = method.bytes().all(|byte| byte.is_ascii_uppercase());
-    is_word && (1..=20).contains(&method.len()) && !["CONNECT", "TRACE"].contains(&method)
-}
-
-/// Whether a method is a read.
+/// Whether a method is a read on a target route.
 pub(crate) fn is_read(method: &str) -> bool {
     READS.contains(&method)
-}
-
-/// Whether the caller, the service or the operator may set a header. The others belong to the node
-/// or the connection.
-pub(crate) fn is_unreserved_header(name: &str) -> bool {
-    // [HTP-5] A node MUST NOT forward these in either direction, even with `_` for `-`.
-    let name = name.replace('_', "-");
-    !RESERVED_HEADERS.contains(&name.as_str())
-        && !RESERVED_PREFIXES.iter().any(|family| name.starts_with(family))
 }
 
 fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
@@ -313,26 +319,7 @@ fn read_secret(path: &Path) -> Result<String, HttpRouteError> {
 
 const READS: [&str; 2] = ["GET", "HEAD"];
 const WRITES: [&str; 4] = ["POST", "PUT", "PATCH", "DELETE"];
-const RESERVED_PREFIXES: [&str; 5] = ["cmtp-", "nats-", "proxy-", "signature", "x-forwarded-"];
-const RESERVED_HEADERS: [&str; 14] = [
-    "connection",
-    "content-digest",
-    "content-length",
-    "expect",
-    "forwarded",
-    "host",
-    "http-method",
-    "http-query",
-    "idempotency-key",
-    "keep-alive",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 const NO_EFFECT: &str = "no-effect";
-/// Maximum bytes of a URL, so that its path plus a target fits in a field.
-const URL_MAX: usize = 1024;
 /// Maximum bytes of a secret file: more than any server accepts in a header.
 const SECRET_MAX: u64 = 16 * 1024;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cmtp_codec::http::ApiName;
 use cmtp_codec::{Pattern, PublicKey, check_subject};
 use cmtp_spec::{BusAuth, JournalMode, Opcode, limits};
 use serde::{Deserialize, Serialize};
@@ -10,13 +11,14 @@ use serde::{Deserialize, Serialize};
 use super::ConfigError;
 use super::http_route::{HttpRoute, HttpRouteError, InFile, first_http_key};
 use super::journal::journal_mode;
+use super::upstream::To;
 
 /// A route from a pattern of targets to a service.
 #[derive(Clone, Debug)]
 pub struct RouteConfig {
-    /// The targets, spelled with read opcodes.
+    /// The targets, spelled with read opcodes. An API route also serves the root of its pattern.
     pub target: Pattern,
-    /// Whether the route serves writes, that is, its target has a write opcode.
+    /// Whether the route's target has a write opcode. An API route serves both reads and writes.
     pub serves_writes: bool,
     /// The journal mode, if it overrides the node's default.
     pub journal: Option<JournalMode>,
@@ -56,11 +58,12 @@ impl Destination {
 }
 
 impl RouteConfig {
-    pub(super) fn from_entry(entry: RouteEntry) -> Result<Self, ConfigError> {
+    pub(super) fn from_entry(mut entry: RouteEntry) -> Result<Self, ConfigError> {
+        entry.derive_target()?;
         let (spelled, serves_writes) = read_spelling(&entry.target);
         let target = Pattern::parse(&spelled)
             .map_err(|error| ConfigError::Target { target: entry.target.clone(), error })?;
-        if entry.to == "local:state" && !spelled.starts_with("0xS:") {
+        if entry.to.first == "local:state" && !spelled.starts_with("0xS:") {
             return Err(ConfigError::State { target: entry.target });
         }
         // The journal's readers find these writes by their opcode, so under any other they would be
@@ -68,11 +71,11 @@ impl RouteConfig {
         let opcodes =
             [("local:channels", Opcode::EW, "0xE:"), ("local:registrar", Opcode::RW, "0xR:")];
         for (service, opcode, prefix) in opcodes {
-            if entry.to == service && serves_writes && !spelled.starts_with(prefix) {
+            if entry.to.first == service && serves_writes && !spelled.starts_with(prefix) {
                 return Err(ConfigError::WriteOpcode { target: entry.target, service, opcode });
             }
         }
-        let to = match entry.to.split_once(':') {
+        let to = match entry.to.first.split_once(':') {
             Some(("local", service)) => Destination::Local(service.to_owned()),
             Some(("nats", subject)) => {
                 // [NAT-2] A subject MUST NOT start with `$` or `_INBOX`, or contain a wildcard.
@@ -80,12 +83,12 @@ impl RouteConfig {
                     .map_err(|error| ConfigError::Subject { subject: subject.into(), error })?;
                 Destination::Nats(Some(subject.to_owned()))
             }
-            None if entry.to == "nats" => Destination::Nats(None),
+            None if entry.to.first == "nats" => Destination::Nats(None),
             Some(("http" | "https" | "unix", _)) => {
                 let route = HttpRoute::from_entry(&entry, serves_writes);
                 Destination::Http(Box::new(route.map_err(|error| entry.http_error(error))?))
             }
-            _ => return Err(ConfigError::Destination { to: entry.to }),
+            _ => return Err(ConfigError::Destination { to: entry.to.first }),
         };
         if let (Some(key), false) = (first_http_key(&entry), matches!(to, Destination::Http(_))) {
             return Err(entry.http_error(HttpRouteError::Misplaced { key }));
@@ -132,14 +135,14 @@ impl RouteConfig {
 
     pub(super) fn to_entry(&self) -> RouteEntry {
         let is_layered = !self.actors.is_empty();
+        let to = match &self.to {
+            Destination::Local(service) => format!("local:{service}"),
+            Destination::Nats(Some(subject)) => format!("nats:{subject}"),
+            Destination::Nats(None) => "nats".to_owned(),
+            Destination::Http(route) => route.to.clone(),
+        };
         let mut entry = RouteEntry {
             target: spelled(&self.target, self.serves_writes),
-            to: match &self.to {
-                Destination::Local(service) => format!("local:{service}"),
-                Destination::Nats(Some(subject)) => format!("nats:{subject}"),
-                Destination::Nats(None) => "nats".to_owned(),
-                Destination::Http(route) => route.to.clone(),
-            },
             timeout_ms: u64::try_from(self.timeout.as_millis()).ok(),
             journal: self.journal.and_then(JournalMode::name).map(str::to_owned),
             headers: self.headers.clone(),
@@ -148,11 +151,7 @@ impl RouteConfig {
             actors: is_layered.then(|| self.actors.iter().map(PublicKey::to_string).collect()),
             bus_auth: self.bus_auth.name().filter(|_| is_layered).map(str::to_owned),
             about: self.about.clone(),
-            methods: None,
-            plain: None,
-            refusals: None,
-            secret: None,
-            send: None,
+            ..RouteEntry::new(to.into())
         };
         if let Destination::Http(route) = &self.to {
             route.fill(&mut entry);
@@ -164,8 +163,10 @@ impl RouteConfig {
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RouteEntry {
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) target: String,
-    pub(super) to: String,
+    pub(super) api: Option<String>,
+    pub(super) to: To,
     timeout_ms: Option<u64>,
     journal: Option<String>,
     #[serde(default)]
@@ -179,9 +180,56 @@ pub(super) struct RouteEntry {
     pub(super) refusals: Option<String>,
     pub(super) secret: Option<InFile>,
     pub(super) send: Option<BTreeMap<String, InFile>>,
+    pub(super) reads: Option<Vec<String>>,
+    pub(super) secrets: Option<Vec<String>>,
+    pub(super) hosts: Option<Vec<String>>,
 }
 
 impl RouteEntry {
+    /// Creates an entry in which only `to` is set.
+    pub(super) const fn new(to: To) -> Self {
+        Self {
+            target: String::new(),
+            api: None,
+            to,
+            timeout_ms: None,
+            journal: None,
+            headers: Vec::new(),
+            sign: None,
+            actors: None,
+            bus_auth: None,
+            about: None,
+            methods: None,
+            plain: None,
+            refusals: None,
+            secret: None,
+            send: None,
+            reads: None,
+            secrets: None,
+            hosts: None,
+        }
+    }
+
+    /// Sets the target of an API route from its name.
+    fn derive_target(&mut self) -> Result<(), ConfigError> {
+        match (&self.api, self.target.is_empty()) {
+            (None, false) => Ok(()),
+            (Some(name), true) => {
+                let invalid = |error| ConfigError::Http {
+                    target: name.clone(),
+                    error: HttpRouteError::ApiName(error),
+                };
+                self.target = name.parse::<ApiName>().map_err(invalid)?.below().to_string();
+                Ok(())
+            }
+            _ => {
+                let message = "a route needs either `target` or `api`, such as target = \
+                               \"0xS:orders:**\" or api = \"orders\"";
+                Err(ConfigError::Toml { message: message.to_owned() })
+            }
+        }
+    }
+
     fn http_error(&self, error: HttpRouteError) -> ConfigError {
         ConfigError::Http { target: self.target.clone(), error }
     }

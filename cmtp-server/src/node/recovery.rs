@@ -1,6 +1,6 @@
 //! State recovery at startup: brings the index up to the end of the journal, then reads from it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 
 use cmtp_codec::Digest;
@@ -96,7 +96,10 @@ impl RecoveredState {
         let grants = Grants::load(index, |at| found.piece(at), now)?;
         let grants = grants.map_err(|Unreadable(seal)| RebuildError::Revocation(seal))?;
         let mut unfinished = unfinished::unfinished(index)?;
-        unfinished.extend(writes::unfinished(index)?);
+        // A streamed write is in both lists.
+        let streams: HashSet<_> = unfinished.iter().map(|pieces| pieces.first().copied()).collect();
+        let writes = writes::unfinished(index)?.into_iter();
+        unfinished.extend(writes.filter(|intent| !streams.contains(&intent.first().copied())));
         Ok(Self {
             notes: NodeNotes::read(index)?,
             grants,

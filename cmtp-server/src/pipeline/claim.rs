@@ -99,6 +99,16 @@ impl Exchange<'_, '_> {
         if may_use { Ok(()) } else { Err(unrecorded(JournalError::Full)) }
     }
 
+    /// [IDM-11] Returns the recorded response in `pieces`, or a rejection if it was streamed.
+    fn recorded(&self, pieces: Vec<u64>) -> IdClaim {
+        if !self.pipeline.ledger.was_streamed(&pieces) {
+            return IdClaim::Recorded(pieces);
+        }
+        let detail = "this write was already executed, and its streamed response is not sent again";
+        let refusal = Refusal::new(Status::ID_REUSED, detail);
+        IdClaim::Rejected(refusal.with_remedy(remedies::LOOK_BEFORE_RETRY))
+    }
+
     /// Claims the id of an admitted write. A repeatable write goes without a record if the table is
     /// full.
     pub(super) async fn claim(&self, caller: PublicKey, is_repeatable: bool) -> IdClaim {
@@ -115,7 +125,7 @@ impl Exchange<'_, '_> {
             };
             match claim {
                 Claim::Fresh(claimed) => return IdClaim::Claimed(claimed),
-                Claim::Recorded(pieces) => return IdClaim::Recorded(pieces),
+                Claim::Recorded(pieces) => return self.recorded(pieces),
                 Claim::Erased => return IdClaim::Erased,
                 Claim::Other => {
                     let detail = "this message id belongs to another request of yours";
@@ -133,7 +143,7 @@ impl Exchange<'_, '_> {
                 // [IDM-2] A dispatched write without an outcome is closed as `outcome-unknown`.
                 Claim::Unknown(claimed, pieces) => {
                     return match self.pipeline.ledger.close_write(claimed, &pieces).await {
-                        Ok(closed) => IdClaim::Recorded(closed),
+                        Ok(closed) => self.recorded(closed),
                         Err(short) => IdClaim::Rejected(unrecorded(short)),
                     };
                 }

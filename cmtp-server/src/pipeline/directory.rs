@@ -3,7 +3,7 @@
 //! See `cmtp-spec/spec/22-sessions.md`.
 
 use cmtp_codec::{Fqmn, Pattern};
-use cmtp_spec::{Status, limits};
+use cmtp_spec::{FieldIndex, Status, limits};
 use serde::Serialize;
 use serde_json::json;
 
@@ -15,8 +15,8 @@ use crate::pipeline::live::LiveConfig;
 use crate::refusal::Refusal;
 use crate::services::iam::Iam;
 use crate::services::iam::token::Token;
-use crate::services::routes::Route;
-use crate::services::service::Reply;
+use crate::services::routes::{GatewaySettings, Route};
+use crate::services::service::{Reply, arguments};
 
 /// An entry in the list of callable targets.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -25,6 +25,14 @@ pub(crate) struct Callable {
     target: String,
     does: &'static str,
     about: String,
+}
+
+/// An entry in the list of routes for an HTTP gateway.
+#[derive(Serialize)]
+struct ListedRoute<'a> {
+    target: String,
+    #[serde(flatten)]
+    settings: &'a GatewaySettings,
 }
 
 /// A pattern that is listed if a request for it would be admitted and routed.
@@ -38,16 +46,36 @@ struct Candidate<'a> {
 impl Exchange<'_, '_> {
     /// Responds with the list of targets that the caller may call.
     pub(super) async fn list_callables(&mut self, admitted: &Admitted) -> Result<(), Fault> {
-        let callables = callables(self.live, &self.pipeline.iam, &admitted.token);
-        let list = json!({ "targets": callables }).to_string();
-        self.response.append_reply(Reply::ok("application/json", list)).await?;
+        let (live, iam, token) = (self.live, &self.pipeline.iam, &admitted.token);
+        let found = permitted(live, iam, token, candidates(live, iam, token));
+        let mut list = json!({ "targets": describe(&found) });
+        // [SES-22] If the arguments are `["http"]`, a node MUST add the member `routes`.
+        let args = arguments(self.response.origin.text(FieldIndex::ARGS)).unwrap_or_default();
+        if args == ["http"] {
+            list["routes"] = json!(gateway_routes(&found));
+        }
+        self.response.append_reply(Reply::ok("application/json", list.to_string())).await?;
         self.response.finish_read().await
     }
 }
 
-/// Returns the targets that the holder of `token` may call, names first.
-fn callables(live: &LiveConfig, iam: &Iam, token: &Token) -> Vec<Callable> {
-    permitted(live, iam, token, candidates(live, iam, token))
+fn describe(found: &[(Candidate<'_>, &Route)]) -> Vec<Callable> {
+    found.iter().map(|(candidate, route)| candidate.describe(route)).collect()
+}
+
+/// Returns the routes of `found` that lead outside the node.
+fn gateway_routes<'a>(found: &[(Candidate<'_>, &'a Route)]) -> Vec<ListedRoute<'a>> {
+    let mut routes: Vec<ListedRoute<'_>> = Vec::new();
+    for (candidate, route) in found {
+        let is_name = candidate.resolves_to.is_some();
+        let target = if is_name { candidate.spelled() } else { route.spelled() };
+        if let Some(settings) = &route.gateway
+            && !routes.iter().any(|listed| listed.target == target)
+        {
+            routes.push(ListedRoute { target, settings });
+        }
+    }
+    routes
 }
 
 /// Returns the callable candidates, except those that an earlier, wider one includes.
@@ -56,7 +84,7 @@ fn permitted<'a>(
     iam: &Iam,
     token: &Token,
     candidates: impl IntoIterator<Item = Candidate<'a>>,
-) -> Vec<Callable> {
+) -> Vec<(Candidate<'a>, &'a Route)> {
     // [SES-21] A node MUST list the targets that are in scope, permitted, and routed or named.
     let mut found: Vec<(Candidate<'_>, &Route)> = Vec::new();
     for candidate in candidates {
@@ -73,7 +101,7 @@ fn permitted<'a>(
             break;
         }
     }
-    found.into_iter().map(|(candidate, route)| candidate.describe(route)).collect()
+    found
 }
 
 /// Returns the names, the routes, and the patterns that the scope and the policies mention.
@@ -192,7 +220,7 @@ pub(crate) fn with_suggestion(
     let near = all.iter().filter(|it| distance(&it.spelled()).is_some());
     let near: Vec<_> = near.map(|it| it.pattern.clone()).collect();
     all.retain(|it| near.iter().any(|near| it.pattern.includes(near)));
-    if let Some(nearest) = nearest(&permitted(live, iam, token, all), target) {
+    if let Some(nearest) = nearest(&describe(&permitted(live, iam, token, all)), target) {
         refusal.detail += &format!("; did you mean {nearest}?");
     }
     refusal

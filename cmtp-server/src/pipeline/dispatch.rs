@@ -3,6 +3,7 @@
 //! See `cmtp-spec/spec/07-processes.md` and `11-nats.md`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cmtp_codec::{DecodeErrorKind, Fqmn};
 use cmtp_spec::{BusAuth, EntryFlags, EntryType, Opcode, Status, Step};
@@ -15,18 +16,18 @@ use crate::pipeline::assemble::ContractInvocation;
 use crate::pipeline::directory::{is_named_state_key, with_suggestion};
 use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
+use crate::pipeline::outlet::Outlet;
 use crate::pipeline::resolve::Targets;
-use crate::pipeline::stream::Stream;
-use crate::refusal::{Refusal, mark_dispatched};
+use crate::pipeline::stream::{Stream, StreamedWrite};
+use crate::refusal::{Refusal, deadline_exceeded, mark_dispatched};
 use crate::services::assembly::Invocation;
 use crate::services::events::implied::Implied;
 use crate::services::handler::Handler;
 use crate::services::routes::Route;
 use crate::services::service::{Call, Reply};
-use crate::services::upstream::nats;
 use crate::storage::writes::Claimed;
 
-impl Exchange<'_, '_> {
+impl<'a> Exchange<'a, '_> {
     /// Calls the service of `route` and responds with its reply. `targets` are the resolved names.
     pub(super) async fn serve(
         &mut self,
@@ -35,7 +36,11 @@ impl Exchange<'_, '_> {
         route: &Route,
         mut claimed: Option<Claimed>,
     ) -> Result<(), Fault> {
-        let target = targets.last().unwrap_or(&admitted.target);
+        let targets = Targets::new(admitted, targets);
+        if let Handler::Http(http) = &route.service {
+            return Box::pin(self.proxy(targets, route, http, claimed)).await;
+        }
+        let target = targets.last();
         let subject = match route.subject(target, self.response.origin) {
             Ok(subject) => subject.unwrap_or_default(),
             Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
@@ -51,21 +56,11 @@ impl Exchange<'_, '_> {
             self.response.append_dispatch(&subject, now, time_left, route.service.bus_auth())?;
         }
         let dispatched = route.service.is_layered().then(|| Box::new(self.response.dispatched()));
-        if let (true, Some(claimed)) = (is_dispatched, &mut claimed) {
-            // [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
-            let begin = Box::pin(self.response.record_intent()).await?;
-            claimed.dispatched(vec![begin]);
+        if is_dispatched {
+            self.record_intent(claimed.as_mut()).await?;
         }
-        let call = Call {
-            caller: admitted.caller,
-            token_id: admitted.token.id(),
-            target,
-            origin: self.response.origin,
-            origin_hash: self.response.origin_hash(),
-            subject: &subject,
-            time_left,
-            dispatched: dispatched.as_deref(),
-        };
+        let call =
+            Call { dispatched: dispatched.as_deref(), ..self.call(targets, &subject, time_left) };
         if route.service.only_waits(&call)
             && let Err(refusal) = self.response.outlet.start_waiting(self.share)
         {
@@ -75,11 +70,10 @@ impl Exchange<'_, '_> {
         let implied = match implied_target(admitted, &route.service, &call) {
             Ok(implied) => implied,
             Err(refusal) => {
-                let targets = Targets { admitted, resolved: targets, implied: None };
                 return Box::pin(self.forward_reply(targets, route, claimed, Err(refusal))).await;
             }
         };
-        let targets = Targets { admitted, resolved: targets, implied: implied.as_ref() };
+        let targets = Targets { implied: implied.as_ref(), ..targets };
         if target.is_write()
             && let Some(command) = route.service.command(&call, &self.live.names)
             && let Some(claimed) = claimed.take()
@@ -99,7 +93,10 @@ impl Exchange<'_, '_> {
             let invocation = ContractInvocation { assembly, request, time_left };
             return Box::pin(self.assemble(targets, route, claimed, invocation)).await;
         }
-        let reply = self.call_service(&route.service, &call, targets).await?;
+        let caller_rights =
+            route.service.needs_standing(&call).then(|| self.caller_rights(targets));
+        let calling = route.service.call(&call, caller_rights.as_ref(), &mut self.share.response);
+        let reply = await_reply(&self.response.outlet, &call, calling).await?;
         let reply = reply.map_err(|refusal| {
             let is_missing = refusal.status == Status::NOT_FOUND;
             if is_missing && is_named_state_key(self.live, target) {
@@ -116,33 +113,34 @@ impl Exchange<'_, '_> {
         self.forward_reply(targets, route, claimed, reply).await
     }
 
-    /// Calls the service and waits for its reply until the deadline. A read is cancelled if its
-    /// caller leaves.
-    async fn call_service(
-        &mut self,
-        service: &Handler,
-        call: &Call<'_>,
-        targets: Targets<'_>,
-    ) -> Result<Result<Reply, Refusal>, Fault> {
-        let caller_rights = service.needs_standing(call).then(|| self.caller_rights(targets));
-        let calling = service.call(call, caller_rights.as_ref(), &mut self.share.response);
-        let calling = in_time(|| Instant::now() + call.time_left, calling);
-        let outlet = &self.response.outlet;
-        let reply = if call.target.is_write() {
-            // [JRN-2] A reset afterwards does not remove the outcome.
-            calling.await
-        } else {
-            tokio::select! {
-                // An in-process service usually replies at once.
-                biased;
-                reply = calling => reply,
-                // The caller has left. Dropping the call cancels it.
-                () = async { outlet.stopped().await } => return Err(Fault::Gone),
-            }
-        };
-        // [NAT-5] No reply by the deadline is 504.
-        let reply = reply.unwrap_or_else(|_elapsed| Err(nats::deadline_exceeded()));
-        Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
+    /// [JRN-2] A node MUST NOT dispatch a write before its intent is journalled.
+    pub(super) async fn record_intent(&mut self, write: Option<&mut Claimed>) -> Result<(), Fault> {
+        if let Some(claimed) = write {
+            claimed.dispatched(vec![Box::pin(self.response.record_intent()).await?]);
+        }
+        Ok(())
+    }
+
+    /// Returns the request as a service sees it.
+    pub(super) fn call<'c>(
+        &self,
+        targets: Targets<'c>,
+        subject: &'c str,
+        time_left: Duration,
+    ) -> Call<'c>
+    where
+        'a: 'c,
+    {
+        Call {
+            caller: targets.admitted.caller,
+            token_id: targets.admitted.token.id(),
+            target: targets.last(),
+            origin: self.response.origin,
+            origin_hash: self.response.origin_hash(),
+            subject,
+            time_left,
+            dispatched: None,
+        }
     }
 
     /// Sends the service's reply to the caller.
@@ -153,28 +151,35 @@ impl Exchange<'_, '_> {
         claimed: Option<Claimed>,
         mut reply: Result<Reply, Refusal>,
     ) -> Result<(), Fault> {
+        let is_http = matches!(route.service, Handler::Http(_));
         if matches!(&reply, Ok(Reply { segments: Some(_), .. })) {
-            reply = if claimed.is_some() {
-                // A write ends with its commit, which no segment may follow.
-                let detail = "the service's answer to a write can't be a stream";
-                Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
-            } else {
-                self.response.outlet.start_waiting(self.share).and(reply)
+            reply = match (claimed.is_some(), is_http) {
+                (false, _) => self.response.outlet.start_waiting(self.share).and(reply),
+                (true, true) => {
+                    // The write has happened, so without a waiting slot it keeps the one it has.
+                    let _in_flight = self.response.outlet.start_waiting(self.share);
+                    reply
+                }
+                (true, false) => {
+                    let detail = "the service's answer to a write can't be a stream";
+                    Err(Refusal::new(Status::BAD_SERVICE_ANSWER, detail))
+                }
             };
         }
         if let Ok(Reply { segments, .. }) = &mut reply
             && let Some(segments) = segments.take()
         {
-            let target = targets.resolved.last().unwrap_or(&targets.admitted.target);
-            let seals_head =
-                target.opcode() == Opcode::E || matches!(route.service, Handler::Channels(_));
+            let seals_head = is_http
+                || targets.last().opcode() == Opcode::E
+                || matches!(route.service, Handler::Channels(_));
+            // The dispatch layer is the latest one, and `write-stream-max` counts from it.
+            let write = claimed.map(|claimed| StreamedWrite::new(claimed, self.response.time()));
             if let Ok(reply) = reply {
                 self.response.append_reply(reply).await?;
             }
-            let caller_rights = self.caller_rights(targets);
-            let stream =
-                Stream { caller_rights, segments, seals_head, budget: &mut self.share.response };
-            return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic)).await;
+            let (caller_rights, budget) = (self.caller_rights(targets), &mut self.share.response);
+            let stream = Stream { caller_rights, segments, seals_head, budget };
+            return Box::pin(stream.send(&mut self.response, &self.pipeline.traffic, write)).await;
         }
         if let Some(body) = reply.as_ref().ok().and_then(Reply::data) {
             // [LIM-10] Responses hold at most `answer-memory-max` bytes.
@@ -222,6 +227,30 @@ impl Exchange<'_, '_> {
         self.response.reject(Step::DISPATCH, &refusal)?;
         self.response.finish_rejected(true).await
     }
+}
+
+/// Waits for a service's reply until the deadline. A read is cancelled if its caller leaves.
+pub(super) async fn await_reply(
+    outlet: &Outlet<'_>,
+    call: &Call<'_>,
+    calling: impl Future<Output = Result<Reply, Refusal>>,
+) -> Result<Result<Reply, Refusal>, Fault> {
+    let calling = in_time(|| Instant::now() + call.time_left, calling);
+    let reply = if call.target.is_write() {
+        // [JRN-2] A reset afterwards does not remove the outcome.
+        calling.await
+    } else {
+        tokio::select! {
+            // An in-process service usually replies at once.
+            biased;
+            reply = calling => reply,
+            // The caller has left. Dropping the call cancels it.
+            () = async { outlet.stopped().await } => return Err(Fault::Gone),
+        }
+    };
+    // [NAT-5] No reply by the deadline is 504.
+    let reply = reply.unwrap_or_else(|_elapsed| Err(deadline_exceeded()));
+    Ok(reply.and_then(|reply| reply.fault().map_or(Ok(reply), Err)))
 }
 
 /// Authorizes the second target that a request needs, if it has one.

@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use cmtp_base::entropy;
-use cmtp_codec::Fqmn;
+use cmtp_codec::http::Secrets;
+use cmtp_codec::{Fqmn, Layer};
 use cmtp_spec::{EntryFlags, EntryType, FieldIndex, Status, binding};
 use uuid::Uuid;
 
@@ -27,6 +28,8 @@ pub(crate) struct Exchange<'a, 'n> {
     pub(super) live: &'a LiveConfig,
     pub(super) credentials: &'a Credentials,
     pub(super) share: &'a mut RequestBudget<'n>,
+    /// The request's secret headers, which only an HTTP service gets.
+    pub(super) secrets: &'a Secrets,
     pub(super) response: ResponseBuilder<'a>,
     /// The time at which the request was complete.
     pub(super) started: Instant,
@@ -89,6 +92,7 @@ impl Exchange<'_, '_> {
             target = self.response.origin.text(FieldIndex::TARGET).unwrap_or_default(),
             status = status.0,
             micros = took.as_micros(),
+            traceparent = trace_parent(self.response.origin),
             "answered"
         );
     }
@@ -173,6 +177,14 @@ impl Exchange<'_, '_> {
         let (actor, time) = (self.response.actor, self.response.now());
         self.response.append(&admission.layer(self.credentials, actor, time, entropy::salt()?))
     }
+}
+
+/// Returns the request's W3C trace context, if it has the form of one.
+fn trace_parent(origin: &Layer) -> Option<&str> {
+    let value = origin.literal("traceparent").or_else(|| origin.text(FieldIndex::TRACE_PARENT))?;
+    // Version 00 has 55 characters, and later versions may append fields.
+    let is_hex = value.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    (is_hex && (55..=128).contains(&value.len())).then_some(value)
 }
 
 /// Returns the error for a journal that temporarily cannot accept entries.

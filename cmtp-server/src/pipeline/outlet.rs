@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::clock::in_time;
 use crate::pipeline::budget::RequestBudget;
 use crate::pipeline::fault::{Fault, code};
+use crate::pipeline::stops::{StopSignal, Stops};
 use crate::refusal::Refusal;
 
 /// The sending side of a request stream.
@@ -19,9 +20,15 @@ pub(crate) struct Outlet<'a> {
     pub(crate) answer_timeout: Duration,
     /// Tells the door that the request has started waiting.
     pub(crate) on_wait: &'a (dyn Fn() + Send + Sync),
+    pub(crate) stops: &'a Stops,
 }
 
-impl Outlet<'_> {
+impl<'a> Outlet<'a> {
+    /// Starts to accept a STOP frame for this stream.
+    pub(crate) fn stop_signal(&self) -> StopSignal<'a> {
+        self.stops.watch(VarInt::from(self.stream.id()).into_inner())
+    }
+
     /// Writes a response, or one piece of a streamed response.
     ///
     /// # Errors

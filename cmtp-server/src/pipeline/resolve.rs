@@ -11,6 +11,7 @@ use crate::pipeline::exchange::Exchange;
 use crate::pipeline::fault::Fault;
 use crate::refusal::Refusal;
 use crate::services::iam::recheck::CallerRights;
+use crate::services::upstream::http::Readings;
 
 /// Every target that was authorized for a request.
 #[derive(Clone, Copy)]
@@ -20,6 +21,19 @@ pub(super) struct Targets<'a> {
     pub(super) resolved: &'a [Fqmn],
     /// A second target that the service requires.
     pub(super) implied: Option<&'a Fqmn>,
+    /// The other readings of the path to an HTTP service.
+    pub(super) readings: Option<&'a Readings>,
+}
+
+impl<'a> Targets<'a> {
+    pub(super) const fn new(admitted: &'a Admitted, resolved: &'a [Fqmn]) -> Self {
+        Self { admitted, resolved, implied: None, readings: None }
+    }
+
+    /// Returns the target that is dispatched.
+    pub(super) fn last(self) -> &'a Fqmn {
+        self.resolved.last().unwrap_or(&self.admitted.target)
+    }
 }
 
 impl Exchange<'_, '_> {
@@ -52,13 +66,15 @@ impl Exchange<'_, '_> {
 
     /// Captures the caller's authorization for these targets, so that it can be rechecked later.
     pub(super) fn caller_rights(&self, targets: Targets<'_>) -> CallerRights {
-        let Targets { admitted, resolved, implied } = targets;
+        let Targets { admitted, resolved, implied, readings } = targets;
         let Admitted { token, policy_caller, target, .. } = admitted;
         let presented = self.credentials.tokens.clone();
         let all = iter::once(target).chain(resolved);
         CallerRights::new(&self.pipeline.iam, token, policy_caller, presented, target)
             .with(resolved)
             .with(implied.map(slice::from_ref).unwrap_or_default())
+            .with(readings.map_or(&[], |readings| &readings.required))
+            .unless_forbidden(readings.map_or(&[], |readings| &readings.folded))
             .with_aliases(all.filter_map(|target| self.live.names.canonical(target)))
     }
 

@@ -4,8 +4,9 @@ mod buffer;
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use cmtp_base::entropy;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::journal::{Hidden, RecordError};
 use cmtp_codec::{Chain, Digest, Field, Fqmn, Frame, Layer, Name, PublicKey, Receipt, Seal};
 use cmtp_spec::{
@@ -38,6 +39,8 @@ pub(crate) struct ResponseBuilder<'a> {
     opcode: Opcode,
     message_id: [u8; 16],
     message: MessageBuffer,
+    /// Secret headers that precede the first layer on the stream, and are never journalled.
+    secrets: Secrets,
     /// Whether part of the response may have reached the caller, and so cannot be withdrawn.
     pub(crate) has_sent: bool,
     /// The account that journal entries are charged to.
@@ -74,6 +77,7 @@ impl<'a> ResponseBuilder<'a> {
             opcode: Opcode::of_target(origin.text(FieldIndex::TARGET).unwrap_or_default()),
             message_id: origin.fixed(FieldIndex::MESSAGE_ID).unwrap_or_default(),
             message: MessageBuffer::new(origin),
+            secrets: Secrets::default(),
             has_sent: false,
             payer: &credentials.payer,
             offload: &credentials.account.offload,
@@ -136,6 +140,16 @@ impl<'a> ResponseBuilder<'a> {
     /// [STT-9] Journals this response's bodies as hashes only.
     pub(crate) fn withhold_bodies(&mut self) {
         self.message.withhold_bodies();
+    }
+
+    /// [HTP-13] Sets the secret headers of the service's response.
+    pub(crate) fn set_secrets(&mut self, secrets: Secrets) {
+        self.secrets = secrets;
+    }
+
+    /// Returns the time of the latest layer.
+    pub(crate) const fn time(&self) -> u64 {
+        self.time
     }
 
     /// [JRN-20] Lets the response use the disk space that is reserved for urgent entries.
@@ -254,6 +268,7 @@ impl<'a> ResponseBuilder<'a> {
 
     /// Discards the layers after the dispatch layer. Returns `false` if no intent was journalled.
     pub(crate) fn rewind_to_dispatch(&mut self) -> bool {
+        self.secrets = Secrets::default();
         self.message.rewind_to_dispatch()
     }
 
@@ -385,6 +400,12 @@ impl<'a> ResponseBuilder<'a> {
     /// Sends the buffered frames.
     pub(crate) async fn flush(&mut self) -> Result<(), Fault> {
         self.has_sent = true;
+        if !self.secrets.is_empty() {
+            // [FRM-22] SECRETS comes first in a response.
+            let mut frame = BytesMut::new();
+            Frame::Secrets(std::mem::take(&mut self.secrets)).encode(&mut frame);
+            self.outlet.write(frame.freeze()).await?;
+        }
         // If the caller has stopped reading, the journal still has everything that was attested.
         self.outlet.write(self.message.take_unsent()).await
     }

@@ -12,14 +12,15 @@ use cmtp_spec::{EntryFlags, EntryType, FieldIndex, LayerFlags, Step, limits};
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::clock::in_time;
+use crate::clock::{self, in_time};
 use crate::pipeline::fault::Fault;
 use crate::pipeline::response::ResponseBuilder;
 use crate::pipeline::traffic::Traffic;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, mark_cut_write};
 use crate::services::iam::recheck::{CallerRights, Unauthorized};
 use crate::services::service::Segments;
 use crate::share::pool::Portion;
+use crate::storage::writes::Claimed;
 
 /// A streamed response whose serve layer has been appended.
 pub(super) struct Stream<'a, 'p> {
@@ -30,6 +31,43 @@ pub(super) struct Stream<'a, 'p> {
     pub(super) seals_head: bool,
     /// The charge for the bytes that the service had read before it returned the stream.
     pub(super) budget: &'a mut Portion<'p>,
+}
+
+/// A write whose response is streamed.
+pub(super) struct StreamedWrite {
+    claimed: Claimed,
+    /// The time at which the stream is cut, in microseconds since 1970.
+    ends: u64,
+}
+
+impl StreamedWrite {
+    /// `dispatched` is in microseconds since 1970.
+    pub(super) const fn new(claimed: Claimed, dispatched: u64) -> Self {
+        Self { claimed, ends: dispatched.saturating_add(limits::WRITE_STREAM_MAX * 1_000_000) }
+    }
+
+    /// Appends the last layers, and journals the outcome.
+    async fn finish(self, end: StreamEnd, response: &mut ResponseBuilder<'_>) -> Result<(), Fault> {
+        let layer = response.layer(Step::SEGMENT)?;
+        let cause = match &end {
+            StreamEnd::Complete => None,
+            StreamEnd::Cut(why) => Some(*why),
+            StreamEnd::Failed(refusal) => Some(refusal.detail.as_str()),
+        };
+        let flags = if let Some(cause) = cause {
+            let (layer, flags) = mark_cut_write(layer, cause);
+            response.append(&layer)?;
+            flags
+        } else {
+            // [HTP-22] The layers are `dispatch serve segment* commit`.
+            response.append(&layer.with_flag(LayerFlags::COMPLETE))?;
+            response.append_step(Step::COMMIT)?;
+            EntryFlags(0)
+        };
+        response.finish(EntryType::OUTCOME, flags).await?;
+        self.claimed.settled();
+        response.flush().await
+    }
 }
 
 /// A service's bytes, cut into segments.
@@ -61,8 +99,12 @@ impl Stream<'_, '_> {
         self,
         response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
+        write: Option<StreamedWrite>,
     ) -> Result<(), Fault> {
-        let end = self.send_segments(response, traffic).await?;
+        let end = self.send_segments(response, traffic, write.as_ref().map(|it| it.ends)).await?;
+        if let Some(write) = write {
+            return write.finish(end, response).await;
+        }
         let layer = response.layer(Step::SEGMENT)?;
         let (layer, flags) = match end {
             StreamEnd::Complete => (layer.with_flag(LayerFlags::COMPLETE), EntryFlags(0)),
@@ -80,11 +122,14 @@ impl Stream<'_, '_> {
         response.flush().await
     }
 
+    /// Sends segments until the stream ends, or until the time `ends`.
     async fn send_segments(
         self,
         response: &mut ResponseBuilder<'_>,
         traffic: &Traffic,
+        ends: Option<u64>,
     ) -> Result<StreamEnd, Fault> {
+        let stop = response.outlet.stop_signal();
         let Self { caller_rights, segments, seals_head, budget } = self;
         let mut source = SegmentSource { segments, rest: Bytes::new(), end: None };
         let mut was_full = false;
@@ -101,6 +146,12 @@ impl Stream<'_, '_> {
                 // A service that always has more to send must not delay the end.
                 biased;
                 _stopped = response.outlet.stopped() => return Ok(StreamEnd::Cut(GONE)),
+                // [QUI-30] After STOP, a node MUST end the response with `cut` and send the SEAL.
+                () = stop.received() => return Ok(StreamEnd::Cut(STOPPED)),
+                // [HTP-23] A streamed write MUST end by `write-stream-max`.
+                () = clock::sleep_until(ends.unwrap_or_default()), if ends.is_some() => {
+                    return Ok(StreamEnd::Cut(WRITE_TOO_LONG));
+                }
                 // [POL-12] [QUI-26] The stream MUST be cut if it loses authorization or the node
                 // stops.
                 why = &mut lapsed => return Ok(why.into()),
@@ -224,6 +275,8 @@ const DENIED: &str = "policies of this node do not permit it any more";
 const TOO_LONG: &str = "it has as many segments as a stream may have";
 const OVER_QUOTA: &str =
     "callers from your network added as much to this node's journal as they may for now";
+const STOPPED: &str = "the caller stopped the stream";
+const WRITE_TOO_LONG: &str = "the response to a write may be streamed for at most 50 minutes";
 const GONE: &str = "the caller went away";
 /// Time between two seals of a stream. Users notice no delay, and it costs at most 20 syncs a
 /// second.

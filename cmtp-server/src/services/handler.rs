@@ -30,7 +30,7 @@ pub(crate) enum Handler {
     Operator(Arc<dyn Service>),
     /// Receives all layers and responds with its own.
     Layered(Arc<dyn Service>),
-    /// Charges its connections and responses to the caller's address.
+    /// Needs a request's secrets, and the authorization of each reading of its path.
     Http(Arc<HttpService>),
     /// Accepts any key. Its writes go through the sequencer.
     State(State),
@@ -120,7 +120,6 @@ impl Handler {
                     _,
                 ) => return service.call(call).await,
                 (Self::Log(log), _) => return log.call(call).await,
-                (Self::Http(http), _) => return Box::pin(http.call(call, budget)).await,
                 (Self::State(state), None) => Box::pin(state.read(call, budget)).await?,
                 (Self::State(state), Some(caller_rights)) => {
                     Box::pin(state.list(call, caller_rights, budget)).await?
@@ -129,7 +128,7 @@ impl Handler {
                     channels.read(call, caller_rights, budget)?
                 }
                 (Self::Registrar(registrar), _) => registrar.read(call)?,
-                (Self::Channels(_) | Self::Assembly(_), _) => {
+                (Self::Channels(_) | Self::Assembly(_) | Self::Http(_), _) => {
                     let detail = "the request reached its service without a caller";
                     return Err(Refusal::new(Status::INTERNAL_ERROR, detail));
                 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod issuers;
+mod local_apis;
 pub(crate) mod policies;
 pub(crate) mod presented;
 pub(crate) mod recheck;

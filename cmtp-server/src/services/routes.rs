@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use cmtp_codec::{Fqmn, Layer, Pattern, subject};
 use cmtp_spec::{BusAuth, JournalMode, Opcode, Status, binding, limits};
+use serde::Serialize;
+use serde_json::json;
 
-use crate::config::{Config, Destination, HttpRouteError, RouteConfig, read_spelling};
+use crate::config::{Config, Destination, HttpRouteError, RouteConfig, read_spelling, spelled};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::handler::Handler;
-use crate::services::upstream::http::{HttpService, reject_query};
+use crate::services::upstream::http::{HttpService, reject_http_fields};
 use crate::services::upstream::nats;
 use crate::services::{Local, Services};
 
@@ -18,18 +20,19 @@ use crate::services::{Local, Services};
 pub(crate) struct Routes(Vec<Route>);
 
 /// The destination that the dispatch layer records.
+#[derive(Clone)]
 enum Subject {
-    /// An in-process service, which usually has no dispatch layer.
+    /// An in-process service, which usually has no dispatch layer, or an HTTP service, which builds
+    /// its own subject.
     Local,
     /// The subject that the target maps to.
     OfTarget,
     /// A subject that the route specifies.
     Named(String),
-    /// The request that is sent to an HTTP service.
-    Http(Arc<HttpService>),
 }
 
 /// A target pattern and the service that handles it.
+#[derive(Clone)]
 pub(crate) struct Route {
     pattern: Pattern,
     /// Whether the route serves writes. The pattern uses read opcodes in either case.
@@ -42,6 +45,34 @@ pub(crate) struct Route {
     /// For the default route to State: the allowed first elements of new keys, besides addresses.
     /// `None` allows any.
     pub(crate) prefixes: Option<Vec<String>>,
+    /// Set if the service is outside the node.
+    pub(crate) gateway: Option<Arc<GatewaySettings>>,
+}
+
+/// [SES-22] The settings of a route that an HTTP gateway needs.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct GatewaySettings {
+    http: bool,
+    headers: Vec<String>,
+    timeout_ms: u128,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    api: Option<serde_json::Value>,
+}
+
+impl GatewaySettings {
+    fn of(route: &RouteConfig) -> Option<Self> {
+        let (http, api) = match &route.to {
+            Destination::Local(_) => return None,
+            Destination::Nats(_) => (false, None),
+            Destination::Http(http) => (true, http.api.as_ref()),
+        };
+        let api = api.map(
+            |api| json!({ "name": api.name.as_str(), "reads": api.reads, "secrets": api.secrets }),
+        );
+        let timeout_ms = route.timeout.as_millis();
+        Some(Self { http, headers: route.headers.clone(), timeout_ms, api })
+    }
 }
 
 impl Routes {
@@ -66,6 +97,7 @@ impl Routes {
                 journal,
                 about,
                 prefixes,
+                gateway: None,
             })
         };
         let (default_timeout, mode) =
@@ -98,7 +130,17 @@ impl Routes {
             built_in((binding::NODE_SESSIONS, false), operator(), default_timeout, mode)?,
         ];
         for route in &config.routes {
-            routes.push(Route::open(route, bus, config, local, keys)?);
+            let opened = Route::open(route, bus, config, local, keys)?;
+            let api = if let Destination::Http(http) = &route.to { http.api() } else { None };
+            let Some(api) = api else {
+                routes.push(opened);
+                continue;
+            };
+            for serves_writes in [false, true] {
+                for pattern in [api.root().clone(), api.below().clone()] {
+                    routes.push(Route { pattern, serves_writes, ..opened.clone() });
+                }
+            }
         }
         for (target, service) in local.targets() {
             let (pattern, serves_writes) = read_spelling(target);
@@ -159,8 +201,7 @@ impl Route {
             Destination::Http(http) => {
                 let invalid = |error| RouteError::Http { target: route.target.to_string(), error };
                 let service = HttpService::open(route, http, config.body_max, keys);
-                let service = Arc::new(service.map_err(invalid)?);
-                (Handler::Http(Arc::clone(&service)), Subject::Http(service))
+                (Handler::Http(Arc::new(service.map_err(invalid)?)), Subject::Local)
             }
         };
         Ok(Self {
@@ -172,7 +213,13 @@ impl Route {
             journal: route.journal.unwrap_or(config.journal.mode),
             about: route.about.clone(),
             prefixes: None,
+            gateway: GatewaySettings::of(route).map(Arc::new),
         })
+    }
+
+    /// Returns the pattern with the opcode that callers use.
+    pub(crate) fn spelled(&self) -> String {
+        spelled(&self.pattern, self.serves_writes)
     }
 
     /// Whether the route matches every target that `pattern` matches.
@@ -186,14 +233,11 @@ impl Route {
     }
 
     /// Checks the request's fields and returns its destination, or `None` for an in-process
-    /// service.
+    /// service. Not for HTTP services.
     pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<Option<String>, Refusal> {
         self.service.check_fields(target, origin)?;
-        if !matches!(self.subject, Subject::Http(_)) {
-            reject_query(origin)?;
-        }
+        reject_http_fields(origin)?;
         match &self.subject {
-            Subject::Http(service) => service.subject(target, origin).map(Some),
             Subject::Named(subject) => Ok(Some(subject.clone())),
             Subject::Local if self.service.bus_auth() == BusAuth::LOCAL => Ok(None),
             // [FQN-11] A subject longer than `subject-max` bytes MUST be rejected with status 414.

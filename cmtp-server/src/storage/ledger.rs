@@ -11,9 +11,9 @@ use cmtp_codec::{Chain, Core, Digest, Entry, Layer, Link, PublicKey, Receipt, Re
 use cmtp_spec::{EntryFlags, EntryType, JournalMode, LayerFlags, Status, Step};
 
 use crate::clock;
-use crate::refusal::{Refusal, mark_dispatched};
+use crate::refusal::{Refusal, mark_cut_write, mark_dispatched};
 use crate::storage::journal::{
-    Draft, Journal, JournalError, JournalOpenError, ReadError, Recorded, hide,
+    Draft, Journal, JournalError, JournalOpenError, ReadError, Recorded, hide, unfinished,
 };
 use crate::storage::quota::{Payer, Quota};
 use crate::storage::writes::{self, Claimed, Writes};
@@ -130,16 +130,33 @@ impl Ledger {
     /// Closes a message that has no final seal because of a crash or a full disk. Returns all of
     /// its entries.
     pub(crate) async fn close_message(&self, pieces: &[u64]) -> Result<Vec<u64>, RebuildError> {
+        // The record of a write lists only its intent, even if segments followed.
+        let mut pieces = pieces.to_vec();
+        if let [begin] = pieces[..] {
+            let segments = unfinished::segments(self.writes.index(), begin)?;
+            pieces.extend(segments.into_iter().filter(|at| *at != begin));
+        }
         let recorded = loop {
-            match self.try_close(pieces).await {
+            match self.try_close(&pieces).await {
                 // The node's keys were replaced in the meantime, so retry.
                 Err(RebuildError::Journal(JournalError::OtherKey)) => {}
                 closed => break closed?,
             }
         };
-        let mut closed = pieces.to_vec();
-        closed.push(recorded);
-        Ok(closed)
+        pieces.push(recorded);
+        Ok(pieces)
+    }
+
+    /// Returns whether the response to a write was streamed. `pieces` ends with its outcome.
+    ///
+    /// Returns `false` if the entry is erased or unreadable, which the caller finds out next.
+    pub(crate) fn was_streamed(&self, pieces: &[u64]) -> bool {
+        let [_intent, .., outcome] = *pieces else { return false };
+        let links = self.journal.piece(outcome).ok().and_then(|piece| {
+            let cores = piece.hidden.cores(&piece.entry.seal);
+            read_links(cores.filter(|_| piece.hidden.keys.has_content())?, 1).ok()
+        });
+        links.is_some_and(|links| links.iter().any(|link| link.step() == Step::SEGMENT))
     }
 
     /// [IDM-2] Closes the writes whose outcome could not be journalled, once the journal accepts
@@ -201,12 +218,17 @@ impl Ledger {
         let key = self.journal.signing().layer_key().public();
         let time = core.time.max(clock::now());
         let layer = |step| Ok::<_, RebuildError>(Layer::new(step, key, time, entropy::salt()?));
-        let (layer, entry_type, flags) = if piece.entry.entry_type == EntryType::SEGMENT {
+        let detail = "the node was interrupted before it knew what came of this request";
+        let is_stream = piece.entry.entry_type == EntryType::SEGMENT;
+        let is_write = piece.entry.opcode.name().is_some_and(|name| name.ends_with('W'));
+        let (layer, entry_type, flags) = if is_stream && is_write {
+            let (layer, flags) = mark_cut_write(layer(Step::SEGMENT)?, detail);
+            (layer, EntryType::OUTCOME, flags)
+        } else if is_stream {
             let layer = layer(Step::SEGMENT)?.with_flag(LayerFlags::CUT);
             (layer, EntryType::EXCHANGE, EntryFlags::CUT)
         } else {
             // [IDM-2] A crash between intent and outcome: `outcome-unknown`.
-            let detail = "the node was interrupted before it knew what came of this request";
             let refusal = Refusal::new(Status::INTERNAL_ERROR, detail);
             let layer = mark_dispatched(layer(Step::SERVE)?, &refusal);
             (layer, EntryType::OUTCOME, EntryFlags::OUTCOME_UNKNOWN)

@@ -186,6 +186,10 @@ impl Writes {
         })
     }
 
+    pub(super) fn index(&self) -> &Index {
+        &self.index
+    }
+
     /// Claims the writes whose outcome could not be journalled, so that the caller can record one
     /// now.
     pub(crate) fn take_unclosed(self: &Arc<Self>) -> Vec<(Claimed, Vec<u64>)> {

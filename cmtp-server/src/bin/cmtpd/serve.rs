@@ -13,6 +13,7 @@ use cmtp_client::program::Shutdown;
 use cmtp_client::session::{Login, LoginError};
 use cmtp_client::{Client, ClientConfig, ConnectError, TokenError, Trust, Untrusted};
 use cmtp_codec::PublicKey;
+use cmtp_codec::http::ApiName;
 use cmtp_server::{Bound, Bus, Config, Http, Listener, Node, NodeError, raise_descriptor_limit};
 use cmtp_spec::limits;
 use tokio::runtime::{Builder, Runtime};
@@ -36,6 +37,7 @@ use crate::{address_file, owner, service_manager};
 /// file changes nothing.
 ///
 ///   cmtpd serve
+///   cmtpd serve --api orders=http://127.0.0.1:8080
 ///   cmtpd serve --config cmtpd.toml --http 127.0.0.1:9433
 ///   cmtpd serve --listen 0.0.0.0:4433 --data /var/lib/cmtpd --log json --access-log
 ///   cmtpd serve --bus nats://127.0.0.1:4222 --config cmtpd.toml
@@ -47,6 +49,14 @@ pub(crate) struct Serve {
     /// Configuration file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Serve an HTTP API, such as orders=http://127.0.0.1:8080; may be repeated.
+    ///
+    /// This is short for a route with `api` and `to`. Repeat a name to give it several upstreams.
+    /// Callers use the API through `cmtp door --for NAME`. If the node and the API both listen on
+    /// loopback addresses, every caller may use the API until one of your policies names it.
+    /// Otherwise a policy must permit 0xS:NAME.
+    #[arg(long, value_name = "NAME=URL", value_parser = api)]
+    api: Vec<(ApiName, String)>,
     /// UDP address to listen on; port 0 picks a free port [default: 127.0.0.1:4433]
     #[arg(long, value_name = "ADDRESS", value_parser = socket_address, overrides_with = "listen")]
     listen: Option<SocketAddr>,
@@ -90,9 +100,9 @@ pub(crate) struct Serve {
     /// Log format.
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log: LogFormat,
-    /// Log one line per response, with the caller, address, target, status and duration.
+    /// Log one line per response, with the caller, address, target, status, duration and traceparent.
     ///
-    /// Arguments, fields and bodies are not logged. The log still contains personal data, so store
+    /// Arguments, other fields and bodies are not logged. The log still contains personal data, so store
     /// it no longer than you need it.
     #[arg(long)]
     access_log: bool,
@@ -102,6 +112,15 @@ pub(crate) struct Serve {
 pub(crate) fn socket_address(text: &str) -> Result<SocketAddr, &'static str> {
     let expected = "expected an IP address and a port, such as 127.0.0.1:4433, or 0.0.0.0:4433 for all interfaces";
     text.parse().map_err(|_no_address| expected)
+}
+
+/// Parses the value of `--api`.
+fn api(text: &str) -> Result<(ApiName, String), String> {
+    let expected = "expected NAME=URL, such as orders=http://127.0.0.1:8080";
+    let parts = text.split_once('=');
+    let is_url = |url: &str| ["http://", "https://", "unix:"].iter().any(|it| url.starts_with(it));
+    let (name, url) = parts.filter(|(_, url)| is_url(url)).ok_or(expected)?;
+    Ok((name.parse::<ApiName>().map_err(|error| error.to_string())?, url.to_owned()))
 }
 
 /// The format of the log.
@@ -156,6 +175,11 @@ impl Serve {
         }
         if let Some(bus) = self.bus.as_ref().filter(|bus| !bus.is_empty()) {
             config.bus = bus.parse::<Bus>().context("--bus or CMTPD_BUS")?;
+        }
+        for (name, url) in &self.api {
+            config.add_api(name, url).with_context(|| {
+                format!("--api {name} (for other settings, use a [[route]] in --config)")
+            })?;
         }
         config.insecure_bus = self.insecure_bus;
         config.follow_log = self.follow_log;

@@ -24,6 +24,7 @@ use crate::doors::quic::request::{self, RequestStream};
 use crate::doors::quic::state::ConnectionState;
 use crate::pipeline::Pipeline;
 use crate::pipeline::fault::code;
+use crate::pipeline::stops::Stops;
 
 /// Serves a connection until it closes.
 pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue: Arc<FairQueue>) {
@@ -45,8 +46,9 @@ pub(crate) async fn serve(pipeline: Arc<Pipeline>, connection: Connection, queue
     };
     pipeline.metrics.connections.inc();
     let (sizes, log_size) = oneshot::channel();
+    let stops = Arc::clone(&state.stops);
     let unidirectional =
-        tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes));
+        tokio::spawn(accept_unidirectional(pipeline.clone(), connection.clone(), sizes, stops));
     // Boxed: most connections wait only for this future.
     let mut checkpoint = Box::pin(checkpoint(&pipeline, &state, log_size));
     let mut is_checkpoint_sent = false;
@@ -237,6 +239,7 @@ async fn accept_unidirectional(
     pipeline: Arc<Pipeline>,
     connection: Connection,
     log_size: oneshot::Sender<u64>,
+    stops: Arc<Stops>,
 ) {
     // Taken by the one control stream.
     let mut log_size = Some(log_size);
@@ -248,9 +251,9 @@ async fn accept_unidirectional(
                     close(&connection, CloseCode::STREAM_CREATION);
                     return;
                 };
-                let connection = connection.clone();
+                let (connection, stops) = (connection.clone(), Arc::clone(&stops));
                 tokio::spawn(async move {
-                    if let Err(code) = read_control(recv, log_size).await {
+                    if let Err(code) = read_control(recv, log_size, &stops).await {
                         close(&connection, code);
                     }
                 });
@@ -272,6 +275,7 @@ async fn accept_unidirectional(
 async fn read_control(
     mut recv: RecvStream,
     log_size: oneshot::Sender<u64>,
+    stops: &Stops,
 ) -> Result<(), CloseCode> {
     let mut reader = FrameReader::default();
     let (mut has_settings, mut log_size) = (false, Some(log_size));
@@ -290,6 +294,7 @@ async fn read_control(
             (Some(Frame::Settings(_)), true) | (Some(_), false) => {
                 return Err(CloseCode::SETTINGS);
             }
+            (Some(Frame::Stop(stream)), true) => stops.stop(stream),
             // [QUI-6] A client sends no KEYS, no GOAWAY and no CHECKPOINT.
             (Some(_), true) => return Err(CloseCode::UNEXPECTED),
             (None, _) => match recv.read_chunk(CONTROL_READ_MAX, true).await {

@@ -1,5 +1,6 @@
 //! Reads a request up to its end or an early rejection: `cmtp-spec/spec/09-quic.md`.
 
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{Assembler, Auth, DecodeErrorKind, Frame, FrameReader, Link, Part, Source};
 use cmtp_spec::{FrameType, Status};
 use quinn::RecvStream;
@@ -26,6 +27,7 @@ pub(crate) struct Incoming<'a, 'n> {
     assembler: Assembler,
     auth: Option<Auth>,
     origin: Option<Box<Link>>,
+    secrets: Secrets,
     body_max: u64,
     body_length: u64,
     deadline: ReadDeadline,
@@ -51,6 +53,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
             assembler: Assembler::new(Source::Request, body_max),
             auth: None,
             origin: None,
+            secrets: Secrets::default(),
             body_max,
             body_length: 0,
             deadline: ReadDeadline::new(Instant::now(), limits),
@@ -119,6 +122,11 @@ impl<'a, 'n> Incoming<'a, 'n> {
         Ok((self.origin.take().ok_or(Fault::Internal)?, None))
     }
 
+    /// Returns the secret headers of a request that has been read.
+    pub(crate) fn take_secrets(&mut self) -> Secrets {
+        std::mem::take(&mut self.secrets)
+    }
+
     /// Processes the next frame. Returns `false` if it is incomplete.
     fn take_frame(&mut self) -> Result<bool, Fault> {
         let frame = match self.reader.next_frame() {
@@ -136,6 +144,7 @@ impl<'a, 'n> Incoming<'a, 'n> {
         match self.assembler.take(frame)? {
             Some(Part::Auth(auth)) => self.auth = Some(auth),
             Some(Part::Link(origin)) => self.origin = Some(origin),
+            Some(Part::Secrets(secrets)) => self.secrets = secrets,
             _ => {}
         }
         Ok(true)

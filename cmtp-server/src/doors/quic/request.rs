@@ -59,7 +59,7 @@ async fn respond<'n>(
     let live = pipeline.live();
     let (limits, credentials) = (&pipeline.limits, &state.credentials);
     // The block drops the reader's state before the response is built.
-    let (verdict, (origin, late_refusal), has_waited) = {
+    let (verdict, (origin, late_refusal), secrets, has_waited) = {
         let mut request = Incoming::new(recv, limits, live.body_max, state, share);
         request.read_head().await?;
         let verdict = pipeline.evaluate(&live, credentials, request.head()?);
@@ -70,11 +70,16 @@ async fn respond<'n>(
             request.limit_body(limits::SESSION_MESSAGE_MAX);
         }
         let rest = request.read_rest(verdict.is_rejected()).await?;
-        (verdict, rest, request.has_waited())
+        (verdict, rest, request.take_secrets(), request.has_waited())
     };
     let on_wait = || state.begin_wait(limits);
-    let outlet = Outlet { stream: send, answer_timeout: limits.answer_timeout, on_wait: &on_wait };
+    let outlet = Outlet {
+        stream: send,
+        answer_timeout: limits.answer_timeout,
+        on_wait: &on_wait,
+        stops: &state.stops,
+    };
     let origin = origin.layer().ok_or(Fault::Internal)?;
-    let received = ReceivedRequest { verdict, origin, late_refusal, has_waited };
+    let received = ReceivedRequest { verdict, origin, secrets: &secrets, late_refusal, has_waited };
     pipeline.respond(&live, credentials, share, received, outlet).await
 }

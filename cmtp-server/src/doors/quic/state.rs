@@ -13,6 +13,7 @@ use crate::doors::quic::outbox::{Deliveries, Outbox};
 use crate::limits::Limits;
 use crate::pipeline::budget::{Budget, ConnectionMemory};
 use crate::pipeline::credentials::Credentials;
+use crate::pipeline::stops::Stops;
 
 /// A connection's credentials, its stream and memory limits, and its undelivered responses.
 pub(crate) struct ConnectionState {
@@ -20,6 +21,7 @@ pub(crate) struct ConnectionState {
     connection: Connection,
     /// Memory for incomplete request heads.
     pub(crate) heads: ConnectionMemory,
+    pub(crate) stops: Arc<Stops>,
     queue: Arc<FairQueue>,
     outbox: Outbox,
     /// Number of waiting requests.
@@ -52,6 +54,7 @@ impl ConnectionState {
             credentials: Credentials::new(auth, session, address, account, limits.bad_tokens_max),
             connection,
             heads: ConnectionMemory::new(limits.head_memory_max),
+            stops: Arc::default(),
             queue,
             outbox: Outbox::default(),
             waiting: AtomicU64::new(0),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cmtp_base::files::{Existing, write_whole};
+use cmtp_codec::http::ApiName;
 use cmtp_codec::session::ScopeTexts;
 use cmtp_codec::{Digest, Fqmn, PublicKey};
 use cmtp_policy::{
@@ -23,6 +24,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::config::Config;
 use crate::refusal::Refusal;
+use crate::services::iam::local_apis::{load_policies, log_if_open};
 use crate::storage::ledger::{Ledger, RebuildError};
 use crate::storage::lock;
 
@@ -58,6 +60,8 @@ pub(crate) fn denied(target: &Fqmn, decision: &Decision) -> Refusal {
 /// The active policy set, and the directory in which the operator edits it.
 pub(crate) struct ActivePolicies {
     dir: PathBuf,
+    /// APIs that every caller may use, unless a policy names them.
+    local_apis: Vec<ApiName>,
     active: watch::Sender<Arc<Decider>>,
     watcher: Mutex<Watcher>,
     reloads: Family<ReloadLabels, Counter>,
@@ -109,7 +113,8 @@ impl ActivePolicies {
             );
         }
         let initial = stamps(&dir);
-        let policies = match Policies::load(&dir) {
+        let local_apis = config.local_apis();
+        let policies = match load_policies(&dir, &local_apis) {
             Err(_missing) if !IS_BUILT_IN && !dir.exists() => Policies::none(),
             loaded => loaded?,
         };
@@ -125,6 +130,7 @@ impl ActivePolicies {
         let active = watch::Sender::new(Arc::new(Decider::new(policies)));
         Ok(Self {
             dir,
+            local_apis,
             active,
             watcher: Mutex::new(watcher),
             reloads: Family::default(),
@@ -238,8 +244,8 @@ impl ActivePolicies {
     }
 
     async fn load(&self, ledger: &Ledger, watcher: &mut Watcher) {
-        let dir = self.dir.clone();
-        let loading = tokio::task::spawn_blocking(move || Policies::load(&dir));
+        let (dir, local_apis) = (self.dir.clone(), self.local_apis.clone());
+        let loading = tokio::task::spawn_blocking(move || load_policies(&dir, &local_apis));
         // If the task panicked, nothing was loaded.
         let Ok(loaded) = loading.await else { return };
         if self.stamps().await != watcher.last {
@@ -358,6 +364,7 @@ fn log_active(dir: &Path, policies: &Policies) {
     for misspelled in policies.misspelled() {
         tracing::warn!(folder = %dir, %misspelled, "{MATCHES_NOTHING}");
     }
+    log_if_open(policies);
 }
 
 /// Name of the example file in a new policy directory.

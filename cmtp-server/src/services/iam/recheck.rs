@@ -1,10 +1,6 @@
 //! Rechecks of an admitted caller's rights against the current tokens and policies.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
 
 use cmtp_codec::{Fqmn, Pattern};
 use cmtp_policy::Decider;
@@ -36,6 +32,8 @@ pub(crate) struct CallerRights {
     targets: Vec<Fqmn>,
     /// Canonical spellings of those targets. Policies apply to them; the scope does not, since it can't exclude anything.
     aliases: Vec<Fqmn>,
+    /// Targets that need no `permit`, but that no `forbid` may match.
+    unforbidden: Vec<Fqmn>,
 }
 
 /// The tokens that authorize a stream at one moment. Take a new one for each use.
@@ -72,6 +70,7 @@ impl CallerRights {
             presented,
             targets: vec![target.clone()],
             aliases: Vec::new(),
+            unforbidden: Vec::new(),
         }
     }
 
@@ -84,6 +83,12 @@ impl CallerRights {
     /// Adds the canonical spellings of targets.
     pub(crate) fn with_aliases(mut self, aliases: impl Iterator<Item = Fqmn>) -> Self {
         self.aliases.extend(aliases);
+        self
+    }
+
+    /// Adds targets that no `forbid` policy may match.
+    pub(crate) fn unless_forbidden(mut self, targets: &[Fqmn]) -> Self {
+        self.unforbidden.extend_from_slice(targets);
         self
     }
 
@@ -179,7 +184,7 @@ impl CallerRights {
                 Err(reason) => return reason,
             };
             tokio::select! {
-                () = sleep_until_wall_time(until) => {}
+                () = clock::sleep_until(until) => {}
                 Ok(()) = revocations.changed() => {}
                 Ok(()) = policies.changed() => {}
                 // [NKY-8] The key that signed a token may have been replaced.
@@ -189,7 +194,9 @@ impl CallerRights {
     }
 
     fn check_policies(&self, access: Access<'_>) -> Result<(), Refusal> {
-        self.targets.iter().chain(&self.aliases).try_for_each(|it| access.check_policies(it))
+        let forbidden = self.unforbidden.iter().filter(|it| access.is_forbidden(it));
+        let mut all = self.targets.iter().chain(&self.aliases).chain(forbidden);
+        all.try_for_each(|it| access.check_policies(it))
     }
 
     /// Returns the caller under the current policies, if they have changed since admission.
@@ -214,25 +221,11 @@ impl StreamRights {
     }
 }
 
-/// Waits until the wall clock reaches `time`, even if it jumps there.
-///
-/// Timers use the monotonic clock, so this reads the wall clock every few seconds, and on every
-/// poll: a stream that wakes up to send an event must not get ahead of the timer.
-async fn sleep_until_wall_time(time: u64) {
-    let left = || time.checked_sub(clock::now()).filter(|left| *left > 0);
-    let timer = async {
-        while let Some(left) = left() {
-            tokio::time::sleep(Duration::from_micros(left).min(Duration::from_secs(5))).await;
-        }
-    };
-    let mut timer = pin!(timer);
-    poll_fn(|cx| if left().is_some() { timer.as_mut().poll(cx) } else { Poll::Ready(()) }).await;
-}
-
 #[cfg(all(test, feature = "cedar"))]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
+    use std::time::Duration;
 
     use cmtp_codec::{Pattern, Scope};
 

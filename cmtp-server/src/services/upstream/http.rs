@@ -1,36 +1,42 @@
 //! Upstream HTTP services. See `cmtp-spec/spec/26-http.md`.
 
+mod api;
+mod body;
 mod connections;
 mod failure;
 mod headers;
+mod health;
+mod location;
 mod request;
 mod response;
 mod server;
 mod signature;
 
-use std::sync::Arc;
-
 use aws_lc_rs::hmac;
 use bytes::Bytes;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
-use cmtp_spec::{BusAuth, FieldIndex, http_headers};
+use cmtp_spec::{BusAuth, FieldIndex, binding, http_headers};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http_body_util::Full;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, VIA,
 };
 use hyper::{Method, Request};
+use tokio::time::Instant;
 
-pub(crate) use self::request::reject_query;
+pub(crate) use self::api::Readings;
+pub(crate) use self::request::reject_http_fields;
 use crate::clock;
 use crate::config::{HttpRoute, HttpRouteError, RouteConfig};
 use crate::node_keys::NodeKeys;
 use crate::refusal::Refusal;
 use crate::services::service::{Call, Reply};
 use crate::services::upstream::caller::{CallerHeaders, ascii};
-use crate::services::upstream::http::connections::Connections;
+use crate::services::upstream::http::api::ApiMapper;
+use crate::services::upstream::http::connections::{Connections, SendOptions};
 use crate::services::upstream::http::headers::HeaderFilter;
-use crate::services::upstream::http::request::{RequestLine, RequestMapper};
+use crate::services::upstream::http::request::{RequestLine, RequestMapper, bad, literal};
 use crate::services::upstream::http::response::{RequestInfo, ResponseReader};
 use crate::services::upstream::http::server::Server;
 use crate::services::upstream::http::signature::Signer;
@@ -42,13 +48,24 @@ pub(crate) struct HttpService {
     name: String,
     node: PublicKey,
     mapper: RequestMapper,
-    filter: HeaderFilter,
-    connections: Arc<Connections>,
+    /// Set for an API route.
+    api: Option<ApiMapper>,
+    connections: Connections,
     /// Headers with the service's own credentials.
     credentials: Vec<(HeaderName, HeaderValue)>,
     signer: Option<Signer>,
     responses: ResponseReader,
     pub(crate) bus_auth: BusAuth,
+}
+
+/// A caller's request in HTTP terms, checked but not yet sent.
+pub(crate) struct HttpRequest {
+    line: RequestLine,
+    headers: HeaderMap,
+    /// Whether the caller sent `http-path`.
+    has_path: bool,
+    /// Whether the response's secret headers travel outside its layer.
+    hides_secrets: bool,
 }
 
 impl HttpService {
@@ -75,59 +92,97 @@ impl HttpService {
             secret => secret.map(by_secret),
         };
         let name = ascii(&route.target.to_string());
-        let server = Server::new(&http.server)?;
+        let servers = http.servers.iter().map(Server::new).collect::<Result<_, _>>()?;
+        let filter = match &http.api {
+            Some(api) => HeaderFilter::Api { secrets: api.secrets.clone() },
+            None => HeaderFilter::Target { listed: route.headers.clone() },
+        };
         Ok(Self {
             node,
             mapper: RequestMapper::new(&route.target, http),
-            filter: HeaderFilter::new(&route.headers),
+            api: http.api.as_ref().map(|api| ApiMapper::new(api, http)),
             credentials: credentials.collect(),
             signer,
             responses: ResponseReader {
+                filter,
                 path: http.path.clone(),
-                authority: server.authority.clone(),
                 body_max,
                 refusals_have_no_effect: http.refusals_have_no_effect,
             },
             bus_auth: http.bus_auth(),
-            connections: Arc::new(Connections::new(server, name.clone())),
+            connections: Connections::new(servers, &name),
             name,
         })
     }
 
+    /// Maps a request to HTTP, and returns it with the other targets that must be authorized for
+    /// it.
+    pub(crate) fn prepare(
+        &self,
+        target: &Fqmn,
+        origin: &Layer,
+        secrets: &Secrets,
+    ) -> Result<(HttpRequest, Readings), Refusal> {
+        let mut headers = self.responses.filter.request(origin, secrets)?;
+        let path = literal(origin, binding::HTTP_PATH)?;
+        let (line, readings) = match &self.api {
+            Some(api) => {
+                let path = path.map_or_else(|| self.mapper.path(target), |it| Ok(it.to_owned()))?;
+                api.map(target, origin, path, &mut headers)?
+            }
+            // [HTP-4]
+            None if path.is_some() => return Err(bad(request::NOT_AN_API)),
+            None => (self.mapper.map(target, origin)?, Readings::default()),
+        };
+        let hides_secrets = self.api.is_some() || origin.literal(binding::HTTP_SECRETS).is_some();
+        Ok((HttpRequest { line, headers, has_path: path.is_some(), hides_secrets }, readings))
+    }
+
     /// Returns the subject for the dispatch layer: the route, method and path.
-    pub(crate) fn subject(&self, target: &Fqmn, origin: &Layer) -> Result<String, Refusal> {
-        let line = self.mapper.map(target, origin)?;
-        self.filter.request(origin)?;
-        Ok(format!("{} {} {}", self.name, line.method, line.path))
+    pub(crate) fn subject(&self, request: &HttpRequest) -> String {
+        format!("{} {} {}", self.name, request.line.method, request.line.path)
     }
 
     /// Sends the request, and charges its connection and response to the account of `budget`.
+    ///
+    /// The response's secret headers are stored in `secrets`, also if it has an error status.
     pub(crate) async fn call(
         &self,
+        request: HttpRequest,
         call: &Call<'_>,
         budget: &mut Portion<'_>,
+        secrets: &mut Secrets,
     ) -> Result<Reply, Refusal> {
-        let line = self.mapper.map(call.target, call.origin)?;
+        let HttpRequest { line, mut headers, has_path, hides_secrets } = request;
         let body = call.origin.data().cloned().unwrap_or_default();
-        let headers = self.headers(call, &line, &body)?;
+        self.add_own_headers(&mut headers, call, &line, &body);
+        if !has_path {
+            // Unless the caller requested an encoding, it may be unable to decode one.
+            headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
+        }
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = line.method.clone();
         *request.uri_mut() = line.uri.clone();
         *request.headers_mut() = headers;
         let is_write = call.target.is_write();
-        let exchange = self.connections.send(request, call, budget.account()).await;
-        let exchange = exchange.map_err(|failure| failure.refusal(is_write))?;
-        let info = RequestInfo { path: &line.path, is_head: line.method == Method::HEAD, is_write };
-        self.responses.read(exchange, &self.filter, info, budget).await
+        // [HTP-14] A node MUST NOT send a `POST` again, even if it is a read.
+        let is_repeatable = !is_write && line.method != Method::POST;
+        let deadline = Instant::now() + call.time_left;
+        let options = SendOptions { is_repeatable, deadline };
+        let exchange = self.connections.send(request, options, budget.account()).await;
+        let exchange = exchange.map_err(|failure| failure.refusal(is_repeatable))?;
+        let info = RequestInfo { line: &line, is_write, has_path, hides_secrets, deadline };
+        self.responses.read(exchange, info, budget, secrets).await
     }
 
-    fn headers(
+    /// Adds the caller's identity, the signature and the service's credentials.
+    fn add_own_headers(
         &self,
+        headers: &mut HeaderMap,
         call: &Call<'_>,
         line: &RequestLine,
         body: &Bytes,
-    ) -> Result<HeaderMap, Refusal> {
-        let mut headers = self.filter.request(call.origin)?;
+    ) {
         // [HTP-6] A node MUST set each of these headers once.
         let caller = CallerHeaders::new(self.node, call);
         let own = [
@@ -143,27 +198,27 @@ impl HttpService {
         if caller.is_write
             && let Ok(key) = HeaderValue::from_str(&idempotency_key(call))
         {
-            headers.insert("idempotency-key", key);
+            headers.entry(api::IDEMPOTENCY_KEY).or_insert(key);
         }
         // RFC 9110 section 7.6.3. A caller's `via` is signed, so it is extended first.
         if headers.contains_key(VIA) {
             headers.append(VIA, VIA_NODE);
         }
+        // The signature must not cover a value that is replaced afterwards.
+        for (name, _) in &self.credentials {
+            headers.remove(name);
+        }
         if let Some(signer) = &self.signer {
-            signer.sign(&mut headers, line, body, clock::now()..caller.deadline);
+            // A proxy in front of the service may change `host`, so it is not signed.
+            let host = headers.remove(HOST);
+            signer.sign(headers, line, body, clock::now()..caller.deadline);
+            headers.extend(host.map(|host| (HOST, host)));
         }
         headers.extend(self.credentials.iter().cloned());
         headers.entry(VIA).or_insert(VIA_NODE);
-        // The authority was parsed from a URL or is `localhost`, so this succeeds.
-        if let Ok(host) = HeaderValue::from_str(&self.connections.server.authority) {
-            headers.insert(HOST, host);
-        }
-        // Unless the caller requested an encoding, it may be unable to decode one.
-        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         if body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&line.method) {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
-        Ok(headers)
     }
 }
 

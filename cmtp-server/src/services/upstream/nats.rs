@@ -199,11 +199,6 @@ impl From<async_nats::PublishError> for RequestFailure {
     }
 }
 
-/// Returns the error for a service that did not respond in time.
-pub(crate) fn deadline_exceeded() -> Refusal {
-    Refusal::new(Status::DEADLINE_EXCEEDED, "the service did not answer in time")
-}
-
 fn unavailable(detail: &str) -> Refusal {
     Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER)
 }

@@ -13,24 +13,33 @@ use crate::storage::index::{Index, Row};
 pub(crate) fn rows(index: &Index, at: u64, piece: &Record) -> io::Result<Vec<Row>> {
     match piece.entry.entry_type {
         EntryType::SEGMENT => Ok(vec![Row { key: key(piece.begin, at), value: Some(Vec::new()) }]),
-        // A message that starts with a write intent has no segment rows.
-        EntryType::INTENT | EntryType::OUTCOME => Ok(Vec::new()),
         _ if piece.begin == at => Ok(Vec::new()),
         _ => {
-            let own = index.range(&key(piece.begin, 0)..&key(piece.begin, at), usize::MAX)?;
-            Ok(own.into_iter().map(|(key, _)| Row { key, value: None }).collect())
+            let own = segments(index, piece.begin)?.into_iter();
+            Ok(own.map(|at| Row { key: key(piece.begin, at), value: None }).collect())
         }
     }
 }
 
-/// Returns the entries of each unfinished stream.
+/// Returns the segment entries of the unfinished message that starts at entry `begin`.
+pub(crate) fn segments(index: &Index, begin: u64) -> io::Result<Vec<u64>> {
+    let rows = index.range(&key(begin, 0)..&key(begin, u64::MAX), usize::MAX)?;
+    Ok(rows
+        .iter()
+        .filter_map(|(key, _)| key.last_chunk().copied())
+        .map(u64::from_be_bytes)
+        .collect())
+}
+
+/// Returns the entries of each unfinished stream. Those of a write start with its intent.
 pub(crate) fn unfinished(index: &Index) -> io::Result<Vec<Vec<u64>>> {
     let mut streams = BTreeMap::<u64, Vec<u64>>::new();
     for row in index.all(SEGMENTS) {
         let (key, _) = row?;
         let numbers: &[[u8; 8]] = key.get(1..).unwrap_or_default().as_chunks().0;
         if let [begin, at] = numbers {
-            streams.entry(u64::from_be_bytes(*begin)).or_default().push(u64::from_be_bytes(*at));
+            let (begin, at) = (u64::from_be_bytes(*begin), u64::from_be_bytes(*at));
+            streams.entry(begin).or_insert_with(|| vec![begin]).extend((at != begin).then_some(at));
         }
     }
     Ok(streams.into_values().collect())

@@ -1,31 +1,37 @@
-//! A pool of connections to one HTTP service.
+//! Load balancing and connection pooling for the upstreams of one route.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_spec::limits;
 use http_body_util::Full;
 use hyper::body::Incoming;
+use hyper::header::HOST;
 use hyper::{Request, Response};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::services::service::Call;
 use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::health::Health;
 use crate::services::upstream::http::server::{Sender, Server};
 use crate::share::pool::{Account, Kind, Portion, ResourcePool};
 
-/// The connection pool of one route.
+/// The upstreams of one route, which take turns.
 pub(super) struct Connections {
-    pub(super) server: Server,
-    /// The route's pattern, for log messages.
-    name: String,
-    idle: Mutex<Vec<IdleConnection>>,
+    upstreams: Vec<Arc<Upstream>>,
+    turn: AtomicUsize,
     slots: ResourcePool,
-    /// Whether the service has been logged as unreachable.
-    is_unreachable: AtomicBool,
+}
+
+/// One server and its idle connections.
+struct Upstream {
+    server: Server,
+    /// The route's pattern, for log messages.
+    route: String,
+    idle: Mutex<Vec<IdleConnection>>,
+    health: Mutex<Health>,
 }
 
 /// An idle connection.
@@ -33,6 +39,14 @@ struct IdleConnection {
     sender: Sender,
     /// The time at which its last response ended.
     since: Instant,
+}
+
+/// The limits on sending one request.
+#[derive(Clone, Copy)]
+pub(super) struct SendOptions {
+    /// Whether the request may be sent again after it reached a server.
+    pub(super) is_repeatable: bool,
+    pub(super) deadline: Instant,
 }
 
 /// A response whose body has not been read yet, and its connection.
@@ -44,73 +58,158 @@ pub(super) struct HttpExchange {
 /// A connection that is in use.
 pub(super) struct Lease {
     sender: Sender,
-    connections: Arc<Connections>,
+    upstream: Arc<Upstream>,
     _permit: Portion<'static>,
 }
 
+type HttpRequest = Request<Full<Bytes>>;
+
+/// An attempt that got no response.
+struct FailedAttempt {
+    failure: HttpFailure,
+    /// The request, if it may be sent again.
+    retry: Option<Box<HttpRequest>>,
+}
+
 impl Connections {
-    pub(super) fn new(server: Server, name: String) -> Self {
+    pub(super) fn new(servers: Vec<Server>, route: &str) -> Self {
+        let upstreams = servers.into_iter().map(|server| {
+            let (idle, health) = Default::default();
+            Arc::new(Upstream { server, route: route.to_owned(), idle, health })
+        });
         let slots = ResourcePool::new(Kind::Service, limits::ROUTE_CONNECTIONS);
-        Self { server, name, idle: Mutex::default(), slots, is_unreachable: AtomicBool::new(false) }
+        Self { upstreams: upstreams.collect(), turn: AtomicUsize::new(0), slots }
     }
 
-    /// Sends a request and waits for the head of its response.
+    /// Sends a request and waits for the head of its response. A request without `host` gets that
+    /// of the upstream.
     pub(super) async fn send(
-        self: &Arc<Self>,
-        mut request: Request<Full<Bytes>>,
-        call: &Call<'_>,
+        &self,
+        mut request: HttpRequest,
+        options: SendOptions,
         account: &Arc<Account>,
     ) -> Result<HttpExchange, HttpFailure> {
-        let (is_write, started) = (call.target.is_write(), Instant::now());
-        // [LIM-15] An address gets its share of the connections. Giving up early lets the caller know that nothing was sent.
-        let permit = timeout(call.time_left / 2, self.slots.acquire_slot(account)).await;
+        // Giving up after half of the time left lets the caller learn that nothing was sent.
+        let half = || options.deadline.saturating_duration_since(Instant::now()) / 2;
+        // [LIM-15] An address gets its share of the connections.
+        let permit = timeout(half(), self.slots.acquire_slot(account)).await;
         let permit = permit.map_err(|_elapsed| HttpFailure::Full)?;
-        let time_left = call.time_left.saturating_sub(started.elapsed());
-        let exchange = |response, sender| HttpExchange {
-            response,
-            lease: Lease { sender, connections: Arc::clone(self), _permit: permit },
-        };
-        // [HTP-9] A write uses a new connection, or one that responded very recently.
-        let max_idle = if is_write { WRITE_IDLE } else { READ_IDLE };
-        while let Some(mut sender) = self.take(max_idle) {
-            let retry = (!is_write).then(|| request.clone());
-            match sender.try_send_request(request).await {
-                Ok(response) => return Ok(exchange(response, sender)),
-                // A returned request was never sent, so it can be retried. A read is also retried
-                // if the service closed the connection.
-                Err(mut error) => {
-                    let unsent = error.take_message();
-                    let failure = HttpFailure::from(error.into_error());
-                    let retry = retry.filter(|_| failure == HttpFailure::Lost);
-                    request = unsent.or(retry).ok_or(failure)?;
+        let has_host = request.headers().contains_key(HOST);
+        let mut last = HttpFailure::Unreachable;
+        for upstream in self.in_order() {
+            if !has_host {
+                request.headers_mut().insert(HOST, upstream.server.host.clone());
+            }
+            match upstream.send(request, options, CONNECT_TIMEOUT.min(half())).await {
+                Ok((response, sender)) => {
+                    let lease = Lease { sender, upstream: Arc::clone(upstream), _permit: permit };
+                    return Ok(HttpExchange { response, lease });
+                }
+                // [HTP-14] If a connection fails, a node MUST try the other upstreams.
+                Err(FailedAttempt { failure, retry }) => {
+                    (request, last) = (*retry.ok_or(failure)?, failure);
                 }
             }
         }
-        let mut sender = self.connect(time_left).await?;
-        match sender.try_send_request(request).await {
-            Ok(response) => Ok(exchange(response, sender)),
-            Err(error) if error.message().is_some() => Err(HttpFailure::Unreachable),
-            Err(error) => Err(error.into_error().into()),
-        }
+        Err(last)
     }
 
-    /// Connects within half of the time left, so that the caller can still learn that nothing was
-    /// sent.
-    async fn connect(&self, time_left: Duration) -> Result<Sender, HttpFailure> {
-        let connecting = timeout(CONNECT_TIMEOUT.min(time_left / 2), self.server.connect());
-        let connected =
-            connecting.await.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
-        let was_unreachable = self.is_unreachable.swap(connected.is_err(), Ordering::Relaxed);
-        match &connected {
-            Err(error) if !was_unreachable => {
-                tracing::warn!(route = self.name, %error, "the service is unreachable");
+    /// Returns the upstreams in the order in which to try them. Paused ones come last.
+    fn in_order(&self) -> Vec<&Arc<Upstream>> {
+        let (now, turn) = (Instant::now(), self.turn.fetch_add(1, Ordering::Relaxed));
+        let (paused, mut order): (Vec<_>, Vec<_>) =
+            self.upstreams.iter().partition(|upstream| upstream.health().is_paused(now));
+        let first = turn.checked_rem(order.len()).unwrap_or_default();
+        order.rotate_left(first);
+        order.extend(paused);
+        order
+    }
+}
+
+impl Upstream {
+    /// Sends a request on an idle connection, or else on a new one.
+    async fn send(
+        &self,
+        mut request: HttpRequest,
+        options: SendOptions,
+        connect_timeout: Duration,
+    ) -> Result<(Response<Incoming>, Sender), FailedAttempt> {
+        // [HTP-9] A write uses a new connection, or one that responded very recently.
+        let max_idle = if options.is_repeatable { READ_IDLE } else { WRITE_IDLE };
+        while let Some(mut sender) = self.take(max_idle) {
+            match self.send_on(&mut sender, request, options).await {
+                Ok(response) => return Ok((response, sender)),
+                // The server may just have closed an idle connection.
+                Err(FailedAttempt { retry: Some(retry), .. }) => request = *retry,
+                Err(failed) => return Err(self.count_lost(failed)),
             }
-            Ok(_) if was_unreachable => {
-                tracing::info!(route = self.name, "the service is reachable again")
-            }
-            _ => {}
         }
-        connected.map_err(|_logged| HttpFailure::Unreachable)
+        let Some(mut sender) = self.connect(connect_timeout).await else {
+            return Err(FailedAttempt {
+                failure: HttpFailure::Unreachable,
+                retry: Some(request.into()),
+            });
+        };
+        let response = self.send_on(&mut sender, request, options).await;
+        Ok((response.map_err(|failed| self.count_lost(failed))?, sender))
+    }
+
+    async fn send_on(
+        &self,
+        sender: &mut Sender,
+        request: HttpRequest,
+        options: SendOptions,
+    ) -> Result<Response<Incoming>, FailedAttempt> {
+        let copy = options.is_repeatable.then(|| request.clone());
+        let Ok(sent) = timeout_at(options.deadline, sender.try_send_request(request)).await else {
+            return Err(FailedAttempt { failure: HttpFailure::TimedOut, retry: None });
+        };
+        let mut error = match sent {
+            Ok(response) => {
+                if self.health().responded() {
+                    let (route, upstream) = (&self.route, &self.server.origin);
+                    tracing::info!(route, upstream, "the service is reachable again");
+                }
+                return Ok(response);
+            }
+            Err(error) => error,
+        };
+        // A returned request was never sent.
+        if let Some(unsent) = error.take_message() {
+            return Err(FailedAttempt {
+                failure: HttpFailure::Unreachable,
+                retry: Some(unsent.into()),
+            });
+        }
+        let failure = HttpFailure::from(error.into_error());
+        Err(FailedAttempt {
+            failure,
+            retry: copy.filter(|_| failure == HttpFailure::Lost).map(Box::new),
+        })
+    }
+
+    fn count_lost(&self, failed: FailedAttempt) -> FailedAttempt {
+        if self.health().lost(Instant::now()) {
+            let (route, upstream) = (&self.route, &self.server.origin);
+            tracing::warn!(route, upstream, "the service does not respond");
+        }
+        failed
+    }
+
+    async fn connect(&self, limit: Duration) -> Option<Sender> {
+        let connected = timeout(limit, self.server.connect()).await;
+        let connected = connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
+        if let Err(error) = &connected
+            && self.health().pause(Instant::now())
+        {
+            let (route, upstream) = (&self.route, &self.server.origin);
+            tracing::warn!(route, upstream, %error, "the service is unreachable");
+        }
+        connected.ok()
+    }
+
+    fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes the most recently used connection, if it has been idle for less than `max_idle`.
@@ -126,6 +225,11 @@ impl Connections {
 }
 
 impl Lease {
+    /// Returns the scheme and authority of the upstream.
+    pub(super) fn origin(&self) -> &str {
+        &self.upstream.server.origin
+    }
+
     /// Returns the connection to the pool. Its response must have been read to the end.
     pub(super) async fn release(mut self) {
         let since = Instant::now();
@@ -133,7 +237,7 @@ impl Lease {
         if !matches!(timeout(READY_TIMEOUT, self.sender.ready()).await, Ok(Ok(()))) {
             return;
         }
-        let mut idle = self.connections.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.upstream.idle.lock().unwrap_or_else(PoisonError::into_inner);
         // Responses leave in batches, so the next burst of requests is as large as the last one.
         if (idle.len() as u64) < limits::ROUTE_CONNECTIONS {
             idle.push(IdleConnection { sender: self.sender, since });

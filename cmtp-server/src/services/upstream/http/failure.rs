@@ -2,7 +2,7 @@
 
 use cmtp_spec::Status;
 
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, deadline_exceeded};
 
 /// The reason that there is no response to forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,12 +13,16 @@ pub(super) enum HttpFailure {
     Unreachable,
     /// The connection was lost before the response.
     Lost,
+    /// No response arrived by the deadline.
+    TimedOut,
     /// The response is not valid HTTP.
     NotHttp,
     /// The response body is truncated.
     Truncated,
     /// The response exceeds the node's body limit.
     TooLarge,
+    /// The response's headers do not fit in a layer.
+    HeadersTooLarge,
     /// The response redirects to a location outside the route.
     ForeignRedirect,
     /// The status is outside the range 200 to 599.
@@ -26,15 +30,18 @@ pub(super) enum HttpFailure {
 }
 
 impl HttpFailure {
-    /// Returns the error that is sent to the caller.
-    pub(super) fn refusal(self, is_write: bool) -> Refusal {
+    /// Returns the error that is sent to the caller. `is_repeatable` is whether the caller may
+    /// retry a request that reached the service.
+    pub(super) fn refusal(self, is_repeatable: bool) -> Refusal {
         let wait = |detail| Refusal::new(Status::UNAVAILABLE, detail).after(RETRY_AFTER);
         let unusable = |detail| Refusal::new(Status::BAD_SERVICE_ANSWER, detail);
         match self {
             Self::Full => wait("too many requests wait for this service").without_effect(),
             Self::Unreachable => wait("the service can't be reached").without_effect(),
-            Self::Lost if is_write => unusable(LOST),
-            Self::Lost => wait(LOST),
+            Self::Lost if is_repeatable => wait(LOST),
+            Self::Lost => unusable(LOST),
+            Self::HeadersTooLarge => unusable("the response's headers exceed the size of a layer"),
+            Self::TimedOut => deadline_exceeded(),
             Self::NotHttp => unusable("the service's answer is no HTTP"),
             Self::Truncated => unusable("the service's answer ended before its end"),
             Self::TooLarge => unusable("the service's answer is larger than this node takes"),

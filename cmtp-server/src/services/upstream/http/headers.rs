@@ -1,78 +1,139 @@
 //! Filtering of headers between caller and service.
 
+use cmtp_codec::http::{Headers, Secrets, header_name, is_reserved, is_secret};
 use cmtp_codec::{Field, Layer};
-use cmtp_spec::{FieldIndex, Status};
+use cmtp_spec::{FieldIndex, binding};
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
 
-use crate::config::is_unreserved_header;
 use crate::refusal::Refusal;
+use crate::services::upstream::http::failure::HttpFailure;
+use crate::services::upstream::http::request::{bad, literal};
 
-/// The headers that a route forwards in addition to the default ones.
-pub(super) struct HeaderFilter(Vec<String>);
+/// The headers that a route forwards.
+pub(super) enum HeaderFilter {
+    /// [HTP-5] The default headers and the listed ones.
+    Target { listed: Vec<String> },
+    /// [HTP-20] All headers that are not reserved. `secrets` names further secret ones.
+    Api { secrets: Vec<String> },
+}
 
 impl HeaderFilter {
-    pub(super) fn new(headers: &[String]) -> Self {
-        Self(headers.to_vec())
-    }
-
-    /// [HTP-5] Converts a request's fields to headers.
-    pub(super) fn request(&self, origin: &Layer) -> Result<HeaderMap, Refusal> {
+    /// Converts a request's fields and secrets to headers.
+    pub(super) fn request(&self, origin: &Layer, secrets: &Secrets) -> Result<HeaderMap, Refusal> {
+        self.check_secrets(origin, secrets)?;
         let mut headers = HeaderMap::new();
+        let mut append = |name: &str, value: &[u8]| {
+            let invalid = || bad(format!("field {name}: a header is one line of text"));
+            let value = HeaderValue::from_bytes(value).map_err(|_line| invalid())?;
+            headers.append(HeaderName::try_from(name).map_err(|_name| invalid())?, value);
+            Ok::<_, Refusal>(())
+        };
         for field in origin.fields() {
-            let name = field.name.as_str();
-            if is_own(field) || !(REQUEST_HEADERS.contains(&name) || self.lists(name)) {
-                continue;
+            if let Some(name) = self.request_header(field)? {
+                append(name, &field.value)?;
             }
-            let bad = || {
-                let detail = format!("field {name}: a header is one line of text");
-                Refusal::new(Status::BAD_REQUEST, detail).without_effect()
-            };
-            let value = HeaderValue::from_bytes(&field.value).map_err(|_line| bad())?;
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_name| bad())?;
-            headers.append(name, value);
+        }
+        for (name, value) in secrets.iter() {
+            if !is_reserved(name) && self.passes(name, &REQUEST_HEADERS) {
+                append(name, value)?;
+            }
         }
         Ok(headers)
     }
 
-    /// [HTP-5] Converts a response's headers to fields.
-    pub(super) fn response(&self, headers: &HeaderMap) -> Vec<Field> {
+    /// Converts a response's headers. Secret ones become fields too, unless `hides_secrets`.
+    pub(super) fn response(
+        &self,
+        headers: &HeaderMap,
+        hides_secrets: bool,
+    ) -> Result<Headers, HttpFailure> {
         let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let named: Vec<_> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
-        let passes = |name: &str| {
-            let describes = name.starts_with("content-") || RESPONSE_HEADERS.contains(&name);
-            (describes || self.lists(name))
-                && is_unreserved_header(name)
-                && !named.iter().any(|named| named.eq_ignore_ascii_case(name))
-        };
-        let passed = headers.iter().filter(|(name, _)| passes(name.as_str()));
-        let field = |(name, value): (&HeaderName, &HeaderValue)| {
-            Field::new(name.as_str(), value.as_bytes().to_vec()).ok().filter(|it| !is_own(it))
-        };
-        passed.filter_map(field).collect()
+        let mut passed = Headers::default();
+        for (name, value) in headers {
+            let (name, value) = (name.as_str(), value.as_bytes());
+            let is_hop_by_hop = named.iter().any(|named| named.eq_ignore_ascii_case(name));
+            if is_hop_by_hop || is_reserved(name) || !self.passes(name, &RESPONSE_HEADERS) {
+                continue;
+            }
+            // [HTP-13] A node MUST send the secret headers in SECRETS and not as fields.
+            let pushed = match hides_secrets && self.is_secret(name) {
+                true => passed.push_secret(name, value),
+                false => passed.push(name, value),
+            };
+            pushed.map_err(|_too_large| HttpFailure::HeadersTooLarge)?;
+        }
+        Ok(passed)
     }
 
-    /// Returns whether the route lists this header.
-    fn lists(&self, name: &str) -> bool {
-        self.0.iter().any(|listed| listed == name)
+    /// Returns the header that a field of an origin becomes, if any.
+    fn request_header<'a>(&self, field: &'a Field) -> Result<Option<&'a str>, Refusal> {
+        let name = field.name.as_str();
+        if let Self::Target { .. } = self {
+            let is_own =
+                field.name.index().and_then(FieldIndex::field).is_some_and(|it| it.is_own());
+            let passes = !is_own && !is_reserved(name) && self.passes(name, &REQUEST_HEADERS);
+            return Ok(passes.then_some(name));
+        }
+        let header = header_name(field).filter(|header| *header != "content-length");
+        // [HTP-20] A node MUST reject any other field that begins with `http-`.
+        if header.is_none() && name.starts_with("http-") && !ORIGIN_FIELDS.contains(&name) {
+            return Err(bad(format!("unknown field {name}; send such a header as http-{name}")));
+        }
+        Ok(header)
+    }
+
+    /// [HTP-12] Rejects secrets that would keep anything but credentials out of the evidence.
+    fn check_secrets(&self, origin: &Layer, secrets: &Secrets) -> Result<(), Refusal> {
+        if let Some((name, _)) = secrets.iter().find(|(name, _)| !self.is_secret(name)) {
+            return Err(bad(format!("the header {name} is not secret; send it as a field")));
+        }
+        let named = literal(origin, binding::HTTP_SECRETS)?.unwrap_or_default();
+        if secrets.field().value != named {
+            return Err(bad("http-secrets must name exactly the secret headers of the request"));
+        }
+        Ok(())
+    }
+
+    fn passes(&self, name: &str, usual: &[&str]) -> bool {
+        let Self::Target { listed } = self else { return true };
+        name.starts_with("content-")
+            || usual.contains(&name)
+            || TRACE_HEADERS.contains(&name)
+            || listed.iter().any(|listed| listed == name)
+    }
+
+    fn is_secret(&self, name: &str) -> bool {
+        match self {
+            Self::Target { .. } => is_secret(name, &[]),
+            Self::Api { secrets } => is_secret(name, secrets),
+        }
     }
 }
 
-/// Returns whether a field belongs to CMTP itself and so never maps to a header.
-fn is_own(field: &Field) -> bool {
-    field.name.index().and_then(FieldIndex::field).is_some_and(|field| field.is_own())
-}
-
-const REQUEST_HEADERS: [&str; 9] = [
+/// The fields of an origin that chapter 26 defines.
+const ORIGIN_FIELDS: [&str; 4] =
+    [binding::HTTP_METHOD, binding::HTTP_PATH, binding::HTTP_QUERY, binding::HTTP_SECRETS];
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+/// Request headers that a target route always forwards, in addition to `content-*`.
+const REQUEST_HEADERS: [&str; 8] = [
     "accept",
-    "content-encoding",
-    "content-language",
-    "content-type",
+    "accept-language",
     "if-match",
     "if-modified-since",
     "if-none-match",
     "if-range",
     "if-unmodified-since",
+    "last-event-id",
 ];
-/// Response headers that are always forwarded, in addition to `content-*`.
-const RESPONSE_HEADERS: [&str; 6] =
-    ["allow", "cache-control", "etag", "last-modified", "location", "vary"];
+/// Response headers that a target route always forwards, in addition to `content-*`.
+const RESPONSE_HEADERS: [&str; 8] = [
+    "allow",
+    "cache-control",
+    "etag",
+    "last-modified",
+    "location",
+    "retry-after",
+    "vary",
+    "www-authenticate",
+];

@@ -1,4 +1,4 @@
-//! Mapping of a CMTP request to an HTTP method, path and query.
+//! Mapping of a CMTP request to an HTTP method, path and query, as a target route does it.
 
 use cmtp_codec::{Field, Fqmn, Layer, Pattern};
 use cmtp_spec::{FieldClass, FieldIndex, Status, binding, remedies};
@@ -25,6 +25,37 @@ pub(super) struct RequestLine {
     pub(super) uri: Uri,
 }
 
+impl RequestLine {
+    /// Adds the origin's query to a method and a path.
+    pub(super) fn new(
+        method: Method,
+        path: String,
+        target: &Fqmn,
+        origin: &Layer,
+    ) -> Result<Self, Refusal> {
+        // [HTP-4] A node MUST reject anything that it can't forward, rather than drop it.
+        if target.args().is_some() || origin.text(FieldIndex::ARGS).is_some() {
+            return Err(bad(
+                "this service speaks HTTP and takes no arguments; give it a query or a body",
+            ));
+        }
+        if origin.number(FieldIndex::IF_STATE_VERSION).is_some_and(|version| version != 0) {
+            return Err(bad(
+                "this service speaks HTTP and has no state-version; its condition is if-match",
+            ));
+        }
+        let query = literal(origin, binding::HTTP_QUERY)?;
+        if !query.unwrap_or_default().bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+            return Err(bad(
+                "http-query is printable ASCII without a space or #; write others as % and two digits",
+            ));
+        }
+        let uri = query.map_or_else(|| path.parse(), |query| format!("{path}?{query}").parse());
+        let uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
+        Ok(Self { method, path, query: query.unwrap_or_default().to_owned(), uri })
+    }
+}
+
 impl RequestMapper {
     pub(super) fn new(pattern: &Pattern, http: &HttpRoute) -> Self {
         let pattern = pattern.to_string();
@@ -35,30 +66,10 @@ impl RequestMapper {
     /// Maps a request, or rejects it if any part can't be forwarded.
     pub(super) fn map(&self, target: &Fqmn, origin: &Layer) -> Result<RequestLine, Refusal> {
         let method = self.method(target, literal(origin, binding::HTTP_METHOD)?)?;
-        // [HTP-4] A node MUST reject anything that it can't forward, rather than drop it.
-        if target.args().is_some() || origin.text(FieldIndex::ARGS).is_some() {
-            return Err(bad(
-                "this service speaks HTTP and takes no arguments; give it a query or a body",
-            ));
-        }
         if is_read(method.as_str()) && origin.data().is_some() {
             return Err(bad(format!("a {method} has no body; give the service a query")));
         }
-        if origin.number(FieldIndex::IF_STATE_VERSION).is_some_and(|version| version != 0) {
-            return Err(bad(
-                "this service speaks HTTP and has no state-version; its condition is if-match",
-            ));
-        }
-        let path = self.path(target)?;
-        let query = literal(origin, binding::HTTP_QUERY)?.unwrap_or_default().to_owned();
-        if !query.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
-            return Err(bad(
-                "http-query is printable ASCII without a space or #; write others as % and two digits",
-            ));
-        }
-        let uri = if query.is_empty() { path.parse() } else { format!("{path}?{query}").parse() };
-        let uri = uri.map_err(|error| bad(format!("path and query make no URL: {error}")))?;
-        Ok(RequestLine { method, path, query, uri })
+        RequestLine::new(method, self.path(target)?, target, origin)
     }
 
     /// [HTP-2] Returns the method, if it matches the target's read or write form and the route
@@ -85,7 +96,7 @@ impl RequestMapper {
 
     /// [HTP-3] Builds the path. Each element from the pattern's first wildcard on becomes one
     /// segment.
-    fn path(&self, target: &Fqmn) -> Result<String, Refusal> {
+    pub(super) fn path(&self, target: &Fqmn) -> Result<String, Refusal> {
         let mut path = self.path.clone();
         for (number, element) in target.elements().skip(self.fixed).enumerate() {
             let element = element.decoded();
@@ -111,37 +122,43 @@ impl RequestMapper {
     }
 }
 
-/// Rejects a request with a query, for routes that would ignore it.
-pub(crate) fn reject_query(origin: &Layer) -> Result<(), Refusal> {
-    // [HTP-4]
-    let has_query = origin.fields().any(|field| field.name.as_str() == binding::HTTP_QUERY);
-    if has_query {
-        return Err(bad(
-            "the text after ? is a query, but this target is not routed to an HTTP service",
-        ));
-    }
-    Ok(())
+/// [HTP-4] Rejects a request with fields that only an HTTP service would use.
+pub(crate) fn reject_http_fields(origin: &Layer) -> Result<(), Refusal> {
+    let detail = origin.fields().find_map(|field| match field.name.as_str() {
+        binding::HTTP_QUERY => {
+            Some("the text after ? is a query, but this target is not routed to an HTTP service")
+        }
+        binding::HTTP_SECRETS => {
+            Some("the request has secret headers, but its target is not routed to an HTTP service")
+        }
+        binding::HTTP_PATH => Some(NOT_AN_API),
+        _ => None,
+    });
+    detail.map_or(Ok(()), |detail| Err(bad(detail)))
 }
 
 /// [HTP-1] Returns the value of a literal field, which must appear at most once and in its default
 /// class (public or private).
-fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
+pub(super) fn literal<'a>(origin: &'a Layer, name: &str) -> Result<Option<&'a str>, Refusal> {
     let has_name = |field: &&Field| field.name.as_str() == name;
     let mut fields = origin.fields().filter(has_name);
     let Some(field) = fields.next() else { return Ok(None) };
     let is_public = origin.public.iter().any(|field| has_name(&field));
     if fields.next().is_some() || is_public != (field.name.default_class() == FieldClass::Public) {
         return Err(bad(format!(
-            "{name} must appear only once, http-method among the public fields and http-query \
+            "{name} must appear only once, http-method among the public fields and the others \
              among the private ones"
         )));
     }
     std::str::from_utf8(&field.value).map(Some).map_err(|_bytes| bad(format!("{name} is no text")))
 }
 
-fn bad(detail: impl Into<String>) -> Refusal {
+pub(super) fn bad(detail: impl Into<String>) -> Refusal {
     Refusal::new(Status::BAD_REQUEST, detail).without_effect()
 }
+
+pub(super) const NOT_AN_API: &str =
+    "the request has http-path, but its target is not routed to an API";
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -236,6 +253,6 @@ mod tests {
             let found = line.as_deref().map_err(|refusal| refusal.status);
             assert_eq!(found, expected, "{origin:?}");
         }
-        assert!(reject_query(&origin()).is_ok() && reject_query(&query("a")).is_err());
+        assert!(reject_http_fields(&origin()).is_ok() && reject_http_fields(&query("a")).is_err());
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::HeaderValue;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
@@ -23,7 +24,9 @@ pub(super) type Sender = SendRequest<Full<Bytes>>;
 pub(super) struct Server {
     address: ServerAddress,
     /// The value of the `host` header.
-    pub(super) authority: String,
+    pub(super) host: HeaderValue,
+    /// The scheme and authority, such as `http://127.0.0.1:8080`.
+    pub(super) origin: String,
 }
 
 enum ServerAddress {
@@ -33,17 +36,17 @@ enum ServerAddress {
 
 impl Server {
     pub(super) fn new(server: &HttpServer) -> Result<Self, rustls::Error> {
-        Ok(match server {
+        let (address, scheme, authority) = match server {
             HttpServer::Tcp { host, port, is_tls, authority } => {
                 let (host, port) = (host.clone(), *port);
                 let address = ServerAddress::Tcp { host, port, tls: is_tls.then(tls).transpose()? };
-                Self { address, authority: authority.clone() }
+                (address, if *is_tls { "https" } else { "http" }, authority.as_str())
             }
-            HttpServer::Unix(path) => Self {
-                address: ServerAddress::Unix(path.clone()),
-                authority: "localhost".to_owned(),
-            },
-        })
+            HttpServer::Unix(path) => (ServerAddress::Unix(path.clone()), "http", LOCALHOST),
+        };
+        // The authority was parsed from a URL, so it is a valid value.
+        let host = authority.parse().unwrap_or(HeaderValue::from_static(LOCALHOST));
+        Ok(Self { address, host, origin: format!("{scheme}://{authority}") })
     }
 
     pub(super) async fn connect(&self) -> io::Result<Sender> {
@@ -83,3 +86,5 @@ fn tls() -> Result<TlsConnector, rustls::Error> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsConnector::from(Arc::new(config)))
 }
+
+const LOCALHOST: &str = "localhost";

@@ -52,18 +52,23 @@ impl Signer {
 /// Returns the signature parameters and the signature base: RFC 9421, section 2.5.
 fn signature_base(headers: &HeaderMap, line: &RequestLine, parameters: &str) -> (String, Vec<u8>) {
     let (mut covered, mut base) = (Vec::new(), Vec::new());
-    let mut cover = |name: &str, value: &[u8]| {
-        covered.push(format!("\"{name}\""));
-        base.extend_from_slice(format!("\"{name}\": ").as_bytes());
-        base.extend_from_slice(value);
-        base.push(b'\n');
+    let mut cover = |component: String, value: &[u8]| {
+        base.extend([component.as_bytes(), b": ", value, b"\n"].concat());
+        covered.push(component);
     };
-    cover("@method", line.method.as_str().as_bytes());
-    cover("@path", line.path.as_bytes());
-    cover("@query", format!("?{}", line.query).as_bytes());
+    cover("\"@method\"".to_owned(), line.method.as_str().as_bytes());
+    cover("\"@path\"".to_owned(), line.path.as_bytes());
+    cover("\"@query\"".to_owned(), format!("?{}", line.query).as_bytes());
     for name in headers.keys() {
         let values = headers.get_all(name).iter().map(|value| value.as_bytes().trim_ascii());
-        cover(name.as_str(), &values.collect::<Vec<_>>().join(&b", "[..]));
+        let values: Vec<_> = values.collect();
+        // RFC 9421 section 2.1.3: the base must be ASCII, so other values are wrapped.
+        if values.iter().all(|value| value.is_ascii()) {
+            cover(format!("\"{name}\""), &values.join(&b", "[..]));
+        } else {
+            let wrapped = values.iter().map(|value| format!(":{}:", BASE64.encode(value)));
+            cover(format!("\"{name}\";bs"), wrapped.collect::<Vec<_>>().join(", ").as_bytes());
+        }
     }
     let parameters = format!("({});{parameters}", covered.join(" "));
     base.extend_from_slice(format!("\"@signature-params\": {parameters}").as_bytes());

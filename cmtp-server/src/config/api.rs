@@ -1,0 +1,187 @@
+//! API routes, which act as a reverse proxy for a whole HTTP service.
+
+use cmtp_codec::http::{ApiName, ApiPath};
+use hyper::http::uri::Authority;
+
+use super::route::{RouteEntry, is_passable};
+use super::upstream::{HttpServer, To};
+use super::{Config, ConfigError, Destination, HttpRoute, HttpRouteError, RouteConfig};
+
+/// The settings that only an API route has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiSettings {
+    pub(crate) name: ApiName,
+    /// Paths at which a `POST` is a read. One that ends in `*` is a prefix.
+    pub(crate) reads: Vec<String>,
+    /// Secret headers besides those that are secret by their name.
+    pub(crate) secrets: Vec<String>,
+    /// Values of a caller's `host` header that the service may get.
+    pub(crate) hosts: Vec<String>,
+    /// Whether the route comes from [`Config::add_api`] and not from a file.
+    is_added: bool,
+}
+
+impl ApiSettings {
+    /// Returns `None` for a target route.
+    pub(super) fn from_entry(entry: &RouteEntry) -> Result<Option<Self>, HttpRouteError> {
+        let invalid = |key, expected| Err(HttpRouteError::ApiKey { key, expected });
+        let lists = [("reads", &entry.reads), ("secrets", &entry.secrets), ("hosts", &entry.hosts)];
+        let Some(name) = &entry.api else {
+            let set = lists.into_iter().find(|(_, list)| list.is_some());
+            let expected = "only a route with `api` in place of `target` has this key";
+            return set.map_or(Ok(None), |(key, _)| invalid(key, expected));
+        };
+        let [reads, secrets, hosts] = lists.map(|(_, list)| list.clone().unwrap_or_default());
+        if !entry.headers.is_empty() {
+            return invalid("headers", "an API route passes all headers; remove this key");
+        }
+        if !reads.iter().all(|path| is_read_path(path)) {
+            let expected =
+                "expected paths such as \"/v1/search\", or prefixes such as \"/v1/search/*\"";
+            return invalid("reads", expected);
+        }
+        let secrets: Vec<_> = secrets.iter().map(|name| name.to_ascii_lowercase()).collect();
+        if !secrets.iter().all(|name| is_passable(name)) {
+            return invalid("secrets", "expected header names such as \"x-pin\"");
+        }
+        if !hosts.iter().all(|host| host.parse::<Authority>().is_ok() && !host.contains('@')) {
+            return invalid("hosts", "expected hosts such as \"localhost\" or \"127.0.0.1:9000\"");
+        }
+        Ok(Some(Self { name: name.parse()?, reads, secrets, hosts, is_added: false }))
+    }
+
+    pub(super) fn fill(&self, entry: &mut RouteEntry) {
+        let list = |list: &Vec<String>| (!list.is_empty()).then(|| list.clone());
+        (entry.api, entry.target) = (Some(self.name.to_string()), String::new());
+        (entry.reads, entry.secrets) = (list(&self.reads), list(&self.secrets));
+        entry.hosts = list(&self.hosts);
+    }
+}
+
+impl Config {
+    /// Adds an API route with default settings after the existing routes, as `cmtpd serve --api`
+    /// does. Adding a name again adds an upstream.
+    ///
+    /// If the node and the upstreams are on loopback addresses, the node permits every caller to
+    /// use the API until one of the operator's policies names it.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the URL is invalid, or the configuration file has an API of that name.
+    pub fn add_api(&mut self, name: &ApiName, url: &str) -> Result<(), ConfigError> {
+        let is_same = |route: &RouteConfig| {
+            api_of(route).is_some_and(|(_, api)| api.is_added && api.name == *name)
+        };
+        let earlier = self.routes.iter().position(is_same);
+        let mut entry = RouteEntry::new(To::from(url.to_owned()));
+        entry.api = Some(name.to_string());
+        if let Some(earlier) = earlier.and_then(|at| self.routes.get(at)) {
+            entry = earlier.to_entry();
+            entry.to.others.push(url.to_owned());
+        }
+        let mut route = RouteConfig::from_entry(entry)?;
+        if let Destination::Http(http) = &mut route.to {
+            http.api.iter_mut().for_each(|api| api.is_added = true);
+        }
+        self.routes.retain(|route| !is_same(route));
+        self.push_route(route)
+    }
+
+    /// Appends a route, unless it repeats the name of an API and so could never be used.
+    pub(super) fn push_route(&mut self, route: RouteConfig) -> Result<(), ConfigError> {
+        if let Some((_, api)) = api_of(&route)
+            && self.routes.iter().filter_map(api_of).any(|(_, other)| other.name == api.name)
+        {
+            let expected = "another route has this name; list all upstreams in its `to`";
+            let error = HttpRouteError::ApiKey { key: "api", expected };
+            return Err(ConfigError::Http { target: route.target.to_string(), error });
+        }
+        self.routes.push(route);
+        Ok(())
+    }
+
+    /// Returns the APIs from [`Config::add_api`] that every possible caller can also reach
+    /// directly, so that permitting them gives no new access.
+    pub(crate) fn local_apis(&self) -> Vec<ApiName> {
+        // A Unix socket has its own permissions.
+        let is_open = |it: &HttpServer| matches!(it, HttpServer::Tcp { .. }) && it.is_local();
+        let is_local = self.listen.ip().to_canonical().is_loopback();
+        let apis = self.routes.iter().filter_map(api_of);
+        apis.filter(|(http, api)| is_local && api.is_added && http.servers.iter().all(is_open))
+            .map(|(_, api)| api.name.clone())
+            .collect()
+    }
+}
+
+fn api_of(route: &RouteConfig) -> Option<(&HttpRoute, &ApiSettings)> {
+    let Destination::Http(http) = &route.to else { return None };
+    Some((http, http.api.as_ref()?))
+}
+
+/// Whether an entry of `reads` can match a request.
+fn is_read_path(listed: &str) -> bool {
+    let path = listed.strip_suffix('*').unwrap_or(listed);
+    let matches = |path: ApiPath<'_>| path.is_listed_read(&[listed.to_owned()]);
+    !path.contains('*') && ApiPath::parse(path).is_ok_and(matches)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    const SHOP: &str = "[[route]]\napi = \"shop\"\nto = \"http://127.0.0.1:8080\"\n";
+
+    #[test]
+    fn an_api_route_survives_serialization() {
+        let text = "[[route]]\napi = \"shop\"\nto = [\"http://127.0.0.1:1\", \"unix:/run/b\"]\n\
+                    reads = [\"/search*\"]\nsecrets = [\"X-Pin\"]\nhosts = [\"localhost:9000\"]";
+        let config = Config::from_toml(text).unwrap();
+        let again = Config::from_toml(&config.to_toml()).unwrap();
+        assert_eq!(again.routes[0].to, config.routes[0].to);
+        let (http, api) = api_of(&again.routes[0]).unwrap();
+        assert_eq!((http.servers.len(), &api.secrets[..]), (2, &["x-pin".to_owned()][..]));
+    }
+
+    #[test]
+    fn an_invalid_api_route_reports_its_cause() {
+        let with = |from, to| SHOP.replace(from, to);
+        for (text, expected) in [
+            (with("8080", "8080/v1"), "must have no path"),
+            (with("shop", "0xS:shop"), "expected the name of an API"),
+            (with("api = \"shop\"", ""), "needs either `target` or `api`"),
+            (with("http://127.0.0.1:8080", "nats"), "api is for an HTTP service"),
+            (with("\"http://127.0.0.1:8080\"", "[]"), "at least one URL"),
+            (with("\"http://127.0.0.1:8080\"", "[\"http://[::1]\", \"https://a\"]"), "all https"),
+            (with("api = \"", "reads = []\ntarget = \"0xS:"), "only a route with `api`"),
+            (format!("{SHOP}target = \"0xS:a\""), "needs either `target` or `api`"),
+            (format!("{SHOP}headers = [\"x-a\"]"), "passes all headers"),
+            (format!("{SHOP}reads = [\"search\"]"), "expected paths"),
+            (format!("{SHOP}reads = [\"/*/search\"]"), "expected paths"),
+            (format!("{SHOP}methods = [\"TRACE\"]"), "other than CONNECT and TRACE"),
+            (format!("{SHOP}hosts = [\"http://a\"]"), "expected hosts"),
+            (format!("{SHOP}{SHOP}"), "another route has this name"),
+        ] {
+            let message = Config::from_toml(&text).map(drop).unwrap_err().to_string();
+            assert!(message.contains(expected), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn only_added_apis_on_loopback_are_local() {
+        let mut config = Config::from_toml(SHOP).unwrap();
+        for (name, url) in [
+            ("a", "http://127.0.0.1:1"),
+            ("a", "http://localhost:2"),
+            ("b", "https://b.example"),
+            ("c", "http://127.0.0.1:3"),
+            ("c", "unix:/run/c"),
+        ] {
+            config.add_api(&name.parse().unwrap(), url).unwrap();
+        }
+        assert_eq!(config.routes.len(), 4);
+        assert_eq!(config.local_apis(), ["a".parse().unwrap()]);
+        config.add_api(&"shop".parse().unwrap(), "http://127.0.0.1:4").unwrap_err();
+        config.listen = "0.0.0.0:4433".parse().unwrap();
+        assert_eq!(config.local_apis(), []);
+    }
+}

@@ -1,0 +1,93 @@
+//! Dispatches a request to an HTTP service: `cmtp-spec/spec/26-http.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cmtp_base::text::format_duration;
+use cmtp_codec::Fqmn;
+use cmtp_codec::http::Secrets;
+use cmtp_spec::Status;
+
+use crate::pipeline::admit;
+use crate::pipeline::admitted::Admitted;
+use crate::pipeline::dispatch::await_reply;
+use crate::pipeline::exchange::Exchange;
+use crate::pipeline::fault::Fault;
+use crate::pipeline::resolve::Targets;
+use crate::refusal::{Refusal, deadline_exceeded};
+use crate::services::handler::Handler;
+use crate::services::routes::Route;
+use crate::services::upstream::http::{HttpService, Readings};
+use crate::storage::writes::Claimed;
+
+impl Exchange<'_, '_> {
+    /// Calls `http`, the service of `route`, and responds with its reply.
+    pub(super) async fn proxy(
+        &mut self,
+        targets: Targets<'_>,
+        route: &Route,
+        http: &Arc<HttpService>,
+        mut claimed: Option<Claimed>,
+    ) -> Result<(), Fault> {
+        let (admitted, target) = (targets.admitted, targets.last());
+        let (origin, now) = (self.response.origin, self.response.now());
+        let prepared = route.service.check_fields(target, origin).and_then(|()| {
+            let (request, readings) = http.prepare(target, origin, self.secrets)?;
+            self.authorize(admitted, http, &readings)?;
+            // [NAT-6] A deadline is the earlier of the route's time and the origin's `not-after`.
+            Ok((request, readings, route.timeout.min(admit::time_left(origin, now)?)))
+        });
+        let (request, readings, time_left) = match prepared {
+            Ok(prepared) => prepared,
+            Err(refusal) => return self.reject_undispatched(admitted, refusal).await,
+        };
+        let subject = http.subject(&request);
+        self.response.append_dispatch(&subject, now, time_left, http.bus_auth)?;
+        self.record_intent(claimed.as_mut()).await?;
+        let (call, mut secrets) = (self.call(targets, &subject, time_left), Secrets::default());
+        let calling = http.call(request, &call, &mut self.share.response, &mut secrets);
+        let reply = await_reply(&self.response.outlet, &call, calling).await?;
+        let reply = reply.map_err(|refusal| name_time_limit(refusal, route.timeout, time_left));
+        self.response.set_secrets(secrets);
+        let targets = Targets { readings: Some(&readings), ..targets };
+        self.forward_reply(targets, route, claimed, reply).await
+    }
+
+    /// [HTP-17] Authorizes every target that the service might take the path for.
+    fn authorize(
+        &self,
+        admitted: &Admitted,
+        http: &Arc<HttpService>,
+        readings: &Readings,
+    ) -> Result<(), Refusal> {
+        let access = admitted.access();
+        let forbidden = |reading: &Fqmn, cause: &str| {
+            let reading = reading.target();
+            let detail = format!("a server may read this path as {reading}, and {cause}");
+            Refusal::new(Status::FORBIDDEN, detail)
+        };
+        for reading in &readings.required {
+            access.check(reading).map_err(|refusal| forbidden(reading, &refusal.detail))?;
+            let service = self.live.routes.find(reading).map(|route| &route.service);
+            if !matches!(service, Some(Handler::Http(other)) if Arc::ptr_eq(other, http)) {
+                return Err(forbidden(reading, "that target has another route"));
+            }
+        }
+        match readings.folded.iter().find(|reading| access.is_forbidden(reading)) {
+            Some(reading) => Err(forbidden(reading, "a policy forbids that")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Adds to a missed deadline whether it was the route's or the caller's.
+fn name_time_limit(mut refusal: Refusal, timeout: Duration, time_left: Duration) -> Refusal {
+    if refusal == deadline_exceeded() {
+        let limit = format_duration(timeout);
+        refusal.detail += &match time_left < timeout {
+            true => format!(": the caller's own deadline passed; the route allows {limit}"),
+            false => format!(": the route's timeout-ms allows {limit}"),
+        };
+    }
+    refusal
+}

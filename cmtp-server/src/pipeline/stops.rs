@@ -1,0 +1,48 @@
+//! STOP frames, by which a client ends a streamed response: `cmtp-spec/spec/09-quic.md`.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::storage::lock;
+
+/// The streamed responses of one connection, by stream id.
+#[derive(Debug, Default)]
+pub(crate) struct Stops(Mutex<HashMap<u64, CancellationToken>>);
+
+/// A streamed response's entry in [`Stops`], removed on drop.
+pub(crate) struct StopSignal<'a> {
+    stops: &'a Stops,
+    stream: u64,
+    token: CancellationToken,
+}
+
+impl Stops {
+    /// Registers the response on `stream`.
+    pub(crate) fn watch(&self, stream: u64) -> StopSignal<'_> {
+        let token = CancellationToken::new();
+        lock(&self.0).insert(stream, token.clone());
+        StopSignal { stops: self, stream, token }
+    }
+
+    /// [QUI-30] Ends the response on `stream`. Any other stream id is ignored.
+    pub(crate) fn stop(&self, stream: u64) {
+        if let Some(token) = lock(&self.0).get(&stream) {
+            token.cancel();
+        }
+    }
+}
+
+impl StopSignal<'_> {
+    /// Waits until the client sends STOP.
+    pub(crate) async fn received(&self) {
+        self.token.cancelled().await;
+    }
+}
+
+impl Drop for StopSignal<'_> {
+    fn drop(&mut self) {
+        lock(&self.stops.0).remove(&self.stream);
+    }
+}

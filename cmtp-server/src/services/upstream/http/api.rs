@@ -1,0 +1,155 @@
+//! Mapping of a CMTP request to HTTP, as an API route does it.
+
+use cmtp_codec::http::{ApiPath, is_loopback_host, is_safe_method, is_supported_method};
+use cmtp_codec::{Digest, Fqmn, Layer, PublicKey};
+use cmtp_spec::{Status, binding, remedies};
+use hyper::Method;
+use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
+use hyper::http::uri::Authority;
+use url::form_urlencoded;
+
+use crate::config::{ApiSettings, HttpRoute, HttpServer};
+use crate::refusal::Refusal;
+use crate::services::upstream::http::request::{RequestLine, bad, literal};
+
+/// Maps the requests of one API route to HTTP.
+pub(super) struct ApiMapper {
+    settings: ApiSettings,
+    /// The accepted methods, or none if all are accepted.
+    methods: Vec<String>,
+    /// Whether all upstreams are on this machine.
+    is_local: bool,
+}
+
+/// The other targets that a service might take a request's path for.
+#[derive(Debug, Default)]
+pub(crate) struct Readings {
+    /// Targets that the caller must be permitted to call.
+    pub(crate) required: Vec<Fqmn>,
+    /// Targets in lower case, which no `forbid` may match.
+    pub(crate) folded: Vec<Fqmn>,
+}
+
+impl ApiMapper {
+    pub(super) fn new(settings: &ApiSettings, http: &HttpRoute) -> Self {
+        let is_local = http.servers.iter().all(HttpServer::is_local);
+        Self { settings: settings.clone(), methods: http.methods.clone(), is_local }
+    }
+
+    /// Checks a request for `path`, and rewrites the caller's `host` and `idempotency-key` in
+    /// `headers`.
+    pub(super) fn map(
+        &self,
+        target: &Fqmn,
+        origin: &Layer,
+        path: String,
+        headers: &mut HeaderMap,
+    ) -> Result<(RequestLine, Readings), Refusal> {
+        let (api, is_write) = (&self.settings.name, target.is_write());
+        let parsed = ApiPath::parse(&path)
+            .map_err(|error| Refusal::new(error.status(), error.to_string()).without_effect())?;
+        let mut required = parsed.readings(api, is_write);
+        // [HTP-16] A node MUST reject a request whose target is not that of its `http-path`.
+        if let Some(own) = required.first().filter(|own| own.target() != target.target())
+            && origin.literal(binding::HTTP_PATH).is_some()
+        {
+            let (own, target) = (own.target(), target.target());
+            return Err(bad(format!("the target of this http-path is {own}, not {target}")));
+        }
+        required.retain(|reading| reading.target() != target.target());
+        let readings = Readings { required, folded: parsed.folded_readings(api, is_write) };
+        let method = self.method(is_write, literal(origin, binding::HTTP_METHOD)?, &parsed)?;
+        let line = RequestLine::new(method, path, target, origin)?;
+        check_overrides(&line, headers, !is_write || !self.methods.is_empty())?;
+        self.filter_host(headers);
+        if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
+            let key = idempotency_key(&origin.actor, key.as_bytes());
+            headers.insert(IDEMPOTENCY_KEY, key.parse().map_err(|_ascii| bad("invalid key"))?);
+        }
+        Ok((line, readings))
+    }
+
+    /// [HTP-18] Returns the method, if it matches the target's form and the route accepts it.
+    fn method(
+        &self,
+        is_write: bool,
+        requested: Option<&str>,
+        path: &ApiPath<'_>,
+    ) -> Result<Method, Refusal> {
+        let method = requested.unwrap_or(if is_write { "POST" } else { "GET" });
+        let reject = |status, detail: String| Err(Refusal::new(status, detail).without_effect());
+        if !is_supported_method(method) {
+            return reject(Status::NOT_IMPLEMENTED, format!("the method {method:?} cannot pass"));
+        }
+        let wrong_method = |detail| {
+            let refusal = Refusal::new(Status::WRITE_FORM_REQUIRED, detail);
+            Err(refusal.without_effect().with_remedy(remedies::FIX_REQUEST))
+        };
+        if !self.methods.is_empty() && !self.methods.iter().any(|listed| listed == method) {
+            let listed = self.methods.join(", ");
+            return wrong_method(format!("this API accepts only {listed}, not {method}"));
+        }
+        let is_listed_read = || method == "POST" && path.is_listed_read(&self.settings.reads);
+        match (is_write, is_safe_method(method)) {
+            (true, true) => wrong_method(format!("{method} is a read; call the 0xS form")),
+            (false, false) if !is_listed_read() => reject(
+                Status::WRITE_FORM_REQUIRED,
+                format!("{method} to this path is a write; call the 0xSW form"),
+            ),
+            _ => method.parse().map_err(|_no_method| bad("http-method is not a method")),
+        }
+    }
+
+    /// Removes the caller's `host` unless the service may get it.
+    fn filter_host(&self, headers: &mut HeaderMap) {
+        let Some(value) = headers.remove(HOST) else { return };
+        let Ok(host) = Authority::try_from(value.as_bytes()) else { return };
+        let is_listed = |listed: &String| {
+            [host.as_str(), host.host()].iter().any(|it| it.eq_ignore_ascii_case(listed))
+        };
+        // A parser may read `localhost:x` or `a@localhost` as another host.
+        let is_plain = host.as_str() == host.host()
+            || host.port().is_some_and(|port| host == *format!("{}:{port}", host.host()));
+        let is_local = self.is_local && is_loopback_host(host.host());
+        if is_plain && (is_local || self.settings.hosts.iter().any(is_listed)) {
+            headers.insert(HOST, value);
+            headers.insert("x-forwarded-proto", HeaderValue::from_static("http"));
+        }
+    }
+}
+
+/// [HTP-19] Rejects anything by which a service might replace the path or, if `is_method_fixed`,
+/// the method.
+fn check_overrides(
+    line: &RequestLine,
+    headers: &HeaderMap,
+    is_method_fixed: bool,
+) -> Result<(), Refusal> {
+    for name in headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with('x')) {
+        let name = name.replace('_', "-");
+        if PATH_OVERRIDES.contains(&&*name) || is_method_fixed && METHOD_OVERRIDES.contains(&&*name)
+        {
+            let detail = format!("the header {name} would change what was authorized; remove it");
+            return Err(bad(detail));
+        }
+    }
+    let has_parameter =
+        || form_urlencoded::parse(line.query.as_bytes()).any(|it| it.0 == "_method");
+    if is_method_fixed && line.method == Method::POST && has_parameter() {
+        return Err(bad("the parameter _method would change what was authorized; remove it"));
+    }
+    Ok(())
+}
+
+/// [HTP-21] Returns a UUID that depends on the caller and on the caller's key.
+fn idempotency_key(caller: &PublicKey, key: &[u8]) -> String {
+    let digest = Digest::of(&[&caller.0[..], &[0], key].concat());
+    let random = digest.0.first_chunk().copied().unwrap_or_default();
+    let uuid = uuid::Builder::from_random_bytes(random).into_uuid();
+    if matches!(key, [b'"', .., b'"']) { format!("\"{uuid}\"") } else { uuid.to_string() }
+}
+
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
+const METHOD_OVERRIDES: [&str; 3] =
+    ["x-http-method", "x-http-method-override", "x-method-override"];
