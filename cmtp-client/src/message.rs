@@ -4,6 +4,7 @@ pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod json;
 pub(crate) mod pending;
+pub(crate) mod recorder;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod salvage;

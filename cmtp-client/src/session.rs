@@ -19,6 +19,8 @@ pub use cmtp_codec::session::{GrantName, ScopeTexts};
 
 pub(crate) use crate::session::authenticator::Authenticator;
 pub use crate::session::error::LoginError;
+#[cfg(feature = "door")]
+pub(crate) use crate::session::login::targets_request_with_routes;
 pub(crate) use crate::session::login::{Handshake, hangup_request, list_request, targets_request};
 pub use crate::session::login::{Login, Offer, Offered};
 pub use crate::session::sessions::{Again, Session, Sessions, SessionsError};

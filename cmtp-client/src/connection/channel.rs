@@ -359,7 +359,8 @@ impl ChannelError {
         }
     }
 
-    fn after(mut self, unknown: bool) -> Self {
+    /// Records whether an earlier attempt has an unknown outcome.
+    pub(crate) fn after(mut self, unknown: bool) -> Self {
         match &mut self {
             Self::Prepare(_) => {}
             Self::Connect { outcome_unknown, .. } | Self::Call { outcome_unknown, .. } => {

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cmtp_codec::session::SessionTarget;
 use cmtp_codec::{Digest, Layer};
 use cmtp_spec::{binding, remedies};
@@ -135,6 +136,31 @@ impl Streaming {
     /// out to be large.
     pub fn forget(&mut self) {
         self.reader.forget();
+    }
+
+    /// Encodes the exchange in stored form as it arrives, so that a response of any size can be
+    /// saved. Call this before reading, and [`Streaming::take_recorded`] after each sealed chunk.
+    #[must_use]
+    pub fn recording(mut self) -> Self {
+        self.reader.record();
+        self
+    }
+
+    /// Returns the next verified bytes of the stored form. Once the response is over, the results
+    /// of all calls together are a file that `cmtp verify` accepts.
+    pub fn take_recorded(&mut self) -> Bytes {
+        self.reader.take_recorded()
+    }
+
+    /// Asks the node to end a streamed response. Unlike after a drop, the final seal still arrives,
+    /// so continue to read. Older nodes ignore this, and close the connection after 16 calls.
+    pub fn stop(&self) {
+        self.reader.stop();
+    }
+
+    /// Returns the secret headers of an HTTP service's response. See [`Answer::secrets`].
+    pub fn secrets(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        self.head().into_iter().flat_map(|layer| self.reader.secrets().of_layer(layer))
     }
 
     /// Returns the layer with the response's status and fields, once the node has signed it.
@@ -280,8 +306,11 @@ impl Streaming {
     /// [IDM-6] Resends the same origin bytes.
     async fn send_again(&mut self, authentication: &Arc<Authentication>) -> Result<(), CallError> {
         let (wire, request) = (self.authenticator.wire(), self.reader.request());
-        let keep = self.reader.keeps();
+        let (keep, records) = (self.reader.keeps(), self.reader.records());
         self.reader = ResponseReader::open(wire, request, authentication, true, keep).await?;
+        if records {
+            self.reader.record();
+        }
         Ok(())
     }
 
@@ -432,6 +461,32 @@ mod tests {
         let root = connection.node();
         let read = Unverified::from_stored(file).unwrap().verify(Some(&root)).unwrap();
         assert_eq!(read.verdict, Verdict::Authentic);
+    }
+
+    #[tokio::test]
+    async fn a_recording_equals_the_stored_form() {
+        // [STO-5]
+        let (_client, connection, peer, _control) = connect().await;
+        let mut streaming = connection.open(ticks()).await.unwrap().recording().keeping();
+        let script = async {
+            let mut streamed = Streamed::begin(peer.request().await, &peer).await;
+            streamed.segment("one ", false).await;
+            streamed.interim(|_| {}).await;
+            streamed.segment("two", true).await;
+            streamed.seal(|_| {}).await;
+        };
+        let read = async {
+            let mut recorded = Vec::new();
+            while let Some(chunk) = streaming.next().await.unwrap() {
+                let bytes = streaming.take_recorded();
+                assert_eq!(bytes.is_empty(), !chunk.is_sealed());
+                recorded.extend(bytes);
+            }
+            recorded
+        };
+        let (recorded, ()) = tokio::join!(read, script);
+        let response = streaming.finish().await.unwrap().into_answer().unwrap();
+        assert_eq!(recorded, response.to_saved().to_stored());
     }
 
     #[tokio::test]

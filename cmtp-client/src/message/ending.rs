@@ -1,5 +1,6 @@
 //! The outcome of a streamed response.
 
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{Field, Judgement, Layer, Receipt, Verdict, Verified};
 use cmtp_spec::{FieldIndex, Retry, Status, Step};
 
@@ -15,16 +16,21 @@ pub struct Ending {
     deciding: Option<Layer>,
     /// The layer that marks the stream as cut.
     cut: Option<Layer>,
+    secrets: Secrets,
 }
 
 impl Ending {
-    pub(crate) const fn new(judgement: Verified<Judgement>, deciding: Option<Layer>) -> Self {
-        Self { judgement, deciding, cut: None }
+    pub(crate) fn new(judgement: Verified<Judgement>, deciding: Option<Layer>) -> Self {
+        Self { judgement, deciding, cut: None, secrets: Secrets::default() }
     }
 
     /// Records the layer that cut the stream, if any.
     pub(crate) fn with_cut(self, cut: Option<Layer>) -> Self {
         Self { cut, ..self }
+    }
+
+    pub(crate) fn with_secrets(self, secrets: Secrets) -> Self {
+        Self { secrets, ..self }
     }
 
     /// Returns the status.
@@ -116,7 +122,7 @@ impl Ending {
 
     /// Returns the whole response if it was retained with [`crate::Streaming::keeping`].
     pub fn into_answer(self) -> Option<Answer> {
-        self.judgement.into_replay().map(Answer::new)
+        self.judgement.into_replay().map(|replay| Answer::new(replay, self.secrets))
     }
 
     /// Returns the layer with the status and the fields of the response.

@@ -64,6 +64,7 @@ impl PreparedRequest {
             audience: origin.key(audience).ok_or(lacks(audience))?,
             chain,
             origin: Arc::new(origin),
+            secrets: None,
             sent_before: true,
         })
     }
@@ -211,8 +212,10 @@ fn read_origin(frames: Bytes, base: u64) -> Result<Layer, RestoreError> {
         let Some(frame) = reader.next_frame()? else { break };
         match assembler.take(frame).map_err(here)? {
             Some(Part::Link(link)) => origin = link.layer().cloned(),
-            // AUTH belongs to a connection and is not part of a request.
-            Some(Part::Auth(_)) => return Err(here(DecodeErrorKind::Unexpected).into()),
+            // These frames are not part of a message.
+            Some(Part::Auth(_) | Part::Secrets(_)) => {
+                return Err(here(DecodeErrorKind::Unexpected).into());
+            }
             _ => {}
         }
     }

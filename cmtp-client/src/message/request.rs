@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cmtp_base::entropy::{self, NoEntropy};
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{Chain, DecodeErrorKind, Digest, Field, Fqmn, Layer, PublicKey, Salt};
 use cmtp_spec::{FieldClass, FieldIndex, JournalMode, Step, limits};
 use uuid::{Builder, Uuid};
@@ -33,6 +34,7 @@ pub struct Request {
     valid_for: Duration,
     journal: Option<JournalMode>,
     id: Option<Uuid>,
+    secrets: Option<Arc<Secrets>>,
 }
 
 impl Request {
@@ -47,6 +49,7 @@ impl Request {
             valid_for: VALID_FOR,
             journal: None,
             id: None,
+            secrets: None,
         }
     }
 
@@ -67,6 +70,20 @@ impl Request {
     #[must_use]
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = Some(body.into());
+        self
+    }
+
+    /// Sets the secret headers for an HTTP service. They are sent with the request, but only their
+    /// names are signed and stored. The response's secret headers then travel the same way.
+    ///
+    /// An older node drops them silently, so use this only for a route that the node lists
+    /// (`[SES-22]`). [`PreparedRequest::to_bytes`] omits them.
+    #[must_use]
+    pub fn secrets(mut self, secrets: Secrets) -> Self {
+        let field = secrets.field();
+        self.fields.retain(|other| other.name != field.name);
+        self.fields.push(field);
+        self.secrets = (!secrets.is_empty()).then(|| Arc::new(secrets));
         self
     }
 
@@ -177,8 +194,16 @@ impl Request {
         } else {
             chain.append(&origin)?;
         }
-        let origin = Arc::new(origin);
-        Ok(PreparedRequest { origin, chain, message_id, not_after, audience, sent_before: false })
+        let (origin, secrets) = (Arc::new(origin), self.secrets);
+        Ok(PreparedRequest {
+            origin,
+            secrets,
+            chain,
+            message_id,
+            not_after,
+            audience,
+            sent_before: false,
+        })
     }
 }
 
@@ -189,6 +214,7 @@ impl Request {
 #[derive(Clone, Debug)]
 pub struct PreparedRequest {
     pub(crate) origin: Arc<Layer>,
+    pub(crate) secrets: Option<Arc<Secrets>>,
     /// The hash chain over the origin only.
     pub(crate) chain: Chain,
     pub(crate) message_id: [u8; 16],

@@ -1,6 +1,7 @@
 //! Verified responses. See `cmtp-spec/spec/08-statuses.md` and `cmtp-spec/spec/09-quic.md`.
 
 use bytes::{Bytes, BytesMut};
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{
     Deviation, Field, Fqmn, Invalid, Layer, Link, Message, Replay, Verdict, Verified,
 };
@@ -15,13 +16,14 @@ use cmtp_spec::{FieldIndex, LayerFlags, Retry, Status, Step, remedies};
 #[derive(Clone, Debug)]
 pub struct Answer {
     replay: Verified<Replay>,
+    secrets: Secrets,
     /// Whether an earlier attempt of the same request may have taken effect.
     has_unknown_attempt: bool,
 }
 
 impl Answer {
-    pub(crate) const fn new(replay: Verified<Replay>) -> Self {
-        Self { replay, has_unknown_attempt: false }
+    pub(crate) const fn new(replay: Verified<Replay>, secrets: Secrets) -> Self {
+        Self { replay, secrets, has_unknown_attempt: false }
     }
 
     /// Records that an earlier attempt of the request has an unknown outcome.
@@ -68,6 +70,13 @@ impl Answer {
     /// Returns the fields of the layer that set the status.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
         self.status_details().fields()
+    }
+
+    /// Returns the secret headers of an HTTP service's response, such as `set-cookie`.
+    ///
+    /// They came on the node's connection, but only their names are signed and stored.
+    pub fn secrets(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        self.status_details().layer.into_iter().flat_map(|layer| self.secrets.of_layer(layer))
     }
 
     /// Returns the value of a numeric field, such as `state-version`.

@@ -12,6 +12,7 @@ use cmtp_codec::{
 use cmtp_spec::{ConnectionKind, FieldIndex, Status, Step};
 
 use crate::message::ending::Ending;
+use crate::message::recorder::Recorder;
 use crate::message::request::PreparedRequest;
 use crate::message::response::{BadAnswer, is_success};
 
@@ -68,6 +69,7 @@ pub(crate) struct ResponseVerifier {
     /// The hash chain over the origin only.
     chain: Chain,
     keep: bool,
+    recorder: Option<Box<Recorder>>,
     /// Layers buffered until it is known whether the node closed layer 0 unread, which changes
     /// every hash.
     held: Vec<Link>,
@@ -99,6 +101,7 @@ impl ResponseVerifier {
             origin: Arc::clone(&request.origin),
             chain: request.chain,
             keep,
+            recorder: None,
             held: Vec::new(),
             verifier: None,
             admit: Err(BadAnswer::NoAdmit),
@@ -138,6 +141,20 @@ impl ResponseVerifier {
         self.keep
     }
 
+    /// Starts to encode the exchange in stored form. Must be called before the first layer.
+    pub(crate) fn record(&mut self) {
+        self.recorder = Some(Box::new(Recorder::new()));
+    }
+
+    pub(crate) const fn records(&self) -> bool {
+        self.recorder.is_some()
+    }
+
+    /// Returns the verified bytes of the stored form that were not returned before.
+    pub(crate) fn take_recorded(&mut self) -> Bytes {
+        self.recorder.as_mut().map(|recorder| recorder.take()).unwrap_or_default()
+    }
+
     /// Drops the retained layers and stops retaining.
     pub(crate) fn forget(&mut self) {
         self.keep = false;
@@ -170,7 +187,7 @@ impl ResponseVerifier {
             self.inspect_layer(layer);
         }
         match &mut self.verifier {
-            Some(verifier) => drop(verifier.link(link)?),
+            Some(verifier) => verify_link(verifier, self.recorder.as_deref_mut(), link)?,
             None => self.held.push(link),
         }
         self.layers = self.layers.saturating_add(1);
@@ -181,7 +198,11 @@ impl ResponseVerifier {
     pub(crate) fn interim(&mut self, seal: Seal) -> Result<bool, BadAnswer> {
         self.begin(false)?;
         if let Some(verifier) = &mut self.verifier {
+            let copy = self.recorder.as_mut().map(|recorder| (recorder, seal.clone()));
             verifier.interim(seal)?;
+            if let Some((recorder, seal)) = copy {
+                recorder.interim(seal);
+            }
         }
         match &self.admit {
             Ok(()) => {
@@ -226,6 +247,9 @@ impl ResponseVerifier {
             admit => admit.clone()?,
         }
         self.release();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.seal(judgement.seal.clone());
+        }
         Ok(Ending::new(judgement, self.deciding.take()))
     }
 
@@ -241,13 +265,17 @@ impl ResponseVerifier {
         if unread {
             // [QUI-17] Both sides then close layer 0 with B = 32 zero bytes.
             origin.close_unread();
-            verifier.link(Link::Layer(origin))?;
+            verify_link(&mut verifier, self.recorder.as_deref_mut(), Link::Layer(origin))?;
         } else {
+            if let Some(recorder) = &mut self.recorder {
+                recorder.link(&Link::Layer(origin.clone()));
+                recorder.head(self.chain.head());
+            }
             verifier = verifier.after_own(origin, &self.chain);
         }
         self.admit = self.expected.check_admit(self.held.first());
         for link in self.held.drain(..) {
-            verifier.link(link)?;
+            verify_link(&mut verifier, self.recorder.as_deref_mut(), link)?;
         }
         self.verifier = Some(verifier);
         Ok(())
@@ -277,6 +305,21 @@ impl ResponseVerifier {
         let sealed = self.provisional.drain(..);
         self.ready.extend(sealed.map(|chunk| Chunk { standing: ChunkVerdict::Sealed, ..chunk }));
     }
+}
+
+fn verify_link(
+    verifier: &mut Verifier,
+    recorder: Option<&mut Recorder>,
+    link: Link,
+) -> Result<(), BadAnswer> {
+    match recorder {
+        Some(recorder) => {
+            recorder.link(&link);
+            recorder.head(verifier.link(link)?);
+        }
+        None => _ = verifier.link(link)?,
+    }
+    Ok(())
 }
 
 impl Expected {

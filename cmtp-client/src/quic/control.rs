@@ -10,7 +10,7 @@ use cmtp_codec::log::{Growth, SignedCheckpoint};
 use cmtp_codec::{DecodeError, DecodeErrorKind, Frame, FrameReader, KeyList, Verified};
 use cmtp_spec::{CloseCode, JournalMode, SettingId, StreamType, limits};
 use quinn::{ConnectionError, ReadError, RecvStream, SendStream, WriteError};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::quic;
 use crate::trust::known_logs::{KnownLogs, KnownLogsError, LogSeen};
@@ -192,15 +192,17 @@ impl Control {
     }
 
     /// Reads the stream until the connection closes. Closes the connection on a protocol violation.
+    /// Also sends a STOP frame for each stream id from `stops`.
     pub(crate) async fn watch(
         mut self,
         connection: quinn::Connection,
         checker: LogChecker,
         sender: UpdateSender,
+        mut stops: mpsc::UnboundedReceiver<u64>,
     ) {
         let UpdateSender { goaway, log, .. } = &sender;
         // Hold the stream for the life of the connection, because closing it is a protocol error.
-        let (own, known_checkpoint) = checker.request_checkpoint(&connection).await;
+        let (mut own, known_checkpoint) = checker.request_checkpoint(&connection).await;
         loop {
             let broken = tokio::select! {
                 frame = self.next() => match frame {
@@ -238,6 +240,15 @@ impl Control {
                     Ok(_) => ControlError::Unexpected,
                     Err(error) => error,
                 },
+                Some(stream) = stops.recv() => {
+                    let mut frame = BytesMut::new();
+                    Frame::Stop(stream).encode(&mut frame);
+                    if let Ok(own) = &mut own {
+                        // The next read reports a lost connection.
+                        let _lost = own.write_all(&frame).await;
+                    }
+                    continue;
+                }
                 stream = connection.accept_uni() => {
                     let Ok(stream) = stream else { return };
                     tokio::spawn(reject_extra_stream(connection.clone(), stream));

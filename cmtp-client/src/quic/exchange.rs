@@ -1,12 +1,13 @@
 //! One request and its response on a QUIC stream. See `cmtp-spec/spec/09-quic.md`.
 
 use bytes::Bytes;
-use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Layer, Part, Seal, Source};
+use cmtp_codec::{Assembler, DecodeError, DecodeErrorKind, FrameReader, Part, Seal, Source};
 use cmtp_spec::CloseCode;
 use futures::FutureExt;
 use quinn::{ReadError, RecvStream, SendStream};
 
 use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
 use crate::quic;
 use crate::quic::outgoing::Outgoing;
 
@@ -32,10 +33,10 @@ impl Exchange {
         send: SendStream,
         recv: RecvStream,
         auth: Option<Bytes>,
-        origin: &Layer,
+        request: &PreparedRequest,
         limits: ResponseLimits,
     ) -> Self {
-        let outgoing = Outgoing::new(send, auth, origin);
+        let outgoing = Outgoing::new(send, auth, request);
         Self { outgoing, incoming: Incoming::new(recv, limits), over: false }
     }
 

@@ -1,13 +1,16 @@
-//! The send side of a request stream: AUTH, the origin and END. See `cmtp-spec/spec/09-quic.md`.
+//! The send side of a request stream: AUTH, the origin and SECRETS. See `cmtp-spec/spec/09-quic.md`.
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cmtp_codec::{Body, End, Frame, Layer};
+use cmtp_codec::http::Secrets;
+use cmtp_codec::{Body, End, Frame};
 use cmtp_spec::{CloseCode, limits};
 use quinn::{SendStream, WriteError};
 
 use crate::message::error::CallError;
+use crate::message::request::PreparedRequest;
 use crate::quic;
 
 /// An outgoing request, encoded incrementally.
@@ -20,12 +23,14 @@ pub(crate) struct Outgoing {
     rest: Bytes,
     /// The END frame that follows the body.
     end: Option<End>,
+    secrets: Option<Arc<Secrets>>,
     started: bool,
     done: bool,
 }
 
 impl Outgoing {
-    pub(crate) fn new(stream: SendStream, auth: Option<Bytes>, origin: &Layer) -> Self {
+    pub(crate) fn new(stream: SendStream, auth: Option<Bytes>, request: &PreparedRequest) -> Self {
+        let (origin, secrets) = (request.origin(), request.secrets.clone());
         // [QUI-9] AUTH, if it is sent, MUST be the first frame. A client without a token sends
         // none.
         let auth = auth.unwrap_or_default();
@@ -42,7 +47,7 @@ impl Outgoing {
             _ => (Bytes::new(), None),
         };
         let mut outgoing =
-            Self { stream, ready: Bytes::new(), rest, end, started: false, done: false };
+            Self { stream, ready: Bytes::new(), rest, end, secrets, started: false, done: false };
         outgoing.encode(ready);
         outgoing
     }
@@ -106,6 +111,10 @@ impl Outgoing {
             && let Some(end) = mem::take(&mut self.end)
         {
             Frame::End(end).encode(&mut out);
+        }
+        // [FRM-22] SECRETS comes last in a request.
+        if let Some(secrets) = self.secrets.take_if(|_| self.end.is_none()) {
+            Frame::Secrets(Arc::unwrap_or_clone(secrets)).encode(&mut out);
         }
         self.ready = out.freeze();
     }

@@ -4,6 +4,8 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use cmtp_codec::http::Secrets;
 use cmtp_codec::{Layer, Link, Part, PublicKey};
 use cmtp_spec::{KeyUse, LayerFlags, Status, Step, limits};
 use tokio::time::Instant;
@@ -35,6 +37,7 @@ pub(crate) struct ResponseReader {
     has_segments: bool,
     /// The layer that marks the stream as cut.
     cut: Option<Layer>,
+    secrets: Secrets,
 }
 
 impl ResponseReader {
@@ -58,6 +61,7 @@ impl ResponseReader {
             held: None,
             has_segments: false,
             cut: None,
+            secrets: Secrets::default(),
         })
     }
 
@@ -87,7 +91,34 @@ impl ResponseReader {
     /// Retains all layers. Must be called before reading.
     pub(crate) fn keep(&mut self) {
         let expected = Arc::clone(&self.authentication.expected);
+        let records = self.records();
         *self.verifier = ResponseVerifier::new(expected, self.wire.keys(), &self.request, true);
+        if records {
+            self.record();
+        }
+    }
+
+    /// Encodes the exchange in stored form as it arrives. Must be called before reading.
+    pub(crate) fn record(&mut self) {
+        self.verifier.record();
+    }
+
+    pub(crate) const fn records(&self) -> bool {
+        self.verifier.records()
+    }
+
+    pub(crate) fn take_recorded(&mut self) -> Bytes {
+        self.verifier.take_recorded()
+    }
+
+    /// Returns the contents of the response's SECRETS frame.
+    pub(crate) const fn secrets(&self) -> &Secrets {
+        &self.secrets
+    }
+
+    /// [QUI-30] Asks the node to end the response and seal it.
+    pub(crate) fn stop(&self) {
+        self.wire.stop(self.exchange.id());
     }
 
     pub(crate) const fn keeps(&self) -> bool {
@@ -202,8 +233,10 @@ impl ResponseReader {
                 }
             }
             Part::Seal(seal) => {
-                return Ok(Some(self.verifier.seal(*seal)?.with_cut(self.cut.take())));
+                let ending = self.verifier.seal(*seal)?.with_cut(self.cut.take());
+                return Ok(Some(ending.with_secrets(self.secrets.clone())));
             }
+            Part::Secrets(secrets) => self.secrets = secrets,
             // The assembler rejects AUTH from a node.
             _ => {}
         }

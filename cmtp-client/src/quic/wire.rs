@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cmtp_codec::{KeyList, PublicKey, Verified};
 use cmtp_spec::{CloseCode, KeyUse};
 use futures::FutureExt;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::message::error::CallError;
@@ -32,6 +32,8 @@ pub(crate) struct Wire {
     keys: watch::Receiver<Arc<Verified<KeyList>>>,
     goaway: watch::Receiver<Option<u64>>,
     log: watch::Receiver<Option<LogSeen>>,
+    /// Ids of the streams for which to send STOP.
+    stops: mpsc::UnboundedSender<u64>,
     watcher: JoinHandle<()>,
 }
 
@@ -58,8 +60,9 @@ impl Wire {
         let (sender, updates) = UpdateSender::channels(Arc::new(keys), numbers);
         let Updates { keys, goaway, log } = updates;
         let log_checker = LogChecker { logs, keys: keys.clone() };
-        let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender));
-        Self { quic, settings, trusted_by, node, limits, keys, goaway, log, watcher }
+        let (stops, stopped) = mpsc::unbounded_channel();
+        let watcher = tokio::spawn(control.watch(quic.clone(), log_checker, sender, stopped));
+        Self { quic, settings, trusted_by, node, limits, keys, goaway, log, stops, watcher }
     }
 
     /// Exports a secret that only the two endpoints know: E of chapter 9, or E_s of chapter 22.
@@ -107,7 +110,7 @@ impl Wire {
         };
         let auth = authentication.frame(whole_token);
         // [IDM-6] The same origin bytes, whether sent before or not.
-        Ok(Exchange::new(send, recv, auth, request.origin(), self.limits))
+        Ok(Exchange::new(send, recv, auth, request, self.limits))
     }
 
     async fn wait_for_stream(&self) -> Result<(quinn::SendStream, quinn::RecvStream), CallError> {
@@ -120,6 +123,12 @@ impl Wire {
             // [QUI-4] Each exchange is one bidirectional stream that the client opens.
             streams = self.quic.open_bi() => streams.map_err(CallError::NotSent),
         }
+    }
+
+    /// [QUI-30] Asks the node to end the streamed response on `stream`.
+    pub(crate) fn stop(&self, stream: u64) {
+        // If the connection is closed, the stream's reader gets that error.
+        let _closed = self.stops.send(stream);
     }
 
     /// Returns whether a GOAWAY excludes this request stream from processing.

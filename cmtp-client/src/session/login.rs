@@ -282,6 +282,15 @@ pub(crate) fn targets_request() -> Result<Request, CallError> {
     Ok(Request::new(target(binding::SESSION_TARGETS)?))
 }
 
+/// [SES-22] Builds the request that also lists the routes, for an HTTP gateway.
+#[cfg(feature = "door")]
+pub(crate) fn targets_request_with_routes() -> Result<Request, CallError> {
+    let target = target(binding::SESSION_TARGETS)?.with_words(["http"]);
+    Ok(Request::new(
+        target.map_err(|_too_long| PrepareError::Layer(DecodeErrorKind::PayloadTooLong))?,
+    ))
+}
+
 /// Builds the request of [`crate::Connection::hang_up`].
 pub(crate) fn hangup_request(what: Option<&str>) -> Result<Request, CallError> {
     let mut target = target(binding::SESSION_HANGUP)?;

@@ -1,0 +1,62 @@
+//! Incremental encoding of an exchange in stored form. See `cmtp-spec/spec/12-stored.md`.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use cmtp_codec::{Digest, Frame, Link, Seal};
+use cmtp_spec::{binding, limits};
+
+/// Produces the same bytes as [`cmtp_codec::Message::to_stored`], without holding the whole
+/// message.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    bytes: BytesMut,
+    /// Length of the prefix of `bytes` that a verified seal covers.
+    sealed: usize,
+    /// The layer hashes, or `None` once there are too many to store.
+    heads: Option<Vec<Digest>>,
+}
+
+impl Recorder {
+    pub(crate) fn new() -> Self {
+        let mut bytes = BytesMut::with_capacity(CAPACITY);
+        bytes.put_slice(&binding::STORED_MAGIC);
+        // A version below 64 is a varint of one byte.
+        bytes.put_uint(binding::VERSION.into(), 1);
+        Self { bytes, sealed: 0, heads: Some(Vec::new()) }
+    }
+
+    /// Appends a layer. Call [`Recorder::head`] next.
+    pub(crate) fn link(&mut self, link: &Link) {
+        link.encode(&mut self.bytes);
+    }
+
+    /// Records the hash of the latest layer.
+    pub(crate) fn head(&mut self, head: Digest) {
+        // [STO-5] A stored response SHOULD include `heads`, for up to `heads-max` layers.
+        self.heads.take_if(|heads| heads.len() as u64 >= limits::HEADS_MAX);
+        self.heads.iter_mut().for_each(|heads| heads.push(head));
+    }
+
+    /// Appends a verified interim seal.
+    pub(crate) fn interim(&mut self, seal: Seal) {
+        self.append_seal(&Frame::Interim(Box::new(seal)));
+    }
+
+    /// Appends the verified final seal.
+    pub(crate) fn seal(&mut self, seal: Seal) {
+        let heads = self.heads.take();
+        self.append_seal(&Frame::Seal(Box::new(Seal { heads, ..seal })));
+    }
+
+    /// Removes and returns the bytes up to the latest seal.
+    pub(crate) fn take(&mut self) -> Bytes {
+        self.bytes.split_to(std::mem::take(&mut self.sealed)).freeze()
+    }
+
+    fn append_seal(&mut self, frame: &Frame) {
+        frame.encode(&mut self.bytes);
+        self.sealed = self.bytes.len();
+    }
+}
+
+/// Initial size of the buffer in bytes, enough for a typical exchange.
+const CAPACITY: usize = 4096;
